@@ -1,13 +1,13 @@
-# The image compiles Ozone itself, in about twenty minutes on two cores:
+# Build from source (about twenty minutes on two cores):
 #   docker build -t ozone .
-# or takes the Debian package that `make dist` has left in dist/out:
+# Or use the Debian package that `make dist` wrote to dist/out:
 #   docker build -t ozone --build-arg PACKAGE=prebuilt .
 ARG DEBIAN=bookworm
 ARG PACKAGE=compiled
 
 FROM rust:1.95.0-${DEBIAN} AS compiled
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev mold
-# The toolchain of the image, without the further components that rust-toolchain.toml names.
+# Use the image's toolchain, without the extra components in rust-toolchain.toml.
 ENV RUSTUP_TOOLCHAIN=1.95.0
 WORKDIR /src
 COPY . .

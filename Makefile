@@ -1,33 +1,36 @@
-# One command to run it, one to prove it. `make help` lists them.
+# Builds, runs and tests Ozone. `make help` lists the targets.
 #
-# docs/building.md says what takes how long, and why.
+# See docs/building.md for build times.
 SHELL := /bin/bash
 DIR ?= $(HOME)/ozone
 MOUNT ?= $(DIR)/mnt
 ARGS ?=
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
 BIN := $(CARGO_TARGET_DIR)/debug/ozone
-TEST_THREADS ?= 3
+TEST_THREADS ?= 4
 
-.PHONY: help setup tools build binaries up dist check lint deny root test one soak bench
+.PHONY: help setup tools build binaries test-binaries up dist check lint docs deny root test one soak bench
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
-	@echo 'make test    set up, and run every check and test; as root, for the disks that are mounted'
-	@echo 'make one     one test of the running binary   (TEST="--test mount posix::")'
-	@echo 'make check   formatting, lints and unit tests: the daily loop'
-	@echo 'make soak    the long tests   (FILES=100000 REAL_FILES=10000 MIB=2048 KEYS=10000 S3_MIB=5120 REPEAT=5)'
-	@echo '             ROUNDS=50   in each test of kills, of power cuts, and of snapshots'
-	@echo '             MINUTES=0   goes on in each test of kills and of power cuts until so many have passed'
-	@echo '             SEED=       that a run printed, to have it again; where not given, each test takes a new one and prints it'
-	@echo 'make dist    a tarball and a Debian package, in dist/out, for machines without a compiler'
-	@echo 'make bench   the mount beside the raw disk and the floor of FUSE; Raft beside fsync; S3   (ARGS="--quick --minio FILE")'
+	@echo 'make test    set up, and run every check and test; needs root to mount test disks'
+	@echo 'make one     run selected cluster tests   (TEST="--test mount posix::")'
+	@echo 'make check   run the quick checks: formatting, lints and unit tests'
+	@echo 'make soak    run the long tests   (FILES=100000 REAL_FILES=10000 MIB=2048 KEYS=10000 S3_MIB=5120 REPEAT=5)'
+	@echo '             ROUNDS=50   rounds per kill, power-cut and snapshot test'
+	@echo '             MINUTES=0   minimum duration of each kill and power-cut test,'
+	@echo '                         and of the history checker (default there: 120)'
+	@echo '             RATE=1000   maximum requests per second of the fuzzer, which runs for MINUTES (default there: 60)'
+	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
+	@echo 'make docs    regenerate docs/metrics.md'
+	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
+	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE")'
 
 setup:
 	@scripts/setup.sh
 	@scripts/native.sh
 
-# What the checks and tests need besides.
+# Additional tools for lints and tests.
 tools: setup
 	@scripts/setup.sh test
 
@@ -37,8 +40,12 @@ build: setup
 binaries: setup
 	cargo build --workspace --bins
 
+# Tests run servers with debug assertions. These binaries replace those of `build` until the next `make build`.
+test-binaries: setup
+	cargo build --profile test --workspace --bins --examples
+
 up: build
-	@mkdir -p "$(DIR)"; mkdir -p "$(MOUNT)" 2>/dev/null || true # A mount that was killed is seen to by ozone up.
+	@mkdir -p "$(DIR)"; mkdir -p "$(MOUNT)" 2>/dev/null || true # ozone up cleans up a stale mount.
 	exec "$(BIN)" up --dir "$(DIR)/data" --mount "$(MOUNT)" $(ARGS)
 
 dist: build
@@ -49,6 +56,9 @@ lint:
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
 
+docs: setup
+	UPDATE_DOCS=1 cargo test -p ozone-common --lib metric::
+
 deny:
 	cargo deny --all-features check bans licenses sources
 
@@ -56,30 +66,35 @@ check: setup lint
 	cargo test --workspace --lib --bins
 
 root:
-	@[ "$$(id -u)" = 0 ] || { echo 'The tests mount disks of their own (loop devices, tmpfs), which takes root: run as root.' \
-	  '"make check" needs none.' >&2; exit 1; }
+	@[ "$$(id -u)" = 0 ] || { echo 'The tests mount loop devices and tmpfs: run them as root.' \
+	  '"make check" does not need root.' >&2; exit 1; }
 
-one: root build
-	cargo test -p ozone-tests $(TEST) -- --nocapture
+one: root test-binaries
+	cargo test -p ozone-tests $(TEST) -- --test-threads=1 --nocapture
 
-test: root tools lint deny binaries
-	cargo test --workspace --no-run
-	@start=$$SECONDS; cargo test --workspace --no-fail-fast -- --test-threads=$(TEST_THREADS) && took=$$((SECONDS - start)) && \
-	  echo "make test: all passed, $$took s after the build" && \
-	  { [ $$took -le 1200 ] || echo 'make test: that is more than the 20 minutes that two cores are to take' >&2; }
+test: root tools test-binaries
+	@scripts/test.sh $(TEST_THREADS)
 
-soak: root tools build
-	@echo "soak: ROUNDS=$${ROUNDS:-50} kills in each test of kills, as many power cuts in each of power cuts, and on until" \
-	  "MINUTES=$${MINUTES:-0} have passed in each; SEED=$${SEED:-(a new one in each, printed)};" \
+soak: root tools test-binaries
+	@echo "soak: ROUNDS=$${ROUNDS:-50} per kill and power-cut test, for at least" \
+	  "MINUTES=$${MINUTES:-0} each; SEED=$${SEED:-(random, printed by each test)};" \
 	  "$${FILES:-100000} files, $${MIB:-2048} MiB"
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test servers --test mount -- \
-	  durability:: write_back:: folding:: --test-threads=1 --nocapture
+	  durability:: write_back:: inline_packing:: --test-threads=1 --nocapture
 	FILES=$${FILES:-100000} cargo test -p ozone-tests --test mount -- many_files:: --test-threads=1 --nocapture
+	LOCK_ROUNDS=$${LOCK_ROUNDS:-500} cargo test -p ozone-tests --test mount -- locks:: --test-threads=1 --nocapture
+	RECORDS=$${RECORDS:-3000} cargo test -p ozone-tests --test mount -- shared_content:: --test-threads=1
+	JOBS=$${JOBS:-10000} cargo test -p ozone-tests --test mount -- shared_names:: --test-threads=1 --nocapture
 	MIB=$${MIB:-2048} cargo test -p ozone-tests --test mount -- large_files:: --test-threads=1 --nocapture
-	FILES=$${REAL_FILES:-10000} cargo test -p ozone-tests --test mount -- real_input:: --test-threads=1 --nocapture
+	FILES=$${REAL_FILES:-10000} cargo test -p ozone-tests --test mount -- source_trees:: --test-threads=1 --nocapture
 	KEYS=$${KEYS:-10000} cargo test -p ozone-tests --test s3 -- clients:: --test-threads=1 --nocapture
 	MIB=$${S3_MIB:-5120} cargo test -p ozone-tests --test s3 -- large:: --test-threads=1 --nocapture
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test s3 -- snapshots:: --test-threads=1 --nocapture
+	MINUTES=$${MINUTES:-60} cargo test -p ozone-tests-wire --test wire -- fuzz:: --nocapture
+	MEASURE=8 cargo test -p ozone-tests --test servers -- paused_datanode:: --test-threads=1 --nocapture
+	for whole in 0 3; do WHOLE=$$whole MEASURE=5 cargo test -p ozone-tests --test servers -- bad_disks::writers --nocapture || exit 1; done
+	MINUTES=$${MINUTES:-120} cargo test -p ozone-tests --test history -- histories --nocapture
+	cargo run -p ozone-lease-model -- --states $${STATES:-8000000}
 	for round in $$(seq $${REPEAT:-5}); do echo "soak: outages, round $$round"; \
 	  cargo test -p ozone-tests --test servers -- daemons:: full_disk:: reclaim:: --test-threads=1 || exit 1; done
 

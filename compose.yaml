@@ -1,17 +1,14 @@
 # A cluster of three machines, each with a datanode:
 #   docker compose up --build --wait
 #   docker compose exec node3 ozone sh volume create vol
-# node3 also answers S3 on port 9878 of this host. `docker compose --profile mount up` adds a container with the
+# node3 also serves S3 on port 9878 of this host. `docker compose --profile mount up` adds a container with the
 # namespace mounted at /mnt/ozone.
 name: ozone
 
 x-machine: &machine
   image: ozone
-  build:
-    context: .
-    args:
-      # "prebuilt" takes the package of `make dist`.
-      PACKAGE: ${PACKAGE:-compiled}
+  # node1 builds the image for all services.
+  pull_policy: never
   entrypoint: [run-machine]
   init: true
   restart: on-failure
@@ -25,6 +22,11 @@ x-hosts: &hosts
 services:
   node1:
     <<: *machine
+    build:
+      context: .
+      args:
+        # "prebuilt" uses the package from `make dist`.
+        PACKAGE: ${PACKAGE:-compiled}
     hostname: node1
     environment:
       <<: *hosts
@@ -40,7 +42,7 @@ services:
     volumes: [node2:/var/lib/ozone, shared:/var/lib/ozone-shared]
     depends_on: [node1]
 
-  # The last to start is the first to stop: the OM still has all datanodes then.
+  # This node starts last and stops first, so the OM shuts down while all datanodes are still up.
   node3:
     <<: *machine
     hostname: node3

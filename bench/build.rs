@@ -1,4 +1,4 @@
-//! Tells the benchmarks how they were compiled, for their header.
+//! Passes the build profile to the benchmarks, which print it in their header.
 
 fn main() {
     for name in ["PROFILE", "OPT_LEVEL"] {

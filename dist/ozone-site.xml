@@ -1,7 +1,7 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!--
   Configuration of this machine: servers, mounts and the command line. `ozone getconf list` shows every key.
-  As it stands, SCM, OM, one datanode and the S3 gateway run on this machine and answer it alone.
+  By default, SCM, OM, one datanode and the S3 gateway run on this machine and accept only local connections.
 -->
 <configuration>
   <property>
@@ -16,13 +16,13 @@
   <property>
     <name>ozone.server.default.replication</name>
     <value>ONE</value>
-    <description>THREE takes three datanodes.</description>
+    <description>THREE requires three datanodes.</description>
   </property>
 
   <!--
-    A cluster of several machines: the same file on all of them, with security on and with host names in the place of
+    For a multi-machine cluster, use the same file on all machines. Enable security, and substitute host names for
     SCM and OM. Only hdds.datanode.client.address, which names the machine itself, differs.
-    /usr/share/doc/ozone/packaging.md has the commands that make the two certificate files.
+    /usr/share/doc/ozone/packaging.md has the commands that create the two certificate files.
 
   <property><name>ozone.security.enabled</name><value>true</value></property>
   <property><name>ozone.security.join.certificate.file</name><value>/var/lib/ozone/join.pem</value></property>

@@ -1,4 +1,4 @@
-//! Without a build script, cargo would not take the build dependencies into account.
+//! Cargo ignores build dependencies unless the crate has a build script.
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");

@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
-# GDAL reports success for a file that S3 did not store, if S3 refuses the upload after it has begun to answer.
-# Completing a multipart upload can take S3 minutes. It sends "200 OK" first, and the document that follows tells
-# whether there is an object now; Amazon's description of CompleteMultipartUpload asks clients to look for an <Error>
-# there. GDAL's /vsis3/ looks at the status alone. A store that wants to keep its users' files sends the status when it
-# knows the outcome.
+# GDAL reports success for a file that S3 did not store, if S3 rejects the upload after sending the response status.
+# Completing a multipart upload can take minutes, so S3 sends "200 OK" first and reports the outcome in the body.
+# Amazon's documentation of CompleteMultipartUpload requires clients to check the body for an <Error>. GDAL's /vsis3/
+# checks only the status. To avoid silent data loss, a store should send the status only once the outcome is known.
 #
 # Expected: a write whose upload is refused raises an error, whether the refusal comes as 403 or after 200.
 set -euo pipefail
@@ -33,7 +32,7 @@ UPLOAD = (
 
 
 class Store(http.server.BaseHTTPRequestHandler):
-    """Takes the parts of an upload, and refuses to complete it. There is never an object."""
+    """Accepts the parts of an upload but rejects its completion, so no object is ever created."""
 
     protocol_version = "HTTP/1.1"
 

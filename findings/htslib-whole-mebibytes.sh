@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# htslib fails to read a file from S3 to its end if the length is a whole number of mebibytes: one file in a million,
-# and that one each time. htslib fetches 1 MiB after the other and takes a short answer for the end. If the last one is
-# full, it asks for the range behind the end; S3 has to refuse that (416 InvalidRange), and htslib reports an input
-# error. The same file is read from a disk, and from S3 with one byte more or less. What an operator finds is a 416 in
-# the log of the store, which is right.
+# htslib cannot read a file from S3 to its end if the length is a multiple of 1 MiB. This affects one file in a million,
+# on every read. htslib fetches 1 MiB ranges and treats a short response as the end of the file. If the last range is
+# full, it requests a range past the end. S3 must reject that (416 InvalidRange), and htslib reports an input error.
+# The same file is readable from disk, and from S3 with one byte more or less. The operator sees a 416 in the store's
+# log, which is the correct response.
 #
 # Expected: the length of a BAM file does not matter.
 set -euo pipefail
@@ -26,7 +26,7 @@ file = sys.argv[1]
 
 
 class Store(http.server.BaseHTTPRequestHandler):
-    """One object, read by ranges as S3 has them."""
+    """Serves one object, with S3's semantics for range requests."""
 
     protocol_version = "HTTP/1.1"
 
@@ -70,7 +70,7 @@ import pysam
 
 
 def make(size):
-    """Writes a BAM file of that length with one read; a comment in its header fills it."""
+    """Writes a BAM file of `size` bytes with one read, padded with a header comment."""
     comment = size // 2
     while not os.path.exists(file) or os.path.getsize(file) != size:
         header = {"SQ": [{"SN": "chr1", "LN": 1000}], "CO": ["x" * comment]}

@@ -1,10 +1,10 @@
-//! Tells the binary from which revision of the source it is.
+//! Embeds the git revision in the binary.
 
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
-    // Written at every commit and checkout; where there is none, the revision stays the same.
+    // Git appends to this file at every commit and checkout.
     let log = git(&["rev-parse", "--git-path", "logs/HEAD"]).filter(|log| Path::new(log).exists());
     println!(
         "cargo:rerun-if-changed={}",
@@ -14,7 +14,7 @@ fn main() {
     println!("cargo:rustc-env=OZONE_REVISION={revision}");
 }
 
-/// What git says, if this is a clone and there is a git.
+/// Returns the output of git, or `None` outside a clone or if git is not installed.
 fn git(args: &[&str]) -> Option<String> {
     let output = Command::new("git").args(args).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Packs a built binary for machines without a compiler: `scripts/dist.sh BINARY OUTDIR` writes
-# ozone-VERSION-linux-ARCH.tar.gz and ozone_VERSION_ARCH.deb in the place of earlier ones. Needs no root. The same
-# binary and commit give the same bytes.
+# Packages a built binary: `scripts/dist.sh BINARY OUTDIR` writes ozone-VERSION-linux-ARCH.tar.gz and
+# ozone_VERSION_ARCH.deb, replacing earlier packages. Does not need root. The output is reproducible for a given binary
+# and commit.
 set -euo pipefail
 umask 022
 
@@ -12,14 +12,14 @@ out=$(realpath "$2")
 cd "$(dirname "$0")/.."
 
 version=$("$binary" --version | cut -d' ' -f2)
-# Every file has the time of the commit; dpkg-deb takes it from here too.
+# All files get the commit's timestamp. dpkg-deb also reads this variable.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 export SOURCE_DATE_EPOCH
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# Fills a prefix, such as /usr, with all that is the same in both packages.
+# Installs the files common to both packages under a prefix such as /usr.
 fill() {
   local prefix=$1 page
   install -D "$work/ozone" "$prefix/bin/ozone"
@@ -49,17 +49,18 @@ tarball() {
   echo "$out/$name.tar.gz"
 }
 
-# The packages of the libraries that the binary is linked with, in the versions that it needs.
+# Prints the binary's shared library dependencies, as versioned Debian packages.
 libraries() {
   install -d "$work/debian"
   printf 'Source: ozone\n\nPackage: ozone\nArchitecture: any\n' >"$work/debian/control"
   (cd "$work" && dpkg-shlibdeps -O "$1" | sed -n 's/^shlibs:Depends=//p')
 }
 
+# The time of the commit is part of the version, so that apt installs a newer build as an upgrade.
 control() {
   cat <<END
 Package: ozone
-Version: $version
+Version: $version+$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d.%H%M%S)
 Architecture: $1
 Maintainer: The maintainers of Ozone in Rust <ozone@localhost>
 Installed-Size: $2

@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
 # Compiles RocksDB and jemalloc once for all clones, profiles and target directories, and has cargo link them.
 #
-# The sources are those of the crates librocksdb-sys and tikv-jemalloc-sys. RocksDB is compiled in few large units: two
-# thirds of the time that the crate's own build takes go into reading headers, once for each of 343 files. The libraries
-# are kept in a cache directory under their versions, compiler and flags; `.cargo/native.toml`, which
-# `.cargo/config.toml` includes, names it. Where this script cannot build them, that file is removed, and cargo compiles
-# them by the crates' own builds.
+# The sources come from the crates librocksdb-sys and tikv-jemalloc-sys. RocksDB uses a unity build, because the crate's
+# own build spends two thirds of its time parsing headers for each of 343 files. The libraries are cached by version,
+# compiler and flags. `.cargo/native.toml`, which `.cargo/config.toml` includes, points to them. If this script cannot
+# build them, it removes that file, and cargo falls back to the crates' build scripts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -14,19 +13,19 @@ readonly CACHE=${OZONE_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ozone-build}
 readonly UNITS=26
 readonly MACHINE_FLAGS=(-O2 -march=x86-64-v3 -fPIC -w)
 
-# Directory with the sources of a crate, as `cargo metadata` tells it.
+# Prints a crate's source directory, from `cargo metadata`.
 source_of() {
   [[ $metadata =~ \"manifest_path\":\"([^\"]*/$1-[0-9][^\"/]*)/Cargo.toml\" ]] && echo "${BASH_REMATCH[1]}"
 }
 
-# Leaves both libraries to cargo.
+# Falls back to cargo for both libraries, and exits.
 leave_to_cargo() {
-  echo "native libraries: $*: cargo compiles them by itself, which takes longer" >&2
+  echo "native libraries: $*: falling back to the slower cargo build" >&2
   rm -f "$LINK"
   exit 0
 }
 
-# Flags for RocksDB, one a line: those of the crate's build.rs for Linux.
+# Prints RocksDB's compiler flags, one per line. They match the crate's build.rs for Linux.
 rocksdb_flags() {
   printf '%s\n' "${MACHINE_FLAGS[@]}" -std=c++20 -mpclmul -ffunction-sections -fdata-sections -include cstdint \
     -DLZ4=1 -DZSTD=1 -DNDEBUG=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX \
@@ -36,7 +35,7 @@ rocksdb_flags() {
     -I"$rocksdb" -I"$lz4/liblz4/lib" -I"$zstd/zstd/lib"
 }
 
-# Arguments for jemalloc's configure: those of the crate's build.rs for the features that the workspace chooses.
+# Prints jemalloc's configure arguments. They match the crate's build.rs for the workspace's features.
 jemalloc_options() {
   local conf
   conf=$(sed -n 's/^JEMALLOC_SYS_WITH_MALLOC_CONF = "\(.*\)"$/\1/p' .cargo/config.toml)
@@ -44,8 +43,8 @@ jemalloc_options() {
     --disable-stats --with-private-namespace=_rjem_ "--with-malloc-conf=$conf" "CFLAGS=${MACHINE_FLAGS[*]}"
 }
 
-# Writes the units: includes of source files, in order, of about the same size. Files of one name are kept apart, because
-# their static names may clash.
+# Writes translation units of similar size that include the source files in order. Files with the same name go into
+# different units, because their static symbols may clash.
 write_units() {
   grep -v -e 'build_version.cc' -e '^ *$' "$rocksdb/rocksdb_lib_sources.txt" | while read -r file; do
     printf '%s %s\n' "$(stat -c %s "$rocksdb/rocksdb/$file")" "$file"
@@ -77,7 +76,7 @@ build_jemalloc() {
       >"$1/jemalloc.log" 2>&1 && mv "$1/jemalloc/lib/libjemalloc_pic.a" "$1/libjemalloc.a"
 }
 
-# Builds in a directory of its own, which gets its name when it is complete.
+# Builds in a temporary directory and renames the result atomically.
 build() {
   rm -rf "$CACHE"/building.*
   local work
@@ -90,20 +89,20 @@ build() {
 cxx=${CXX:-g++}
 [[ $(uname -sm) == 'Linux x86_64' ]] || leave_to_cargo "no flags are known for $(uname -sm)"
 command -v "$cxx" >/dev/null || leave_to_cargo "$cxx is not installed"
-metadata=$(cargo metadata --locked --format-version 1)
-rocksdb=$(source_of librocksdb-sys) lz4=$(source_of lz4-sys) zstd=$(source_of zstd-sys)
-jemalloc=$(source_of tikv-jemalloc-sys)
+metadata=$(cargo metadata --format-version 1 --filter-platform x86_64-unknown-linux-gnu)
+rocksdb=$(source_of librocksdb-sys) && lz4=$(source_of lz4-sys) && zstd=$(source_of zstd-sys) &&
+  jemalloc=$(source_of tikv-jemalloc-sys) || leave_to_cargo "their sources were not found"
 key=$({ "$cxx" --version; rocksdb_flags; jemalloc_options; } | sha256sum | cut -c1-16)
 libraries=$CACHE/$key
 
-mkdir -p "$CACHE"
+mkdir -p "$CACHE" && touch "$CACHE/lock" || leave_to_cargo "$CACHE is not writable (set OZONE_BUILD_CACHE)"
 exec 9>"$CACHE/lock"
 flock 9 # Another clone may be building them.
 if [[ ! -d $libraries ]]; then
   echo "compiling RocksDB and jemalloc, once for all clones, into $libraries"
-  build || leave_to_cargo "compiling them here failed"
+  build || leave_to_cargo "compilation failed"
 fi
 text=$(printf '[env]\n%s = "%s"\n%s = "1"\n%s = "%s"' ROCKSDB_LIB_DIR "$libraries" ROCKSDB_STATIC \
   JEMALLOC_OVERRIDE "$libraries/libjemalloc.a")
-# Written only when it changes: cargo compiles the crates again when it does.
+# Write the file only if it differs, because a change makes cargo rebuild the crates.
 [[ -f $LINK && $(<"$LINK") == "$text" ]] || echo "$text" >"$LINK"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs on Debian what is missing: `setup.sh` what the build and `ozone up` need, `setup.sh dist` what packaging needs
-# as well, and `setup.sh test` what the checks and the tests need.
+# Installs missing dependencies on Debian. `setup.sh` covers the build and `ozone up`, `setup.sh dist` adds packaging
+# tools, and `setup.sh test` also adds the tools for lints and tests.
 set -euo pipefail
 
 fail() {
@@ -8,9 +8,13 @@ fail() {
   exit 1
 }
 
-# Installs those of the packages that are missing.
+# Installs the given packages if they are missing.
 install() {
   local package missing=() sudo=""
+  if ! command -v apt-get >/dev/null; then
+    echo "setup: apt-get not found: make sure that the equivalents of these Debian packages are installed: $*" >&2
+    return 0
+  fi
   for package in "$@"; do
     dpkg-query -W -f='${Status}' "$package" 2>/dev/null | grep -q 'install ok installed' || missing+=("$package")
   done
@@ -18,7 +22,7 @@ install() {
   if ((EUID != 0)); then
     sudo="sudo"
     command -v sudo >/dev/null ||
-      fail "${missing[*]} must be installed: run this as root once (scripts/setup.sh), or install sudo"
+      fail "packages are missing: run 'apt-get install ${missing[*]}' as root, then try again"
   fi
   echo "installing: ${missing[*]}"
   $sudo apt-get update -qq
@@ -28,19 +32,21 @@ install() {
 command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup, then run this again"
 [[ -e /dev/fuse ]] ||
   fail "/dev/fuse is missing: load the fuse module (modprobe fuse), or run the container with --device /dev/fuse"
+[[ $(uname -m) != x86_64 ]] || grep -qw avx2 /proc/cpuinfo ||
+  fail "this processor lacks AVX2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v3'"
 install g++ libclang-dev mold fuse3
 [[ -n ${1:-} ]] || exit 0
 install dpkg-dev
 [[ $1 == test ]] || exit 0
 
 install attr e2fsprogs git sqlite3
-# Clients of S3: any version serves that is there already.
+# S3 clients: any installed version is sufficient.
 python3 -c 'import boto3' 2>/dev/null || install python3-boto3
 for client in aws:awscli s3cmd:s3cmd rclone:rclone; do
   command -v "${client%:*}" >/dev/null || install "${client#*:}"
 done
 if ! cargo deny --version >/dev/null 2>&1; then
   echo "installing cargo-deny"
-  # Not optimised, in a target directory of its own: it runs for seconds.
+  # A debug build is enough, because the tool runs for only seconds. Use a separate target directory.
   CARGO_TARGET_DIR="${TMPDIR:-/tmp}/cargo-deny-build" cargo install --quiet --debug --locked cargo-deny@0.20.2
 fi

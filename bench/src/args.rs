@@ -1,10 +1,10 @@
-//! What to measure, where, and how much of it.
+//! Command-line options and workload sizes.
 
 use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, Parser, Subcommand, ValueEnum};
 
-/// The mount beside the raw disk and the floor of FUSE; Raft beside the disk's fsync; and S3 beside MinIO.
+/// Compares the mount with the raw disk and an in-memory FUSE filesystem, Raft with fsync, and S3 with MinIO.
 #[derive(Parser)]
 #[command(name = "ozone-bench", args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
@@ -14,10 +14,10 @@ pub(crate) struct Args {
     pub(crate) run: RunArgs,
 }
 
-/// What the benchmark starts of itself.
+/// Internal subcommands that the benchmark runs as child processes.
 #[derive(Subcommand)]
 pub(crate) enum Helper {
-    /// The in-memory FUSE filesystem, until standard input ends.
+    /// Serve the in-memory FUSE filesystem until standard input is closed.
     #[command(hide = true)]
     Memfs {
         /// An empty directory.
@@ -25,16 +25,16 @@ pub(crate) enum Helper {
     },
 }
 
-/// How many copies of data are kept.
+/// The replication factor.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Copies {
+pub(crate) enum Replication {
     #[value(name = "ONE")]
     One,
     #[value(name = "THREE")]
     Three,
 }
 
-impl Copies {
+impl Replication {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::One => "ONE",
@@ -50,60 +50,60 @@ pub(crate) enum Part {
     Big,
     /// Small files, each fsynced.
     Durable,
-    /// Small files as programs make them, and their names.
+    /// Small files without fsync, and metadata operations.
     Plain,
     /// Source trees: tar and git.
     Tree,
-    /// Commits a second of the Raft log.
+    /// Raft commits per second.
     Raft,
-    /// Snapshots of buckets.
+    /// Bucket snapshots.
     Snapshots,
-    /// Objects by the S3 gateway.
+    /// Objects through the S3 gateway.
     S3,
 }
 
 #[derive(ClapArgs)]
 pub(crate) struct RunArgs {
-    /// Directory on the disk to measure; everything happens in a directory of its own in it
+    /// Directory on the disk to measure; all data goes into a temporary subdirectory
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
-    /// Copies of data
+    /// Replication factor
     #[arg(long, default_value = "ONE", ignore_case = true)]
-    pub(crate) replication: Copies,
-    /// Datanodes; as many as copies when not given
+    pub(crate) replication: Replication,
+    /// Number of datanodes (default: the replication factor)
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=50))]
     pub(crate) datanodes: Option<u16>,
-    /// Only these
+    /// Run only these groups of workloads
     #[arg(long, value_delimiter = ',')]
     pub(crate) only: Vec<Part>,
-    /// Small sizes and one round: about a minute
+    /// Use small sizes and one round (about a minute)
     #[arg(long)]
     pub(crate) quick: bool,
-    /// Rounds of raw, mount, floor; the median is taken
+    /// Number of rounds; the median is reported
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) rounds: Option<u16>,
-    /// MiB of the large file
+    /// Size of the large file in MiB
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     file_mib: Option<u64>,
-    /// Durable files made by 8 threads; one thread makes an eighth of them
+    /// Number of fsynced files for 8 threads; the single-threaded run creates an eighth as many
     #[arg(long, value_parser = clap::value_parser!(u32).range(8..))]
     durable_files: Option<u32>,
-    /// Plain files
+    /// Number of files created without fsync
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     plain_files: Option<u32>,
-    /// Files of the source tree
+    /// Number of files in the source tree
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     tree_files: Option<u32>,
-    /// Source trees to take them from; the cargo registry's when not given
+    /// Directory of source trees to copy files from (default: the cargo registry)
     #[arg(long, value_name = "DIR")]
     pub(crate) sources: Option<PathBuf>,
-    /// Names in the large bucket whose snapshots are timed
+    /// Number of files in the large bucket of the snapshot benchmark
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     names: Option<u32>,
-    /// Small objects that 16 clients of S3 put, get and list; one client puts an eighth of them
+    /// Number of small objects for 16 S3 clients; the single-client run uses an eighth as many
     #[arg(long, value_parser = clap::value_parser!(u32).range(16..))]
     objects: Option<u32>,
-    /// A MinIO binary: it is started on the same disk, and measured beside the S3 gateway
+    /// MinIO binary to run on the same disk, for comparison with the S3 gateway
     #[arg(long, value_name = "FILE")]
     pub(crate) minio: Option<PathBuf>,
     /// Seconds for each row of the Raft table
@@ -111,7 +111,7 @@ pub(crate) struct RunArgs {
     seconds: Option<u64>,
 }
 
-/// How much of everything.
+/// Workload sizes, with defaults applied.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sizes {
     pub(crate) rounds: usize,
@@ -164,8 +164,8 @@ impl RunArgs {
 
     pub(crate) fn datanodes(&self) -> u16 {
         self.datanodes.unwrap_or(match self.replication {
-            Copies::One => 1,
-            Copies::Three => 3,
+            Replication::One => 1,
+            Replication::Three => 3,
         })
     }
 

@@ -1,8 +1,7 @@
-//! Commits per second, against what the disk can do.
+//! Raft commit throughput, relative to the disk's fdatasync rate.
 //!
-//! One line per number of members, groups and clients: commits a second, and that as a ratio of the
-//! fdatasyncs a second that one thread gets from the same disk right before. A ratio above one is
-//! group commit at work.
+//! Prints one row per combination of members, groups and clients. The ratio divides commits per second by the
+//! single-threaded fdatasync rate of the same disk. A ratio above one shows the effect of group commit.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,10 +23,10 @@ use uuid::Uuid;
 use crate::error::{BenchError, Result, io_error};
 use crate::machine::fdatasync_rate;
 
-/// Bytes of a command.
-const COMMAND: usize = 256;
+/// Command size in bytes.
+const COMMAND_SIZE: usize = 256;
 
-/// Counts commands; what is measured is the log, not the state.
+/// A state machine that only counts commands, so that the benchmark measures the log.
 #[derive(Default)]
 struct Counter {
     position: Mutex<Option<Vec<u8>>>,
@@ -86,7 +85,7 @@ impl Cluster {
         Ok(Self { hosts, peers, dir })
     }
 
-    /// Opens a group on all members and returns its handle on the one that leads.
+    /// Opens a group on all members and returns the leader's handle.
     async fn group(&self, n: u64) -> Result<Arc<Group>> {
         let mut handles = Vec::new();
         for host in &self.hosts {
@@ -102,8 +101,8 @@ impl Cluster {
             );
         }
         let leader = handles[0].wait_for_leader(Duration::from_secs(10)).await?;
-        let led = self.peers.iter().position(|peer| peer.id == leader.id);
-        let handle = handles.swap_remove(led.unwrap_or_default());
+        let leader_index = self.peers.iter().position(|peer| peer.id == leader.id);
+        let handle = handles.swap_remove(leader_index.unwrap_or_default());
         handle.propose(Bytes::from_static(b"first")).await?;
         Ok(handle)
     }
@@ -115,7 +114,7 @@ async fn listen() -> io::Result<(TcpListener, String)> {
     Ok((listener, address))
 }
 
-/// Lets clients propose one command after the other, spread over the groups.
+/// Returns commits per second. The clients are spread over the groups, and each has one proposal in flight.
 async fn measure(groups: &[Arc<Group>], clients: usize, time: Duration) -> Result<f64> {
     let start = Instant::now();
     let end = start + time;
@@ -123,7 +122,7 @@ async fn measure(groups: &[Arc<Group>], clients: usize, time: Duration) -> Resul
     for client in 0..clients {
         let group = groups[client % groups.len()].clone();
         tasks.push(tokio::spawn(async move {
-            let command = Bytes::from(vec![7; COMMAND]);
+            let command = Bytes::from(vec![7; COMMAND_SIZE]);
             let mut count = 0u64;
             while Instant::now() < end {
                 group.propose(command.clone()).await?;
@@ -158,7 +157,7 @@ pub(crate) fn run(dir: &Path, seconds: u64) -> Result<()> {
     Ok(())
 }
 
-/// The rows of a number of members and groups.
+/// Prints the rows for `count` groups of `members` members.
 async fn rows(members: u64, count: u64, dir: &Path, time: Duration) -> Result<()> {
     let cluster = Cluster::start(members, dir.to_owned()).await?;
     let mut groups = Vec::new();
@@ -166,7 +165,7 @@ async fn rows(members: u64, count: u64, dir: &Path, time: Duration) -> Result<()
         groups.push(cluster.group(n).await?);
     }
     for clients in [1, 64] {
-        // Right before, since the disk may serve others too.
+        // Measure the baseline for every row, because other load on the disk may vary.
         let raw = fdatasync_rate(dir, time)?;
         let rate = measure(&groups, clients, time).await?;
         let ratio = rate / raw;

@@ -1,4 +1,4 @@
-//! What the figures were measured on.
+//! Describes the machine and measures its disk, for the report header.
 
 use std::fs;
 use std::path::Path;
@@ -9,26 +9,26 @@ use ozone_common::disk::{Disk, OpenMode, RealDisk};
 
 use crate::args::{RunArgs, Sizes};
 use crate::error::{Result, io_error};
-use crate::place::cold_means;
+use crate::targets::cold_cache_method;
 
-/// Bytes of a write before an fdatasync.
-const SYNCED: usize = 256;
-/// Bytes of the file that is overwritten.
-const FILE: u64 = 8 << 20;
-/// For how long the disk is asked.
+/// Bytes written per fdatasync.
+const WRITE_SIZE: usize = 256;
+/// Size of the overwritten file in bytes.
+const FILE_SIZE: u64 = 8 << 20;
+/// Duration of the fdatasync measurement.
 const SYNC_TIME: Duration = Duration::from_secs(1);
 
-/// Fdatasyncs a second of one thread that overwrites an allocated file in `dir`.
+/// Returns fdatasyncs per second for one thread that overwrites a preallocated file in `dir`.
 pub(crate) fn fdatasync_rate(dir: &Path, time: Duration) -> Result<f64> {
     let path = dir.join("fdatasync");
     let rate = || -> std::io::Result<f64> {
         let file = RealDisk.open(&path, OpenMode::Truncate)?;
-        file.zero(0, FILE)?;
+        file.zero(0, FILE_SIZE)?;
         file.sync_data()?;
-        let block = [1; SYNCED];
+        let block = [1; WRITE_SIZE];
         let (start, mut count) = (Instant::now(), 0);
         while start.elapsed() < time {
-            file.write_at(&block, count * SYNCED as u64 % FILE)?;
+            file.write_at(&block, count * WRITE_SIZE as u64 % FILE_SIZE)?;
             file.sync_data()?;
             count += 1;
         }
@@ -39,7 +39,7 @@ pub(crate) fn fdatasync_rate(dir: &Path, time: Duration) -> Result<f64> {
     rate().map_err(io_error("measure fdatasync with", &path))
 }
 
-/// A field of /proc/meminfo, KiB.
+/// Returns a field of /proc/meminfo in KiB.
 pub(crate) fn memory_field(name: &str) -> Result<u64> {
     let text = field("/proc/meminfo", name)?;
     let number = text
@@ -50,10 +50,10 @@ pub(crate) fn memory_field(name: &str) -> Result<u64> {
     number.ok_or_else(|| io_error("read memory from", Path::new("/proc/meminfo"))(unknown()))
 }
 
-/// The header of all tables.
+/// Builds the report header.
 pub(crate) fn header(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<String> {
     let rate = fdatasync_rate(dir, SYNC_TIME)?;
-    let kernel = uname().map_err(|e| io_error("ask for the kernel of", dir)(e.into()))?;
+    let kernel = uname().map_err(|e| io_error("get the kernel version for", dir)(e.into()))?;
     let (filesystem, device) = filesystem_of(dir)?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let gib = memory_field("MemTotal")? as f64 / f64::from(1 << 20);
@@ -64,18 +64,18 @@ pub(crate) fn header(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<String
             kernel.release().display()
         ),
         format!("disk         {filesystem} on {device}: {rate:.0} fdatasync/s"),
-        "fsync        on: what fsync acknowledges is on disk. On the mount so is every rename and unlink, and what"
+        "fsync        on: fsynced data is durable. On the mount, so are renames, unlinks and data committed by"
             .to_owned(),
-        "             close commits; the last 16 KiB of a file and new names follow within two seconds."
+        "             close; the last 16 KiB of a file and new names follow within two seconds."
             .to_owned(),
-        "             On the raw disk all but fsync waits for nothing".to_owned(),
+        "             On the raw disk, only fsync waits for the device".to_owned(),
         format!(
             "cluster      replication {}, datanodes {}, one process with the mount",
             args.replication.name(),
             args.datanodes()
         ),
-        "floor        FUSE in memory, alone: the kernel believes names and attributes".to_owned(),
-        format!("cold         {}", cold_means()),
+        "floor        in-memory FUSE filesystem; the kernel caches names and attributes".to_owned(),
+        format!("cold         {}", cold_cache_method()),
         format!(
             "build        cargo profile {}, opt-level {}",
             env!("BENCH_PROFILE"),
@@ -94,7 +94,7 @@ pub(crate) fn header(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<String
     .join("\n"))
 }
 
-/// The value of the first line that begins with `name`.
+/// Returns the value of the first line that starts with `name`.
 fn field(path: &str, name: &str) -> Result<String> {
     let path = Path::new(path);
     let text = fs::read_to_string(path).map_err(io_error("read", path))?;
@@ -105,7 +105,7 @@ fn field(path: &str, name: &str) -> Result<String> {
         .to_owned())
 }
 
-/// Type and device of the filesystem that holds `dir`.
+/// Returns the type and device of the filesystem that contains `dir`.
 fn filesystem_of(dir: &Path) -> Result<(String, String)> {
     let dir = dir.canonicalize().map_err(io_error("find", dir))?;
     let table = Path::new("/proc/self/mounts");
@@ -115,7 +115,7 @@ fn filesystem_of(dir: &Path) -> Result<(String, String)> {
         mounted.is_some_and(|path| dir.starts_with(path))
     };
     let length = |line: &&str| line.split(' ').nth(1).map_or(0, str::len);
-    // Of several at one path, the last is on top: max_by_key gives the last of equals.
+    // If mounts are stacked on one path, the last is visible. `max_by_key` returns the last of equal elements.
     let line = text.lines().filter(holds).max_by_key(length);
     let mut words = line.unwrap_or_default().split(' ');
     let device = words.next().unwrap_or_default().to_owned();

@@ -1,9 +1,8 @@
-//! `make bench`: what the cluster costs, beside what the disk and FUSE cost by themselves.
+//! `create bench`: measures the cluster's overhead relative to the raw disk and to FUSE itself.
 //!
-//! It starts an `ozone up` of its own and runs the same workloads on the raw disk, on the mount and
-//! on an in-memory FUSE filesystem, in turns, so that whatever else the machine does hits all three.
-//! Figures in seconds mean nothing away from their machine; ratios do. Slowness is no failure: the
-//! exit code says only whether everything could be measured.
+//! Starts a private `ozone up` and runs the same workloads on the raw disk, the mount and an in-memory FUSE filesystem.
+//! Runs are interleaved, so background load affects all three. Only the ratios are comparable across machines. A missed
+//! goal is not a failure: the exit code only reports whether all measurements completed.
 
 mod args;
 mod commits;
@@ -11,10 +10,10 @@ mod error;
 mod machine;
 mod measure;
 mod memfs;
-mod place;
 mod s3;
 mod snapshots;
 mod table;
+mod targets;
 mod workloads;
 
 use std::fs;
@@ -27,7 +26,7 @@ use ozone_tests::sources;
 use crate::args::{Args, Helper, Part, RunArgs, Sizes};
 use crate::error::{BenchError, Result, io_error};
 use crate::measure::Results;
-use crate::place::Places;
+use crate::targets::Targets;
 use crate::workloads::{BigFile, DurableFiles, PlainFiles, Scenario, SourceTree, run_rounds};
 
 fn main() -> ExitCode {
@@ -47,9 +46,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// Beside the build's own files, when no directory is given.
+/// Returns the default data directory, next to the executable.
 fn default_dir() -> Result<PathBuf> {
-    let program = std::env::current_exe().map_err(io_error("find", Path::new("myself")))?;
+    let program = std::env::current_exe().map_err(io_error("find", Path::new("ozone-bench")))?;
     Ok(program.with_file_name("bench"))
 }
 
@@ -88,16 +87,16 @@ fn bench(args: &RunArgs) -> Result<()> {
     Ok(())
 }
 
-/// Runs the workloads on files.
+/// Runs the filesystem workloads.
 fn files(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<Results> {
     let scenarios = scenarios(dir, args, sizes)?;
-    let mut places = Places::start(dir, args)?;
+    let mut targets = Targets::start(dir, args)?;
     let mut results = Results::default();
     for scenario in &scenarios {
-        run_rounds(scenario.as_ref(), sizes.rounds, &mut places, &mut results)?;
+        run_rounds(scenario.as_ref(), sizes.rounds, &mut targets, &mut results)?;
     }
-    // A cached re-read says little about a kernel that reads through the mount.
-    println!("files that the kernel read by itself: {}", places.passed());
+    // The cached re-read result depends on whether passthrough was used.
+    println!("passthrough opens: {}", targets.passthrough_opens());
     Ok(results)
 }
 
@@ -115,7 +114,11 @@ fn scenarios(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<Vec<Box<dyn Sc
     if args.wants(Part::Tree) {
         let sources = args.sources.clone().or_else(sources::registry);
         let sources = sources.ok_or(BenchError::NoSources)?;
-        scenarios.push(Box::new(SourceTree::make(dir, &sources, sizes.tree_files)?));
+        scenarios.push(Box::new(SourceTree::create(
+            dir,
+            &sources,
+            sizes.tree_files,
+        )?));
     }
     Ok(scenarios)
 }

@@ -1,21 +1,21 @@
-//! Samples, and what is said of them.
+//! Samples and their statistics.
 
 use std::time::{Duration, Instant};
 
 use crate::error::Result;
-use crate::place::Kind;
+use crate::targets::TargetKind;
 
 /// A row of the table.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Workload {
     pub(crate) name: &'static str,
-    /// What is counted a second.
+    /// The unit of the rate.
     pub(crate) unit: &'static str,
-    /// Of the raw disk's rate, what the mount is to reach with one copy of the data.
+    /// The mount's goal with replication ONE, as a fraction of the raw disk's rate.
     pub(crate) goal: Option<f64>,
 }
 
-/// The rates of a workload, by place, one a round.
+/// A workload's rates, indexed by target and round.
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) workload: Workload,
@@ -23,43 +23,43 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// The median rate of a place.
-    pub(crate) fn rate(&self, kind: Kind) -> f64 {
+    /// Returns a target's median rate.
+    pub(crate) fn rate(&self, kind: TargetKind) -> f64 {
         median(&self.rates[kind as usize])
     }
 
-    /// The mount's rate in relation to another's, of each round.
-    fn ratios(&self, to: Kind) -> Vec<f64> {
-        let mount = &self.rates[Kind::Mount as usize];
+    /// Returns the mount's rate divided by that of `to`, for each round.
+    fn ratios(&self, to: TargetKind) -> Vec<f64> {
+        let mount = &self.rates[TargetKind::Mount as usize];
         let others = &self.rates[to as usize];
         mount.iter().zip(others).map(|(m, o)| m / o).collect()
     }
 
-    /// The median over the rounds of the mount's rate in relation to another's.
-    pub(crate) fn ratio(&self, to: Kind) -> f64 {
+    /// Returns the median of the per-round ratios.
+    pub(crate) fn ratio(&self, to: TargetKind) -> f64 {
         median(&self.ratios(to))
     }
 
-    /// Least and most of these ratios.
-    pub(crate) fn range(&self, to: Kind) -> (f64, f64) {
+    /// Returns the minimum and maximum of the per-round ratios.
+    pub(crate) fn range(&self, to: TargetKind) -> (f64, f64) {
         let ratios = self.ratios(to);
-        let least = ratios.iter().copied().fold(f64::INFINITY, f64::min);
-        (least, ratios.iter().copied().fold(0.0, f64::max))
+        let min = ratios.iter().copied().fold(f64::INFINITY, f64::min);
+        (min, ratios.iter().copied().fold(0.0, f64::max))
     }
 }
 
-/// Everything that was measured, in the order of the first round.
+/// All measurements, in the order of the first round.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
     pub(crate) rows: Vec<Row>,
 }
 
 impl Results {
-    /// Notes that `amount` took `time`.
+    /// Records that `amount` units of work took `time`.
     pub(crate) fn record(
         &mut self,
         workload: Workload,
-        kind: Kind,
+        kind: TargetKind,
         (amount, time): (f64, Duration),
     ) {
         let rate = amount / time.as_secs_f64();
@@ -81,14 +81,14 @@ impl Results {
     }
 }
 
-/// How long `work` takes.
+/// Runs `work` and returns its result and duration.
 pub(crate) fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<(T, Duration)> {
     let start = Instant::now();
     let done = work()?;
     Ok((done, start.elapsed()))
 }
 
-/// The middle of the samples, or between the two in the middle.
+/// Returns the median, or NaN if there are no samples.
 pub(crate) fn median(samples: &[f64]) -> f64 {
     let mut sorted = samples.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_compares_what_ran_in_the_same_round() {
+    fn ratios_pair_samples_of_the_same_round() {
         let workload = Workload {
             name: "w",
             unit: "files/s",
@@ -120,14 +120,14 @@ mod tests {
         };
         let mut results = Results::default();
         let second = Duration::from_secs(1);
-        // The disk becomes twice as slow in the third round, for both.
+        // In the third round, the disk runs at half speed for both targets.
         for (raw, mount) in [(100.0, 50.0), (100.0, 40.0), (50.0, 25.0)] {
-            results.record(workload, Kind::Raw, (raw, second));
-            results.record(workload, Kind::Mount, (mount, second));
+            results.record(workload, TargetKind::Raw, (raw, second));
+            results.record(workload, TargetKind::Mount, (mount, second));
         }
         let row = &results.rows[0];
-        assert_eq!(row.rate(Kind::Raw), 100.0);
-        assert_eq!(row.ratio(Kind::Raw), 0.5);
-        assert_eq!(row.range(Kind::Raw), (0.4, 0.5));
+        assert_eq!(row.rate(TargetKind::Raw), 100.0);
+        assert_eq!(row.ratio(TargetKind::Raw), 0.5);
+        assert_eq!(row.range(TargetKind::Raw), (0.4, 0.5));
     }
 }

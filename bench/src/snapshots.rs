@@ -1,7 +1,7 @@
-//! What a snapshot costs: of a bucket of a hundred names, and of one of many, while others write.
+//! Snapshot latency for a small and a large bucket, under concurrent writes.
 //!
-//! The time is the OM's own, from the request to the answer, so that the start of the command line is not
-//! in it. The ratio says whether it grows with the bucket, which it should not.
+//! Times come from the OM's request metrics, so they exclude CLI startup. Latency should not grow with the bucket's
+//! size.
 
 use std::fs;
 use std::ops::Range;
@@ -15,16 +15,16 @@ use ozone_tests::{Cluster, ClusterOptions};
 use crate::args::RunArgs;
 use crate::error::{BenchError, Result, io_error};
 
-/// Names in the small bucket.
-const FEW: usize = 100;
-/// Names in one directory of the large one.
+/// Files in the small bucket.
+const SMALL_BUCKET_FILES: usize = 100;
+/// Files per directory.
 const FANOUT: usize = 1000;
-/// Snapshots taken of each.
+/// Snapshots per bucket.
 const SNAPSHOTS: usize = 10;
-/// Clients that write meanwhile.
+/// Concurrent writers.
 const WRITERS: usize = 8;
 
-/// Runs on a cluster of its own in `dir`, with `many` names in the large bucket.
+/// Runs the benchmark on a new cluster in `dir`, with `many` files in the large bucket.
 pub(crate) fn run(dir: &Path, args: &RunArgs, many: usize) -> Result<()> {
     let cluster = Cluster::start(ClusterOptions {
         datanodes: args.datanodes(),
@@ -33,11 +33,11 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, many: usize) -> Result<()> {
         ..ClusterOptions::default()
     });
     let load = cluster.bucket("vol", "load");
-    fill(&cluster, &cluster.bucket("vol", "few"), FEW)?;
+    fill(&cluster, &cluster.bucket("vol", "few"), SMALL_BUCKET_FILES)?;
     let started = Instant::now();
     fill(&cluster, &cluster.bucket("vol", "many"), many)?;
     println!(
-        "{many} names made in {:.0} s",
+        "{many} files created in {:.0} s",
         started.elapsed().as_secs_f64()
     );
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -53,7 +53,7 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, many: usize) -> Result<()> {
     let (few, many_ms) = measured?;
     println!("snapshots, {SNAPSHOTS} of each bucket, while {WRITERS} clients write\n");
     println!("  names      ms for one");
-    println!("  {FEW:<9}  {few:.1}");
+    println!("  {SMALL_BUCKET_FILES:<9}  {few:.1}");
     println!(
         "  {many:<9}  {many_ms:.1}   {:.2} of the small one",
         many_ms / few
@@ -65,9 +65,9 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, many: usize) -> Result<()> {
     Ok(())
 }
 
-/// Makes names in a bucket that the mount has to itself, so that they need not be asked for one by one.
+/// Creates empty files. Waits for the bucket delegation first, so that the mount batches the creates.
 fn fill(cluster: &Cluster, bucket: &Path, names: usize) -> Result<()> {
-    cluster.alone(bucket);
+    cluster.await_delegation(bucket);
     let next = AtomicUsize::new(0);
     let work = || -> Result<()> {
         loop {
@@ -96,19 +96,20 @@ fn fill_dir(bucket: &Path, names: Range<usize>) -> Result<()> {
     Ok(())
 }
 
-/// Small files, until told to stop.
+/// Writes small files until `stop` is set.
 fn write(dir: &Path, stop: &AtomicBool, written: &AtomicU64) {
-    let mut made = fs::create_dir(dir);
+    let mut created = fs::create_dir(dir);
     for n in 0.. {
-        if stop.load(Ordering::Relaxed) || made.is_err() {
+        if stop.load(Ordering::Relaxed) || created.is_err() {
             return;
         }
-        made = fs::write(dir.join(n.to_string()), [0; 4096]);
+        created = fs::write(dir.join(n.to_string()), [0; 4096]);
         written.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Milliseconds for a snapshot of the small bucket and of the large one, in turns.
+/// Returns the mean snapshot latency of the small and the large bucket, in milliseconds. Alternates between the
+/// buckets.
 fn measure(cluster: &Cluster) -> Result<(f64, f64)> {
     let (mut few, mut many) = (0.0, 0.0);
     for n in 0..SNAPSHOTS {
@@ -124,7 +125,7 @@ fn take(cluster: &Cluster, bucket: &str, n: usize) -> Result<f64> {
     let output = cluster.ozone(&["sh", "snapshot", "create", bucket, &format!("snap{n}")]);
     if !output.status.success() {
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(BenchError::Program(text));
+        return Err(BenchError::Command(text));
     }
     Ok((cluster.om_seconds("CreateSnapshot") - before) * 1000.0)
 }

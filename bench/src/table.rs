@@ -1,38 +1,37 @@
-//! The table of ratios.
+//! The filesystem result table.
 
-use crate::args::Copies;
+use crate::args::Replication;
 use crate::measure::{Results, Row};
-use crate::place::Kind;
+use crate::targets::TargetKind;
 
-/// Whether a goal was reached; goals are for one copy of the data.
-fn verdict(row: &Row, copies: Copies) -> (String, &'static str) {
+/// Returns the `goal` and `met` columns. Goals apply only to replication ONE.
+fn verdict(row: &Row, replication: Replication) -> (String, &'static str) {
     match row.workload.goal {
-        Some(goal) if copies == Copies::One => {
-            let met = row.ratio(Kind::Raw) >= goal;
+        Some(goal) if replication == Replication::One => {
+            let met = row.ratio(TargetKind::Raw) >= goal;
             (goal.to_string(), if met { "yes" } else { "no" })
         }
         _ => ("-".to_owned(), "-"),
     }
 }
 
-fn line(row: &Row, copies: Copies) -> String {
-    let (goal, met) = verdict(row, copies);
-    let (least, most) = row.range(Kind::Raw);
+fn line(row: &Row, replication: Replication) -> String {
+    let (goal, met) = verdict(row, replication);
+    let (min, max) = row.range(TargetKind::Raw);
     format!(
         "{:<28} {:>8} {:>10.1} {:>10.1} {:>10.1} {:>10.3} {:>13} {:>12.3} {goal:>5} {met:>4}",
         row.workload.name,
         row.workload.unit,
-        row.rate(Kind::Raw),
-        row.rate(Kind::Mount),
-        row.rate(Kind::Floor),
-        row.ratio(Kind::Raw),
-        format!("{least:.2}-{most:.2}"),
-        row.ratio(Kind::Floor),
+        row.rate(TargetKind::Raw),
+        row.rate(TargetKind::Mount),
+        row.rate(TargetKind::Floor),
+        row.ratio(TargetKind::Raw),
+        format!("{min:.2}-{max:.2}"),
+        row.ratio(TargetKind::Floor),
     )
 }
 
-/// The whole table.
-pub(crate) fn render(results: &Results, copies: Copies) -> String {
+pub(crate) fn render(results: &Results, replication: Replication) -> String {
     let mut lines = vec![format!(
         "{:<28} {:>8} {:>10} {:>10} {:>10} {:>10} {:>13} {:>12} {:>5} {:>4}",
         "workload",
@@ -46,7 +45,7 @@ pub(crate) fn render(results: &Results, copies: Copies) -> String {
         "goal",
         "met"
     )];
-    lines.extend(results.rows.iter().map(|row| line(row, copies)));
+    lines.extend(results.rows.iter().map(|row| line(row, replication)));
     lines.join("\n")
 }
 
@@ -65,24 +64,24 @@ mod tests {
         };
         let mut results = Results::default();
         for (kind, rate) in [
-            (Kind::Raw, 1000.0),
-            (Kind::Mount, mount),
-            (Kind::Floor, 2000.0),
+            (TargetKind::Raw, 1000.0),
+            (TargetKind::Mount, mount),
+            (TargetKind::Floor, 2000.0),
         ] {
             results.record(workload, kind, (rate, Duration::from_secs(1)));
         }
         results
     }
 
-    fn words(results: &Results, copies: Copies) -> Vec<String> {
-        let table = render(results, copies);
+    fn words(results: &Results, replication: Replication) -> Vec<String> {
+        let table = render(results, replication);
         let line = table.lines().nth(1).unwrap_or_default();
         line.split_whitespace().map(str::to_owned).collect()
     }
 
     #[test]
-    fn a_row_says_whether_its_goal_was_met() {
-        let met = words(&results(300.0), Copies::One);
+    fn a_row_shows_whether_its_goal_was_met() {
+        let met = words(&results(300.0), Replication::One);
         let expected = [
             "MiB/s",
             "1000.0",
@@ -96,7 +95,7 @@ mod tests {
         ];
         assert_eq!(met[2..], expected);
         assert_eq!(
-            words(&results(299.0), Copies::One)
+            words(&results(299.0), Replication::One)
                 .last()
                 .map(String::as_str),
             Some("no")
@@ -104,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn three_copies_have_no_goal_of_one() {
-        assert_eq!(words(&results(300.0), Copies::Three)[9..], ["-", "-"]);
+    fn replication_three_has_no_goals() {
+        assert_eq!(words(&results(300.0), Replication::Three)[9..], ["-", "-"]);
     }
 }

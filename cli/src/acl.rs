@@ -3,7 +3,7 @@
 use ozone_client::wire::om::OzoneAclInfo;
 use serde::Serialize;
 
-/// The rights, each at the place of its bit.
+/// The names of the rights, indexed by bit position.
 const RIGHTS: [&str; 9] = [
     "READ",
     "WRITE",
@@ -16,7 +16,6 @@ const RIGHTS: [&str; 9] = [
     "NONE",
 ];
 
-/// One entry.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AclView {
@@ -52,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rights_are_listed_in_one_order() {
+    fn rights_are_listed_in_bit_order() {
         let acl = OzoneAclInfo {
             r#type: OzoneAclType::Group.into(),
             name: "staff".to_owned(),

@@ -1,7 +1,7 @@
 //! Addresses: `[o3://[host[:port] | service]/]volume/bucket/key`.
 //!
-//! `?`, `#` and `%` are ordinary characters, a leading slash changes nothing, and neither does one
-//! after a volume or a bucket.
+//! `?`, `#` and `%` are ordinary characters. A leading slash is ignored, as is a trailing slash after a volume or
+//! bucket.
 
 use ozone_client::objects::KeyName;
 use ozone_common::config::{Config, HostPort};
@@ -9,14 +9,14 @@ use ozone_common::config::{Config, HostPort};
 use crate::error::{CliError, Result};
 
 const SCHEME: &str = "o3";
-/// Where an OM listens, unless an address says otherwise.
+/// The OM port for an address that has none.
 const OM_PORT: u16 = 9862;
 
 const SERVICE_IDS: &str = "ozone.om.service.ids";
 const CHOSEN_SERVICE: &str = "ozone.om.internal.service.id";
 const OM_ADDRESS: &str = "ozone.om.address";
 
-/// What a user typed, taken apart. Parts that were not there are empty.
+/// A parsed address. Omitted parts are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Address {
     /// `host`, `host:port` or the id of an OM service.
@@ -27,7 +27,6 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// Takes an address apart.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let (server, path) = split_server(text)?;
         let path = path.strip_prefix('/').unwrap_or(path);
@@ -41,7 +40,7 @@ impl Address {
         })
     }
 
-    /// Checks that the address names nothing but a cluster.
+    /// Checks that the address has no volume, bucket or key.
     pub(crate) fn check_root(&self) -> Result<()> {
         if self.volume.is_empty() && self.bucket.is_empty() && self.key.is_empty() {
             return Ok(());
@@ -51,7 +50,7 @@ impl Address {
         ))
     }
 
-    /// The volume, when the address names one and nothing inside it.
+    /// Returns the volume. Fails if it is missing or followed by a bucket or key.
     pub(crate) fn volume(&self) -> Result<&str> {
         if self.volume.is_empty() {
             return Err(CliError::Address("Volume name is required"));
@@ -64,7 +63,7 @@ impl Address {
         Ok(&self.volume)
     }
 
-    /// The volume and the bucket, when the address names both and nothing inside.
+    /// Returns the volume and bucket. Fails if either is missing or a key follows.
     pub(crate) fn bucket(&self) -> Result<(&str, &str)> {
         if !self.key.is_empty() {
             return Err(CliError::Address(
@@ -80,7 +79,7 @@ impl Address {
         Ok((&self.volume, &self.bucket))
     }
 
-    /// The volume, and the bucket if there is one.
+    /// Returns the volume and the optional bucket. Fails if a key follows.
     pub(crate) fn volume_or_bucket(&self) -> Result<(&str, Option<&str>)> {
         if self.bucket.is_empty() {
             return Ok((self.volume()?, None));
@@ -89,20 +88,19 @@ impl Address {
         Ok((volume, Some(bucket)))
     }
 
-    /// The volume, the bucket if there is one, and what begins the names of all keys in the snapshot
-    /// that the address names as `volume/bucket/.snapshot/name`; else nothing.
+    /// Returns the volume, optional bucket and key prefix to list. The prefix is empty unless the address has the form
+    /// `volume/bucket/.snapshot/name`.
     pub(crate) fn listable(&self) -> Result<(&str, Option<&str>, String)> {
         let rest = self.key.trim_end_matches('/');
         let snapshot = rest.strip_prefix(".snapshot/");
         if let Some(name) = snapshot.filter(|name| !name.is_empty() && !name.contains('/')) {
-            let within = format!(".snapshot/{name}/");
-            return Ok((&self.volume, Some(&self.bucket), within));
+            let snapshot_prefix = format!(".snapshot/{name}/");
+            return Ok((&self.volume, Some(&self.bucket), snapshot_prefix));
         }
         let (volume, bucket) = self.volume_or_bucket()?;
         Ok((volume, bucket, String::new()))
     }
 
-    /// The key.
     pub(crate) fn key(&self) -> Result<KeyName<'_>> {
         if self.key.is_empty() {
             return Err(CliError::Address("Key name is missing."));
@@ -120,7 +118,7 @@ impl Address {
         })
     }
 
-    /// A key of the bucket that the address names.
+    /// Qualifies `key` with the volume and bucket of this address.
     pub(crate) fn key_in_bucket<'a>(&'a self, key: &'a str) -> Result<KeyName<'a>> {
         let (volume, bucket) = self.bucket()?;
         Ok(KeyName {
@@ -130,19 +128,19 @@ impl Address {
         })
     }
 
-    /// The configuration to reach the cluster that the address names.
+    /// Returns `config` adjusted to reach the cluster in this address.
     pub(crate) fn apply_to(&self, config: &Config) -> Result<Config> {
         config_for(&self.server, config)
     }
 }
 
-/// The configuration to reach `server`: a host, a host and a port, or an OM service; the configured cluster when
-/// empty.
+/// Returns `config` adjusted to reach `server`: `host`, `host:port` or an OM service id. An empty string selects the
+/// configured cluster.
 pub(crate) fn config_for(server: &str, config: &Config) -> Result<Config> {
     let services = config.get_list(SERVICE_IDS)?;
     if server.is_empty() {
-        let unclear = services.len() > 1 && config.get_str(CHOSEN_SERVICE)?.is_empty();
-        return match unclear {
+        let ambiguous = services.len() > 1 && config.get_str(CHOSEN_SERVICE)?.is_empty();
+        return match ambiguous {
             false => Ok(config.clone()),
             true => Err(CliError::Address(
                 "Service ID or host name must not be omitted when multiple \
@@ -166,7 +164,7 @@ pub(crate) fn config_for(server: &str, config: &Config) -> Result<Config> {
     Ok(config.with([(CHOSEN_SERVICE, &host.host)])?)
 }
 
-/// The server and the path; a scheme ends at a colon before the first slash.
+/// Splits an address into server and path. Only a colon before the first slash ends a scheme.
 fn split_server(text: &str) -> Result<(&str, &str)> {
     let (scheme, rest) = match text.split_once(':') {
         Some((scheme, rest)) if !scheme.contains('/') => (scheme, rest),
@@ -258,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_too_much_is_said_as_ozone_says_it() {
+    fn missing_or_extra_parts_give_ozones_error_messages() {
         let parse = |text| Address::parse(text).unwrap();
         assert_eq!(refusal(parse("/").volume()), "Volume name is required");
         assert_eq!(refusal(parse("vol").bucket()), "Bucket name is required.");
@@ -276,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_stands_in_for_the_configured_om() {
+    fn a_host_overrides_the_configured_om() {
         let config = Config::from_pairs([("ozone.om.address", "om:1")]).unwrap();
         assert_eq!(oms("vol", &config).unwrap(), ["om:1"]);
         assert_eq!(oms("o3:///vol", &config).unwrap(), ["om:1"]);
@@ -287,12 +285,12 @@ mod tests {
     }
 
     #[test]
-    fn a_service_is_named_where_there_are_several() {
+    fn a_service_id_is_required_if_several_are_configured() {
         let config = two_services();
         assert_eq!(oms("o3://s2/vol", &config).unwrap(), ["h2:9862"]);
-        let unclear = refusal(oms("vol", &config));
+        let ambiguous = refusal(oms("vol", &config));
         assert_eq!(
-            unclear,
+            ambiguous,
             "Service ID or host name must not be omitted when multiple \
              ozone.om.service.ids is defined."
         );

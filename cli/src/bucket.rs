@@ -17,10 +17,10 @@ use crate::replication::{ReplicationOptions, ReplicationView};
 use crate::shell::Shell;
 use crate::usage::WithUsage;
 
-/// How many entries a client of Ozone keeps of a listing, which Ozone shows with every bucket.
+/// The list cache size of Ozone's Java client, which Ozone prints with every bucket.
 const LIST_CACHE_SIZE: u32 = 1000;
 
-/// What there is to do with buckets.
+/// Bucket commands.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum BucketCommand {
     /// Create a bucket
@@ -38,7 +38,7 @@ pub(crate) enum BucketCommand {
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Link {
-    /// The bucket that the link is to lead to: [o3://HOST[:PORT]/]VOLUME/BUCKET
+    /// The bucket that the link points to: [o3://HOST[:PORT]/]VOLUME/BUCKET
     #[arg(value_name = "SOURCE")]
     source: String,
     /// The link: [o3://HOST[:PORT]/]VOLUME/BUCKET
@@ -54,7 +54,6 @@ pub(crate) struct Delete {
     options: RecursiveOptions,
 }
 
-/// A bucket.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Target {
     /// [o3://HOST[:PORT]/]VOLUME/BUCKET
@@ -66,7 +65,7 @@ pub(crate) struct Target {
 pub(crate) struct Create {
     #[command(flatten)]
     target: Target,
-    /// How names are kept
+    /// Bucket layout
     #[arg(
         short,
         long,
@@ -74,7 +73,7 @@ pub(crate) struct Create {
         value_parser = WithUsage(EnumValueParser::<Layout>::new())
     )]
     layout: Option<Layout>,
-    /// The user who is to own it; you, unless said otherwise
+    /// Owner of the bucket (default: the current user)
     #[arg(short, long)]
     user: Option<String>,
     #[command(flatten)]
@@ -185,11 +184,11 @@ impl Delete {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
         let address = Address::parse(&self.target.uri)?;
         let (volume, bucket) = address.bucket()?;
-        let Some(recursive) = self.options.decide("bucket").await? else {
+        let Some(recursive) = self.options.confirm("bucket").await? else {
             return Ok(());
         };
         let objects = shell.client(&address).await?.objects();
-        // With a link, what it leads to stays.
+        // Deleting a link must not empty its source bucket.
         if recursive && !is_link(&objects.info_bucket(volume, bucket).await?) {
             empty_bucket(objects, volume, bucket).await?;
         }
@@ -207,7 +206,7 @@ impl List {
         let mut listing = Listing::default();
         while let Some(page) = pages.next() {
             let buckets = objects.list_buckets(volume, &page).await?;
-            pages.took(
+            pages.advance(
                 buckets.len(),
                 buckets.last().map(|b| b.bucket_name.as_str()),
             );
@@ -219,7 +218,7 @@ impl List {
     }
 }
 
-/// A bucket as JSON; one that stands for another shows only where it leads.
+/// A bucket as JSON. A link shows its source instead of usage and settings.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 enum BucketView {
@@ -387,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_shows_where_it_leads_and_no_metadata() {
+    fn a_link_shows_its_source_and_no_metadata() {
         let info = BucketInfo {
             source_volume: Some("vol2".to_owned()),
             source_bucket: Some("bucket2".to_owned()),

@@ -1,4 +1,4 @@
-//! The bytes of a key, from its first to its last.
+//! Reads the content of a key sequentially.
 
 use bytes::Bytes;
 use ozone_client::objects::{KeyName, Objects};
@@ -6,10 +6,10 @@ use ozone_client::{Client, FileReader};
 
 use crate::error::{CliError, Result};
 
-/// Bytes asked for at a time. The reader fetches ahead by itself.
-const PIECE: u64 = 4 << 20;
+/// Bytes per read. The reader does its own prefetching.
+const READ_SIZE: u64 = 4 << 20;
 
-/// A key that is being read.
+/// An open key and its read position.
 pub(crate) struct Content {
     key: String,
     size: u64,
@@ -18,30 +18,35 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    /// Looks a key up; `shown` names it in errors.
-    pub(crate) async fn open(client: &Client, name: KeyName<'_>, shown: String) -> Result<Self> {
+    /// Opens a key. `display_path` is the name used in error messages.
+    pub(crate) async fn open(
+        client: &Client,
+        name: KeyName<'_>,
+        display_path: String,
+    ) -> Result<Self> {
         let objects: &Objects = client.objects();
-        let (info, reader) = objects.get_key(name).await?;
-        if info.is_file == Some(false) {
-            return Err(CliError::NotAFile { key: shown });
-        }
+        let (info, reader) = objects.read_object(name).await?;
+        let Some(reader) = reader else {
+            return Err(CliError::NotAFile { key: display_path });
+        };
         Ok(Self {
-            key: shown,
+            key: display_path,
             size: info.data_size,
             at: 0,
             reader,
         })
     }
 
-    /// The next bytes; none at the end.
+    /// Returns the next buffers, or an empty list at the end.
     pub(crate) async fn next(&mut self) -> Result<Vec<Bytes>> {
-        let want = (self.size - self.at).min(PIECE);
+        debug_assert!(self.at <= self.size, "read past the end of the key");
+        let want = (self.size - self.at).min(READ_SIZE);
         if want == 0 {
             return Ok(Vec::new());
         }
         let pieces = self.reader.read_pieces(self.at, want as usize).await?;
         if pieces.is_empty() {
-            return Err(CliError::Short {
+            return Err(CliError::ShortRead {
                 key: self.key.clone(),
                 got: self.at,
                 size: self.size,

@@ -1,4 +1,4 @@
-//! What goes wrong in a command, as the one line that the user gets on stderr.
+//! Command errors, each printed as one line on stderr.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,129 +6,88 @@ use std::path::{Path, PathBuf};
 use ozone_client::ClientError;
 use ozone_common::config::{AddressError, ConfigError};
 
-/// Exit code for a command line that cannot be understood.
-const USAGE: u8 = 2;
-/// Exit code for a command that was understood and did not succeed.
-const FAILED: u8 = 255;
+/// Exit code for an invalid command line.
+const EXIT_USAGE: u8 = 2;
+/// Exit code for a failed command.
+const EXIT_FAILURE: u8 = 255;
 
-/// A command that did not succeed.
+/// The reason a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
-    /// A group without a command. Ends the process with the code for wrong usage.
+    /// A command group was given without a subcommand.
     #[error("Missing required subcommand\n{help}")]
     MissingSubcommand {
-        /// What there is to choose from.
+        /// The group's help text.
         help: String,
     },
-    /// An address that does not name what the command is for.
+    /// An address has too few or too many parts for the command.
     #[error("{0}")]
     Address(&'static str),
-    /// An address of another filesystem.
     #[error("Invalid URI: scheme {scheme} is not o3")]
-    Scheme {
-        /// What stood before the colon.
-        scheme: String,
-    },
-    /// A service id with a port.
-    #[error("Invalid URI: {service} is an OM service, which has no port of its own")]
-    ServiceWithPort {
-        /// The id of the service.
-        service: String,
-    },
-    /// No host where a host belongs.
+    Scheme { scheme: String },
+    #[error("Invalid URI: {service} is an OM service, so it must not have a port")]
+    ServiceWithPort { service: String },
+    /// A malformed host or port.
     #[error(transparent)]
     Host(#[from] AddressError),
-    /// An option whose value makes no sense.
+    /// An invalid option value.
     #[error("{0}")]
     Argument(String),
-    /// The configuration cannot be used.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The cluster refused or could not be reached.
+    /// The cluster rejected the request or is unreachable.
     #[error("{}", client_line(.0))]
     Client(#[from] ClientError),
-    /// A file of this machine.
+    /// An I/O error on a local file.
     #[error("{}", local_line(path, source))]
-    Local {
-        /// Which.
-        path: PathBuf,
-        /// Why it cannot be used.
-        source: io::Error,
-    },
-    /// The target of a download is there already.
+    Local { path: PathBuf, source: io::Error },
     #[error("{} exists. Download would overwrite an existing file. Aborting.", .0.display())]
     Exists(PathBuf),
-    /// A directory where a key's content was asked for.
+    /// The key to read is a directory.
     #[error("NOT_A_FILE {key} is not a file")]
-    NotAFile {
-        /// Its address.
-        key: String,
-    },
-    /// A key that was to be moved into the trash.
-    #[error("{key} is not moved into the trash: {reason}")]
-    NotInTrash {
-        /// Its name.
-        key: String,
-        /// Why not.
-        reason: String,
-    },
-    /// A key's content was shorter than its description.
+    NotAFile { key: String },
+    #[error("cannot move {key} to the trash: {reason}")]
+    MoveToTrash { key: String, reason: String },
+    /// A key's content is shorter than its recorded size.
     #[error("{key} ended after {got} of {size} bytes")]
-    Short {
-        /// Its address.
-        key: String,
-        /// Bytes that were read.
-        got: u64,
-        /// Bytes that were to be read.
-        size: u64,
-    },
-    /// A key that is not what a load test made.
+    ShortRead { key: String, got: u64, size: u64 },
     #[error("Reference (=first) message digest doesn't match with digest of {key}")]
-    OtherDigest {
-        /// Its name.
-        key: String,
-    },
-    /// A load test of which a part failed; what failed was said before.
+    DigestMismatch { key: String },
+    /// Some operations of a load test failed. Their errors are already on stderr.
     #[error("One or more freon test is failed.")]
     LoadTest,
-    /// A part of a command ended with a panic.
-    #[error("a worker ended with a panic")]
+    #[error("a worker panicked")]
     Panicked,
-    /// Standard output cannot be written.
     #[error("standard output: {0}")]
     Output(io::Error),
-    /// Standard input cannot be read.
     #[error("standard input: {0}")]
     Input(io::Error),
-    /// Text that is no JSON.
-    #[error("cannot print: {0}")]
+    #[error("cannot format JSON output: {0}")]
     Json(#[from] serde_json::Error),
 }
 
-/// What the functions of this crate give.
 pub(crate) type Result<T, E = CliError> = std::result::Result<T, E>;
 
 impl CliError {
-    /// A failure of a file or directory of this machine.
+    /// Returns a `map_err` adapter for I/O errors on the local `path`.
     pub(crate) fn local(path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
         let path = path.to_owned();
         |source| Self::Local { path, source }
     }
 
-    /// With which code the process ends.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Self::MissingSubcommand { .. } => USAGE,
-            _ => FAILED,
+            Self::MissingSubcommand { .. } => EXIT_USAGE,
+            _ => EXIT_FAILURE,
         }
     }
 
-    /// All that is known, for who wants more than a line.
+    /// Returns the full error, for `--verbose`.
     pub(crate) fn details(&self) -> String {
         format!("{self:?}")
     }
 
-    /// What is printed on stderr.
+    /// Returns the text for stderr: the first line only, unless the error includes a help text.
     pub(crate) fn report(&self) -> String {
         let text = self.to_string();
         match self {
@@ -163,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_of_the_om_are_a_code_and_a_message() {
+    fn om_errors_print_a_code_and_a_message() {
         let refused = |message: &str| {
             let status = Status::VolumeNotFound;
             let message = message.to_owned();

@@ -1,5 +1,5 @@
-//! JSON as Ozone's tools print it, to the byte: two-space indent, `"key" : value`, and arrays that
-//! stay on the line of their first and last element.
+//! JSON that is byte-identical to the output of Ozone's tools: two-space indent, `"key" : value`, and array brackets on
+//! the same line as the first and last element.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,7 +10,7 @@ use serde_json::ser::Formatter;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-/// A value in Ozone's form, without a line end.
+/// Serializes a value in Ozone's style, without a trailing newline.
 pub(crate) fn pretty(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     let mut text = Vec::new();
     let mut serializer = serde_json::Serializer::with_formatter(&mut text, Pretty::default());
@@ -18,14 +18,14 @@ pub(crate) fn pretty(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// An array that is printed piece by piece, so that a long listing is never in memory.
+/// An array that is serialized incrementally, so that a long listing need not fit in memory.
 #[derive(Debug, Default)]
 pub(crate) struct Array {
     begun: bool,
 }
 
 impl Array {
-    /// The text of some more elements.
+    /// Serializes the next elements.
     pub(crate) fn more<T: Serialize>(
         &mut self,
         elements: impl IntoIterator<Item = T>,
@@ -39,13 +39,13 @@ impl Array {
         Ok(text)
     }
 
-    /// The text of the array's end.
+    /// Returns the text that closes the array.
     pub(crate) fn end(self) -> &'static [u8] {
         if self.begun { b" ]\n" } else { b"[ ]\n" }
     }
 }
 
-/// A moment in milliseconds since 1970; printed as `2020-07-28T12:31:50.112Z`.
+/// Milliseconds since the epoch, printed as `2020-07-28T12:31:50.112Z`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Instant(pub(crate) u64);
 
@@ -63,10 +63,10 @@ impl Serialize for Instant {
     }
 }
 
-/// Names and values, in the order of their names.
+/// Name-value pairs, sorted by name.
 pub(crate) type Pairs = BTreeMap<String, String>;
 
-/// Names and values of a message as an object.
+/// Converts protobuf pairs to a map, which serializes as a JSON object.
 pub(crate) fn pairs(list: Vec<KeyValue>) -> Pairs {
     list.into_iter()
         .map(|pair| (pair.key, pair.value.unwrap_or_default()))
@@ -76,7 +76,7 @@ pub(crate) fn pairs(list: Vec<KeyValue>) -> Pairs {
 #[derive(Debug, Default)]
 struct Pretty {
     depth: usize,
-    /// Whether the object at hand has a field.
+    /// Whether the current object has a field.
     filled: bool,
 }
 
@@ -126,6 +126,7 @@ impl Formatter for Pretty {
     }
 
     fn end_object<W: ?Sized + io::Write>(&mut self, out: &mut W) -> io::Result<()> {
+        debug_assert!(self.depth > 0, "no JSON object is open");
         self.depth -= 1;
         match self.filled {
             true => self.line(out)?,
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn an_array_in_pieces_is_the_array() {
+    fn a_streamed_array_equals_the_whole_array() {
         let all = vec![json!({"n": 1}), json!({"n": 2}), json!([])];
         let mut array = Array::default();
         let mut pieces = array.more(&all[..1]).unwrap();

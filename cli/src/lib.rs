@@ -1,9 +1,8 @@
-//! `ozone sh`: volumes, buckets and keys from a terminal. `ozone fs`: the same as Hadoop's shell shows
-//! them. `ozone freon`: load.
+//! The command-line clients: `ozone sh` (volumes, buckets, keys and snapshots), `ozone fs` (Hadoop's filesystem shell),
+//! `ozone s3` (S3 secrets) and `ozone freon` (load tests).
 //!
-//! Scripts written for Apache Ozone's shell run unchanged: the same addresses, options, JSON, error
-//! lines and exit codes. Successful changes print nothing but what Ozone prints; nothing else ever
-//! gets between a script and the JSON it reads.
+//! Scripts written for Apache Ozone's shell run unchanged: addresses, options, JSON, error lines and exit codes are the
+//! same. Stdout carries only the output that Ozone also prints, so scripts can parse it.
 
 mod acl;
 mod address;

@@ -1,17 +1,17 @@
-//! The options that all listings share, and the walk over the pages that they ask for.
+//! Options and pagination shared by all listings.
 
 use ozone_client::objects::Page;
 
 use crate::error::{CliError, Result};
 use crate::usage::WithUsage;
 
-/// Entries asked for at a time.
-pub(crate) const PAGE: u64 = 1000;
+/// Entries per OM request.
+pub(crate) const PAGE_SIZE: u64 = 1000;
 
 /// Which part of a listing to print.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct ListOptions {
-    /// How many entries to print at most
+    /// Maximum number of entries to print
     #[arg(
         short,
         long,
@@ -24,7 +24,7 @@ pub(crate) struct ListOptions {
     /// Print all entries
     #[arg(short, long)]
     pub(crate) all: bool,
-    /// The entry after which to begin
+    /// Start the listing after this entry
     #[arg(
         short,
         long,
@@ -33,7 +33,7 @@ pub(crate) struct ListOptions {
         hide_default_value = true
     )]
     pub(crate) start: String,
-    /// Print only names that begin with this
+    /// Print only names with this prefix
     #[arg(
         short,
         long,
@@ -45,7 +45,7 @@ pub(crate) struct ListOptions {
 }
 
 impl ListOptions {
-    /// The most entries to print.
+    /// Returns the maximum number of entries to print. Fails unless the length is positive or `--all` is set.
     pub(crate) fn limit(&self) -> Result<u64> {
         if self.all {
             return Ok(u64::MAX);
@@ -58,7 +58,6 @@ impl ListOptions {
         }
     }
 
-    /// The pages to ask for.
     pub(crate) fn pages(&self) -> Result<Pages> {
         Ok(Pages {
             left: self.limit()?,
@@ -68,7 +67,7 @@ impl ListOptions {
     }
 }
 
-/// The pages of a listing: ask for [`Pages::next`], tell what came with [`Pages::took`].
+/// A pagination cursor. Request the page from [`Pages::next`], then pass the result to [`Pages::advance`].
 #[derive(Debug)]
 pub(crate) struct Pages {
     left: u64,
@@ -77,7 +76,7 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    /// Every entry.
+    /// Returns a cursor without a limit or filter.
     pub(crate) fn all() -> Self {
         Self {
             left: u64::MAX,
@@ -86,9 +85,9 @@ impl Pages {
         }
     }
 
-    /// What to ask for next; none at the end.
+    /// Returns the next page to request, or `None` at the end.
     pub(crate) fn next(&self) -> Option<Page> {
-        let limit = self.left.min(PAGE);
+        let limit = self.left.min(PAGE_SIZE);
         (limit > 0).then(|| Page {
             prefix: self.prefix.clone(),
             start: self.start.clone(),
@@ -96,8 +95,8 @@ impl Pages {
         })
     }
 
-    /// Notes how many entries came, and the name of the last. No entries: there are no more.
-    pub(crate) fn took(&mut self, count: usize, last: Option<&str>) {
+    /// Moves past a page of `count` entries that ends with `last`. An empty page ends the listing.
+    pub(crate) fn advance(&mut self, count: usize, last: Option<&str>) {
         match last {
             Some(last) => {
                 self.left = self.left.saturating_sub(count as u64);
@@ -123,24 +122,24 @@ mod tests {
     }
 
     #[test]
-    fn pages_go_on_from_the_last_name_until_the_length_is_reached() {
+    fn pages_continue_from_the_last_name_up_to_the_limit() {
         let mut pages = options(1500, false).pages().unwrap();
         let first = pages.next().unwrap();
         assert_eq!((first.start.as_str(), first.prefix.as_str()), ("a", "p"));
         assert_eq!(first.limit, 1000);
-        pages.took(1000, Some("m"));
+        pages.advance(1000, Some("m"));
         let second = pages.next().unwrap();
         assert_eq!((second.start.as_str(), second.limit), ("m", 500));
-        pages.took(500, Some("z"));
+        pages.advance(500, Some("z"));
         assert!(pages.next().is_none());
     }
 
     #[test]
     fn a_page_without_entries_is_the_end() {
         let mut pages = options(100, true).pages().unwrap();
-        pages.took(7, Some("m"));
+        pages.advance(7, Some("m"));
         assert_eq!(pages.next().unwrap().limit, 1000);
-        pages.took(0, None);
+        pages.advance(0, None);
         assert!(pages.next().is_none());
     }
 

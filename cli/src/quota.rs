@@ -4,24 +4,24 @@ use ozone_common::units::parse_size;
 
 use crate::error::{CliError, Result};
 
-/// How much a volume or bucket may hold.
+/// The quotas of a volume or bucket.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct QuotaOptions {
-    /// The most bytes that it may hold, such as 10GB
+    /// Maximum size, such as 10GB
     #[arg(long = "space-quota", visible_alias = "quota", value_name = "SIZE")]
     space: Option<String>,
-    /// The most buckets (in a volume) or keys (in a bucket) that it may hold
+    /// Maximum number of buckets in a volume, or of keys in a bucket
     #[arg(long = "namespace-quota", value_name = "COUNT")]
     namespace: Option<String>,
 }
 
 impl QuotaOptions {
-    /// In bytes.
+    /// Parses the space quota, in bytes.
     pub(crate) fn space(&self) -> Result<Option<i64>> {
         quota("space", self.space.as_deref(), |text| parse_size(text).ok())
     }
 
-    /// In names.
+    /// Parses the namespace quota, a number of buckets or keys.
     pub(crate) fn namespace(&self) -> Result<Option<i64>> {
         let parse = |text: &str| text.parse().ok();
         quota("namespace", self.namespace.as_deref(), parse)
@@ -42,12 +42,12 @@ fn quota(
     };
     match parse(text).and_then(|value| i64::try_from(value).ok()) {
         Some(value) if value > 0 => Ok(Some(value)),
-        // Ozone has words of its own for numbers that are no quota.
+        // Ozone has a separate message for zero and negative numbers.
         _ if text.parse::<i64>().is_ok() => Err(CliError::Argument(format!(
             "Invalid values for {kind} quota: {text}"
         ))),
         _ => Err(CliError::Argument(format!(
-            "{text} is invalid: a {kind} quota is a whole number above 0{unit}"
+            "{text} is invalid: a {kind} quota must be a positive integer{unit}"
         ))),
     }
 }
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn space_has_units_and_names_are_counted() {
+    fn space_and_namespace_quotas_are_parsed() {
         let quotas = options("10GB", "100");
         assert_eq!(quotas.space().unwrap(), Some(10 << 30));
         assert_eq!(quotas.namespace().unwrap(), Some(100));

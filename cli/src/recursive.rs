@@ -1,4 +1,4 @@
-//! Deleting volumes and buckets with all that they hold.
+//! Recursive deletion of volumes and buckets.
 
 use std::io::BufRead;
 
@@ -8,31 +8,31 @@ use ozone_client::wire::om::BucketInfo;
 
 use crate::error::{CliError, Result};
 use crate::output::{print, print_line};
-use crate::page::{PAGE, Pages};
+use crate::page::{PAGE_SIZE, Pages};
 
-/// Whether what is inside goes too.
+/// Options for recursive deletion.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct RecursiveOptions {
-    /// Delete all that is inside as well
+    /// Delete all contents as well
     #[arg(short, long)]
     recursive: bool,
-    /// Do not ask before that
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
 
 impl RecursiveOptions {
-    /// Whether to delete what is inside; `None`: the user who was asked thought better of it. `what`
-    /// is what loses its content.
-    pub(crate) async fn decide(&self, what: &str) -> Result<Option<bool>> {
+    /// Returns whether to delete recursively, or `None` if the user declines at the prompt. `kind` is "volume" or
+    /// "bucket".
+    pub(crate) async fn confirm(&self, kind: &str) -> Result<Option<bool>> {
         if !self.recursive || self.yes {
             return Ok(Some(self.recursive));
         }
-        let question = format!(
-            "This command will delete {what} recursively.\nThere is no recovery option after using \
+        let prompt = format!(
+            "This command will delete {kind} recursively.\nThere is no recovery option after using \
              this command, and deleted keys won't move to trash.\nEnter 'yes' to proceed': "
         );
-        print(question.as_bytes()).await?;
+        print(prompt.as_bytes()).await?;
         let answer = tokio::task::spawn_blocking(|| {
             let mut line = String::new();
             std::io::stdin().lock().read_line(&mut line).map(|_| line)
@@ -47,18 +47,17 @@ impl RecursiveOptions {
     }
 }
 
-/// Whether a bucket is a link to another.
 pub(crate) fn is_link(bucket: &BucketInfo) -> bool {
     bucket.source_bucket.is_some()
 }
 
-/// Deletes all keys of a bucket that has no snapshots. A directory goes in one step with all that it holds.
+/// Deletes all keys of a bucket, each directory tree in one request. Fails if the bucket has snapshots.
 pub(crate) async fn empty_bucket(objects: &Objects, volume: &str, bucket: &str) -> Result<()> {
     objects
         .check_no_snapshots(BucketName { volume, bucket })
         .await?;
     let page = Page {
-        limit: PAGE as u32,
+        limit: PAGE_SIZE as u32,
         ..Page::default()
     };
     loop {
@@ -66,10 +65,10 @@ pub(crate) async fn empty_bucket(objects: &Objects, volume: &str, bucket: &str) 
         if keys.is_empty() {
             return Ok(());
         }
-        let mut gone: Option<&str> = None;
+        let mut deleted_dir: Option<&str> = None;
         for info in &keys {
             let key = info.key_name.as_str();
-            if gone.is_some_and(|directory| key.starts_with(directory)) {
+            if deleted_dir.is_some_and(|directory| key.starts_with(directory)) {
                 continue;
             }
             let name = KeyName {
@@ -78,13 +77,13 @@ pub(crate) async fn empty_bucket(objects: &Objects, volume: &str, bucket: &str) 
                 key,
             };
             objects.delete_tree(name).await?;
-            gone = (!info.is_file() && key.ends_with('/')).then_some(key);
+            deleted_dir = (!info.is_file() && key.ends_with('/')).then_some(key);
         }
     }
 }
 
-/// Deletes all buckets of a volume, and what they hold; nothing if any of them has snapshots. Of a link nothing
-/// but the link goes.
+/// Deletes all buckets of a volume with their keys. Deletes nothing if any bucket has snapshots. Links are removed
+/// without touching their source buckets.
 pub(crate) async fn empty_volume(objects: &Objects, volume: &str) -> Result<()> {
     each_bucket(objects, volume, async |info| {
         let bucket = &*info.bucket_name;
@@ -115,7 +114,7 @@ async fn each_bucket(
     while let Some(page) = pages.next() {
         let buckets = objects.list_buckets(volume, &page).await?;
         let last = buckets.last().map(|bucket| bucket.bucket_name.as_str());
-        pages.took(buckets.len(), last);
+        pages.advance(buckets.len(), last);
         for bucket in buckets {
             work(&bucket).await?;
         }

@@ -1,4 +1,4 @@
-//! How keys are replicated: the options that say it, and the JSON that shows it.
+//! Replication options and their JSON output.
 
 use std::ffi::OsStr;
 
@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::error::{CliError, Result};
 
-/// Kinds of replication that a command may ask for.
+/// The replication types that the command line accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Kind {
     #[value(name = "RATIS")]
@@ -21,7 +21,7 @@ enum Kind {
     Ec,
 }
 
-/// Names a kind that there is not in Ozone's words.
+/// Parses a replication type, with Ozone's error message for unknown types.
 #[derive(Debug, Clone)]
 struct KindParser;
 
@@ -48,14 +48,14 @@ impl TypedValueParser for KindParser {
     }
 }
 
-fn unknown_kind(value: &str, place: &str) -> String {
-    format!("Invalid value '{value}' for {place}. Supported values are: RATIS, EC.")
+fn unknown_kind(value: &str, origin: &str) -> String {
+    format!("Invalid value '{value}' for {origin}. Supported values are: RATIS, EC.")
 }
 
-/// How the keys of a command are to be replicated.
+/// Replication options.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct ReplicationOptions {
-    /// Kind of replication
+    /// Replication type
     #[arg(
         short = 't',
         long = "type",
@@ -64,21 +64,21 @@ pub(crate) struct ReplicationOptions {
         value_parser = KindParser
     )]
     kind: Option<Kind>,
-    /// How many replicas: ONE or THREE
+    /// Replication factor: ONE or THREE
     #[arg(short, long, value_name = "REPLICATION")]
     replication: Option<String>,
 }
 
 impl ReplicationOptions {
-    /// For commands where `-t` says something else.
-    pub(crate) fn of_replicas(replication: Option<String>) -> Self {
+    /// Sets only the factor, for commands where `-t` has another meaning.
+    pub(crate) fn from_factor(replication: Option<String>) -> Self {
         Self {
             kind: None,
             replication,
         }
     }
 
-    /// What the command line says; none when it says nothing.
+    /// Returns the replication given on the command line, if any.
     pub(crate) fn explicit(&self) -> Result<Option<Replication>> {
         if self.kind.is_none() && self.replication.is_none() {
             return Ok(None);
@@ -87,7 +87,7 @@ impl ReplicationOptions {
         replication(kind, self.replication.as_deref().unwrap_or("THREE")).map(Some)
     }
 
-    /// What the command line says, or else `ozone.replication` and `ozone.replication.type`.
+    /// Like `explicit`, but falls back to `ozone.replication` and `ozone.replication.type`.
     pub(crate) fn or_configured(&self, config: &Config) -> Result<Option<Replication>> {
         if let Some(explicit) = self.explicit()? {
             return Ok(Some(explicit));
@@ -108,14 +108,16 @@ impl ReplicationOptions {
 }
 
 fn replication(kind: Kind, replicas: &str) -> Result<Replication> {
-    let unfit = |why: &str| CliError::Argument(format!("Invalid replication {replicas}: {why}"));
+    let invalid = |why: &str| CliError::Argument(format!("Invalid replication {replicas}: {why}"));
     if kind != Kind::Ratis {
-        return Err(unfit("only RATIS with ONE or THREE replicas is served"));
+        return Err(invalid(
+            "only RATIS with ONE or THREE replicas is supported",
+        ));
     }
     let factor = match replicas.to_ascii_uppercase().as_str() {
         "ONE" | "1" => ReplicationFactor::One,
         "THREE" | "3" => ReplicationFactor::Three,
-        _ => return Err(unfit("RATIS has ONE or THREE replicas")),
+        _ => return Err(invalid("RATIS requires ONE or THREE replicas")),
     };
     Ok(Replication {
         r#type: ReplicationType::Ratis.into(),
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn replication_that_is_not_served_is_refused() {
+    fn unsupported_replication_is_rejected() {
         assert!(options(None, Some("TWO")).explicit().is_err());
         let config = Config::from_pairs([("ozone.replication.type", "STANDALONE")]).unwrap();
         let error = options(None, None).or_configured(&config).unwrap_err();

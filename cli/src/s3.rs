@@ -1,4 +1,4 @@
-//! `ozone s3`: the secrets with which users of S3 sign.
+//! `ozone s3`: manages the secrets that sign S3 requests.
 
 use std::io::{BufRead, Write};
 use std::process::ExitCode;
@@ -14,11 +14,11 @@ use crate::output::print_line;
 use crate::sh::{exit, missing};
 use crate::shell::Shell;
 
-/// What stands after `ozone s3`.
+/// The arguments of `ozone s3`.
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "ozone s3",
-    about = "Secrets of S3's users",
+    about = "Manage S3 secrets",
     disable_help_subcommand = true
 )]
 pub struct S3Args {
@@ -28,31 +28,31 @@ pub struct S3Args {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Command {
-    /// Make a secret for a user who has none, and show it this once
+    /// Create a secret for a user without one; it is shown only once
     #[command(name = "getsecret", visible_alias = "get-secret")]
     Get {
         #[command(flatten)]
         user: User,
         #[command(flatten)]
-        form: Form,
+        output: OutputFormat,
     },
-    /// Set a user's secret, in place of the one before
+    /// Set or replace a user's secret
     #[command(name = "setsecret", visible_alias = "set-secret")]
     Set {
         #[command(flatten)]
         user: User,
-        /// The secret, of at least 8 characters
+        /// The secret (at least 8 characters)
         #[arg(short, long = "secret", visible_alias = "secretKey")]
         secret: String,
         #[command(flatten)]
-        form: Form,
+        output: OutputFormat,
     },
-    /// Take a user's secret away
+    /// Revoke a user's secret
     #[command(name = "revokesecret", visible_alias = "revoke-secret")]
     Revoke {
         #[command(flatten)]
         user: User,
-        /// Do not ask whether it is meant
+        /// Do not ask for confirmation
         #[arg(short)]
         yes: bool,
     },
@@ -60,22 +60,22 @@ enum Command {
 
 #[derive(Debug, Clone, clap::Args)]
 struct User {
-    /// Whose; yours, unless said otherwise, which is for administrators
+    /// User name (default: the current user); only administrators may name another user
     #[arg(short, long)]
     user: Option<String>,
-    /// The OM service
+    /// OM service id
     #[arg(long = "om-service-id", value_name = "ID")]
     service: Option<String>,
 }
 
 #[derive(Debug, Clone, clap::Args)]
-struct Form {
-    /// Print commands that set the environment of AWS' tools
+struct OutputFormat {
+    /// Print shell commands that export the credentials for AWS tools
     #[arg(short, long)]
     export: bool,
 }
 
-/// Runs a command; ends as `ozone sh` does.
+/// Runs a command. Exit codes are the same as for `ozone sh`.
 pub fn run_s3(args: S3Args, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
     Box::pin(async move {
         let shell = Shell::new(config);
@@ -99,34 +99,34 @@ async fn run(args: S3Args, shell: &Shell<'_>) -> Result<()> {
         None => Address::parse("/")?,
     };
     let client = shell.client(&address).await?;
-    let whose = user.user.clone();
-    let whose = whose.unwrap_or_else(|| client.caller().user.clone());
+    let user_name = user.user.clone();
+    let user_name = user_name.unwrap_or_else(|| client.caller().user.clone());
     let objects = client.objects();
     match command {
-        Command::Get { form, .. } => {
-            let secret = objects.get_s3_secret(&whose).await?;
-            form.print(&whose, &secret).await
+        Command::Get { output, .. } => {
+            let secret = objects.get_s3_secret(&user_name).await?;
+            output.print(&user_name, &secret).await
         }
-        Command::Set { secret, form, .. } => {
-            objects.set_s3_secret(&whose, &secret).await?;
-            form.print(&whose, &secret).await
+        Command::Set { secret, output, .. } => {
+            objects.set_s3_secret(&user_name, &secret).await?;
+            output.print(&user_name, &secret).await
         }
         Command::Revoke { yes, .. } => {
-            if !yes && !confirmed(&whose).await? {
+            if !yes && !confirmed(&user_name).await? {
                 return print_line("Operation cancelled.").await;
             }
-            objects.revoke_s3_secret(&whose).await?;
+            objects.revoke_s3_secret(&user_name).await?;
             print_line("S3 secret revoked.").await
         }
     }
 }
 
-impl Form {
+impl OutputFormat {
     async fn print(&self, id: &str, secret: &str) -> Result<()> {
         let (first, second) = match self.export {
             true => (
-                format!("export AWS_ACCESS_KEY_ID='{id}'"),
-                format!("export AWS_SECRET_ACCESS_KEY='{secret}'"),
+                format!("export AWS_ACCESS_KEY_ID={}", shell_quote(id)),
+                format!("export AWS_SECRET_ACCESS_KEY={}", shell_quote(secret)),
             ),
             false => (format!("awsAccessKey={id}"), format!("awsSecret={secret}")),
         };
@@ -135,18 +135,23 @@ impl Form {
     }
 }
 
-/// Asks at the terminal, which blocks.
-async fn confirmed(whose: &str) -> Result<bool> {
-    let question = format!("Enter 'y' to confirm S3 secret revocation for '{whose}': ");
-    let asked = tokio::task::spawn_blocking(move || {
+/// Quotes `text` as one literal word for a POSIX shell.
+fn shell_quote(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Prompts for confirmation, on a blocking thread.
+async fn confirmed(user_name: &str) -> Result<bool> {
+    let prompt = format!("Enter 'y' to confirm S3 secret revocation for '{user_name}': ");
+    let confirmation = tokio::task::spawn_blocking(move || {
         let mut out = std::io::stdout();
-        write!(out, "{question}").and_then(|()| out.flush())?;
+        write!(out, "{prompt}").and_then(|()| out.flush())?;
         let mut line = String::new();
         std::io::stdin().lock().read_line(&mut line)?;
         Ok(line.trim().eq_ignore_ascii_case("y"))
     });
-    let asked = asked.await.map_err(|_| CliError::Panicked)?;
-    asked.map_err(CliError::Output)
+    let confirmation = confirmation.await.map_err(|_| CliError::Panicked)?;
+    confirmation.map_err(CliError::Output)
 }
 
 #[cfg(test)]
@@ -157,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ozones_spellings_are_understood() {
+    fn ozone_command_lines_are_accepted() {
         S3Args::command().debug_assert();
         for line in [
             "getsecret",
@@ -170,5 +175,11 @@ mod tests {
         ] {
             S3Args::try_parse_from(["ozone s3"].into_iter().chain(line.split(' '))).unwrap();
         }
+    }
+
+    #[test]
+    fn exported_values_are_quoted_for_the_shell() {
+        assert_eq!(shell_quote("bilbo"), "'bilbo'");
+        assert_eq!(shell_quote("a'; $(b)"), r"'a'\''; $(b)'");
     }
 }

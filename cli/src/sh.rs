@@ -1,4 +1,4 @@
-//! The command line of `ozone sh`, and how its commands end.
+//! The command line, error output and exit codes of `ozone sh`.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -15,7 +15,7 @@ use crate::shell::Shell;
 use crate::snapshot::SnapshotCommand;
 use crate::volume::VolumeCommand;
 
-/// What stands after `ozone sh`.
+/// The arguments of `ozone sh`.
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "ozone sh",
@@ -23,7 +23,7 @@ use crate::volume::VolumeCommand;
     disable_help_subcommand = true
 )]
 pub struct ShArgs {
-    /// Say all that is known of an error
+    /// Print full error details
     #[arg(long, global = true)]
     verbose: bool,
     #[command(subcommand)]
@@ -44,7 +44,7 @@ enum Noun {
         #[command(subcommand)]
         command: Option<BucketCommand>,
     },
-    /// Store, fetch, show, list, rename and delete keys
+    /// Upload, download, show, list, rename and delete keys
     #[command(disable_help_subcommand = true)]
     Key {
         #[command(subcommand)]
@@ -58,8 +58,8 @@ enum Noun {
     },
 }
 
-/// Runs a command: its output goes to stdout, what went wrong to stderr. Ends with 0, with 2 when
-/// the command line made no sense, or with 255 when the command failed.
+/// Runs a command. Prints its output to stdout and errors to stderr. The exit code is 0 on success, 2 for an invalid
+/// command line, and 255 if the command failed.
 pub fn run_sh(args: ShArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
     Box::pin(async move {
         let (shell, verbose) = (Shell::new(config), args.verbose);
@@ -70,23 +70,23 @@ pub fn run_sh(args: ShArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
         };
         let outcome = request::begin("sh", work).await;
         if let (Err(error), true) = (&outcome, verbose) {
-            complain(&error.details());
+            print_stderr(&error.details());
         }
         exit(outcome)
     })
 }
 
-/// Says on stderr what went wrong, and with which code the process ends.
+/// Prints the error, if any, to stderr and returns the exit code.
 pub(crate) fn exit(outcome: Result<()>) -> ExitCode {
     let Err(error) = outcome else {
         return ExitCode::SUCCESS;
     };
-    complain(&error.report());
+    print_stderr(&error.report());
     ExitCode::from(error.exit_code())
 }
 
-/// A line on stderr. Whoever closed stderr does not want to know.
-pub(crate) fn complain(line: &str) {
+/// Prints a line to stderr. Unlike `eprintln!`, ignores write errors.
+pub(crate) fn print_stderr(line: &str) {
     let _ = writeln!(std::io::stderr(), "{}", line.trim_end());
 }
 
@@ -112,7 +112,7 @@ async fn run(args: ShArgs, shell: &Shell<'_>) -> Result<()> {
     }
 }
 
-/// The refusal of a group that was given no command, with the commands that it has.
+/// Builds the error for a group without a subcommand, including the group's help text.
 pub(crate) fn missing<A: CommandFactory>(group: Option<&str>) -> CliError {
     let mut command = A::command();
     command.build();
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn ozones_spellings_are_understood() {
+    fn ozone_command_lines_are_accepted() {
         for line in [
             "volume create vol -u bilbo --space-quota 10GB --namespace-quota=5",
             "vol create vol --user=bilbo --quota 1TB",
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_command_line_ends_with_two() {
+    fn an_invalid_command_line_exits_with_2() {
         for line in [
             "volume create",
             "volume create vol --no-such-option",
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_of_replication_that_there_is_not_is_named_as_in_ozone() {
+    fn an_unknown_replication_type_gives_ozones_error() {
         for kind in ["STAND_ALONE", "CHAINED", "no-such-kind"] {
             let error = parse(&format!("key put vol/b/k file --type {kind}")).unwrap_err();
             let text = error.to_string();
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_group_without_a_command_says_what_there_is() {
+    async fn a_group_without_a_subcommand_lists_its_subcommands() {
         let config = Config::default();
         for (line, offered) in [("", "bucket"), ("volume", "create"), ("key", "rename")] {
             let error = run(parse(line).unwrap(), &Shell::new(&config))
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn arguments_are_checked_before_the_cluster_is_asked() {
+    async fn arguments_are_validated_before_connecting() {
         let config = Config::default();
         for (line, expected) in [
             ("volume info /", "Volume name is required"),

@@ -1,4 +1,4 @@
-//! What a command runs in: the configuration, and the cluster once an address names it.
+//! A command's configuration and its lazily opened cluster connection.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use tokio::sync::OnceCell;
 use crate::address::Address;
 use crate::error::Result;
 
-/// How long somebody at a terminal waits for an OM that cannot be reached.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for an unreachable OM. Short, because the shell is interactive.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Refuses OMs of which none has an address, at once: no waiting helps against a mistyped name.
+/// Fails immediately if no OM host name resolves: retrying cannot fix a mistyped name.
 async fn check_hosts(servers: &[String]) -> Result<()> {
     let mut reason = String::new();
     for server in servers {
@@ -25,15 +25,15 @@ async fn check_hosts(servers: &[String]) -> Result<()> {
     Err(ClientError::NoOm { servers, reason }.into())
 }
 
-/// A connection to the cluster that the configuration names, given up soon when nobody answers.
+/// Connects to the configured cluster, allowing [`CONNECT_TIMEOUT`] for the first reply.
 pub(crate) async fn connect(config: &Config) -> Result<Client> {
     let mut config = ClientConfig::from_config(config)?;
-    config.first_deadline = PATIENCE;
+    config.first_deadline = CONNECT_TIMEOUT;
     check_hosts(&config.om).await?;
     Ok(Client::connect(config).await?)
 }
 
-/// The surroundings of one command, which works with one cluster.
+/// The context of one command. A command uses a single cluster.
 #[derive(Debug)]
 pub(crate) struct Shell<'a> {
     config: &'a Config,
@@ -52,13 +52,13 @@ impl<'a> Shell<'a> {
         self.config
     }
 
-    /// The cluster of the command's address; connected when first asked for.
+    /// Returns the client. The first call connects to the cluster in `address`.
     pub(crate) async fn client(&self, address: &Address) -> Result<&Client> {
         let connect = || async { connect(&address.apply_to(self.config)?).await };
         self.client.get_or_try_init(connect).await
     }
 
-    /// Leaves the cluster.
+    /// Closes the client, if it was connected.
     pub(crate) async fn close(&self) {
         if let Some(client) = self.client.get() {
             client.close().await;

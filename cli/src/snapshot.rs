@@ -14,7 +14,7 @@ use crate::output::{Listing, print_json, print_line};
 use crate::page::ListOptions;
 use crate::shell::Shell;
 
-/// What there is to do with snapshots.
+/// Snapshot commands.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum SnapshotCommand {
     /// Take a snapshot of a bucket
@@ -26,17 +26,17 @@ pub(crate) enum SnapshotCommand {
     Info(Named),
     /// Delete a snapshot
     Delete(Named),
-    /// Give a snapshot another name
+    /// Rename a snapshot
     Rename(Rename),
-    /// Show what has changed between two snapshots
+    /// Show the changes between two snapshots
     #[command(visible_alias = "snapshotDiff")]
     Diff(Diff),
-    /// List the differences that were asked for, as JSON
+    /// List snapshot diff jobs as JSON
     #[command(name = "listDiff", aliases = ["listDiffJob", "lsDiff", "lsDiffJob"])]
     ListDiff(ListDiff),
 }
 
-/// The bucket whose snapshots are meant.
+/// The bucket that holds the snapshots.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Target {
     /// [o3://HOST[:PORT]/]VOLUME/BUCKET
@@ -48,13 +48,13 @@ pub(crate) struct Target {
 pub(crate) struct Create {
     #[command(flatten)]
     target: Target,
-    /// Its name; one made of the time, unless said otherwise
+    /// Snapshot name (default: generated from the current time)
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// Do not have mounts send what they hold back: it may be missing in the snapshot
+    /// Do not flush the changes buffered by mounts; the snapshot may miss them
     #[arg(long)]
     no_flush: bool,
-    /// Say what was done
+    /// Print the name and path of the new snapshot
     #[arg(long)]
     verbose: bool,
 }
@@ -71,7 +71,7 @@ pub(crate) struct List {
 pub(crate) struct Named {
     #[command(flatten)]
     target: Target,
-    /// The snapshot
+    /// Snapshot name
     #[arg(value_name = "NAME")]
     name: String,
 }
@@ -80,10 +80,10 @@ pub(crate) struct Named {
 pub(crate) struct Rename {
     #[command(flatten)]
     target: Target,
-    /// The snapshot
+    /// Current snapshot name
     #[arg(value_name = "OLD")]
     old: String,
-    /// Its name from now on
+    /// New snapshot name
     #[arg(value_name = "NEW")]
     new: String,
 }
@@ -116,17 +116,17 @@ fn bucket_of(address: &Address) -> Result<BucketName<'_>> {
 impl Create {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
         let address = self.target.address()?;
-        let of = bucket_of(&address)?;
+        let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
         let new = NewSnapshot {
             name: self.name.as_deref().unwrap_or_default(),
             no_flush: self.no_flush,
         };
-        let made = objects.create_snapshot(of, new).await?;
+        let created = objects.create_snapshot(bucket, new).await?;
         if !self.verbose {
             return Ok(());
         }
-        let (name, path) = (made.name(), made.snapshot_path());
+        let (name, path) = (created.name(), created.snapshot_path());
         print_line(&format!("Created snapshot '{name}' under '{path}'.")).await
     }
 }
@@ -134,13 +134,13 @@ impl Create {
 impl List {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
         let address = self.target.address()?;
-        let of = bucket_of(&address)?;
+        let bucket = bucket_of(&address)?;
         let mut pages = self.options.pages()?;
         let objects = shell.client(&address).await?.objects();
         let mut listing = Listing::default();
         while let Some(page) = pages.next() {
-            let snapshots = objects.list_snapshots(of, &page).await?;
-            pages.took(snapshots.len(), snapshots.last().map(|last| last.name()));
+            let snapshots = objects.list_snapshots(bucket, &page).await?;
+            pages.advance(snapshots.len(), snapshots.last().map(|last| last.name()));
             listing
                 .print(snapshots.into_iter().map(SnapshotView::from))
                 .await?;
@@ -152,25 +152,27 @@ impl List {
 impl Named {
     async fn info(self, shell: &Shell<'_>) -> Result<()> {
         let address = self.target.address()?;
-        let of = bucket_of(&address)?;
+        let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
-        let info = objects.info_snapshot(of, &self.name).await?;
+        let info = objects.info_snapshot(bucket, &self.name).await?;
         print_json(&SnapshotView::from(info)).await
     }
 
     async fn delete(self, shell: &Shell<'_>) -> Result<()> {
         let address = self.target.address()?;
-        let of = bucket_of(&address)?;
+        let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
-        Ok(objects.delete_snapshot(of, &self.name).await?)
+        Ok(objects.delete_snapshot(bucket, &self.name).await?)
     }
 }
 
 impl Rename {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
         let address = self.target.address()?;
-        let of = bucket_of(&address)?;
+        let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
-        Ok(objects.rename_snapshot(of, &self.old, &self.new).await?)
+        Ok(objects
+            .rename_snapshot(bucket, &self.old, &self.new)
+            .await?)
     }
 }

@@ -1,4 +1,4 @@
-//! Wrong values of options end as every other wrong command line does: with the usage.
+//! Adds the usage to errors about invalid option values, as clap does for other command line errors.
 
 use std::ffi::OsStr;
 
@@ -6,7 +6,7 @@ use clap::builder::{PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command, Error};
 
-/// Parses as `P` does, and adds the command's usage to what it refuses.
+/// Wraps the parser `P` and adds the command's usage to its errors.
 #[derive(Debug, Clone)]
 pub(crate) struct WithUsage<P>(pub(crate) P);
 

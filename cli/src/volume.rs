@@ -14,7 +14,7 @@ use crate::quota::QuotaOptions;
 use crate::recursive::{RecursiveOptions, empty_volume};
 use crate::shell::Shell;
 
-/// What there is to do with volumes.
+/// Volume commands.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum VolumeCommand {
     /// Create a volume
@@ -36,7 +36,6 @@ pub(crate) struct Delete {
     options: RecursiveOptions,
 }
 
-/// A volume.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Target {
     /// [o3://HOST[:PORT]/]VOLUME
@@ -48,7 +47,7 @@ pub(crate) struct Target {
 pub(crate) struct Create {
     #[command(flatten)]
     target: Target,
-    /// The user who is to own it; you, unless said otherwise
+    /// Owner of the volume (default: the current user)
     #[arg(short, long)]
     user: Option<String>,
     #[command(flatten)]
@@ -111,7 +110,7 @@ impl Delete {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
         let address = Address::parse(&self.target.uri)?;
         let volume = address.volume()?;
-        let Some(recursive) = self.options.decide("volume").await? else {
+        let Some(recursive) = self.options.confirm("volume").await? else {
             return Ok(());
         };
         let objects = shell.client(&address).await?.objects();
@@ -137,7 +136,7 @@ impl List {
         let mut listing = Listing::default();
         while let Some(page) = pages.next() {
             let volumes = client.objects().list_volumes(owner, &page).await?;
-            pages.took(volumes.len(), volumes.last().map(|v| v.volume.as_str()));
+            pages.advance(volumes.len(), volumes.last().map(|v| v.volume.as_str()));
             listing
                 .print(volumes.into_iter().map(VolumeView::from))
                 .await?;
@@ -217,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn no_quota_is_minus_one_however_it_is_sent() {
+    fn an_unsigned_unlimited_quota_prints_as_minus_one() {
         let info = VolumeInfo {
             quota_in_bytes: Some(u64::MAX),
             ..Default::default()

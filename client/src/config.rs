@@ -1,4 +1,4 @@
-//! What a client has to know before its first call.
+//! Client configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,66 +13,65 @@ use ozone_security::settings::client_identity;
 
 use crate::{ClientError, Result};
 
-/// What a block may grow to, as a multiple of the size for which it is allocated.
-const GROWTH: u64 = 4;
+/// Maximum block length, as a multiple of the allocated size.
+const MAX_BLOCK_GROWTH: u64 = 4;
 
-/// Addresses, identity, sizes and patience of a client.
+/// Addresses, identity, sizes and timeouts of a client.
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
-    /// The OMs, `host:port` each; any of them may lead.
+    /// `host:port` of each OM. Any of them may be the leader.
     pub om: Vec<String>,
-    /// On whose behalf calls are made, unless one says otherwise.
+    /// The default caller of requests.
     pub caller: Caller,
-    /// A flush of up to this many bytes rides in the OM's log.
+    /// A flush of up to this many bytes is stored as inline data in the OM.
     pub inline_limit: usize,
-    /// Bytes for which a block has to find room.
+    /// Free space that the allocation of a block requires, in bytes.
     pub block_size: u64,
-    /// Bytes of a full block: what is written in one go stays together, as far as this.
-    pub longest_block: u64,
-    /// Most bytes in one chunk.
+    /// Maximum block length in bytes. A sequential write stays in one block up to this length.
+    pub max_block_size: u64,
+    /// Maximum chunk length in bytes.
     pub chunk_size: usize,
     /// Bytes that one checksum covers.
     pub bytes_per_checksum: u32,
-    /// Bytes of one writer that may be on their way or not yet proven durable.
+    /// Maximum bytes per writer that are not durable yet. Above this limit, writes wait (backpressure).
     pub write_window: usize,
-    /// Most bytes that one reader fetches ahead.
+    /// Maximum bytes that one reader prefetches.
     pub read_ahead: usize,
-    /// How long an OM call is tried, over all OMs.
+    /// Total time for an OM call, including retries and failover.
     pub om_deadline: Duration,
-    /// How long the first call is tried when no OM is reached at all. A person waits for less than a
-    /// mount does.
+    /// Total time for a call as long as no OM has ever replied. Interactive commands set a shorter one than a mount.
     pub first_deadline: Duration,
-    /// How long a connection may take.
+    /// Timeout for establishing a connection.
     pub connect_timeout: Duration,
-    /// How long a replica may take to answer a read.
+    /// Timeout for a read from one replica.
     pub read_timeout: Duration,
-    /// After this long without an answer a second replica is asked as well.
+    /// Delay after which a read is also sent to the next replica.
     pub hedge_after: Duration,
-    /// How long a datanode may take to acknowledge written data.
+    /// Timeout for a datanode to acknowledge a write.
     pub write_timeout: Duration,
-    /// How often, in a row and without progress, lost data is written again before a flush fails.
+    /// Maximum consecutive retries without progress before a flush fails.
     pub write_attempts: u32,
-    /// How long a datanode that failed is asked last.
-    pub avoid_failed_for: Duration,
-    /// How servers are reached.
+    /// Time that a failed datanode, pipeline or container stays on the exclude list.
+    pub exclude_ttl: Duration,
+    /// Opens connections to servers.
     pub net: Arc<dyn Net>,
-    /// How this client proves who it is, and servers who they are.
+    /// Credentials for mutual authentication with servers.
     pub identity: ClientIdentity,
-    /// The clock for pauses between attempts.
+    /// The clock for retry backoff.
     pub clock: Arc<dyn Clock>,
-    /// Where ids and jitter come from.
+    /// Source of ids and jitter.
     pub rng: Arc<dyn Rng>,
 }
 
 impl ClientConfig {
-    /// The defaults, for the user of this process.
+    /// Returns the defaults, with the user of this process as the caller.
     pub fn new(om: Vec<String>) -> Self {
         Self {
             om,
             caller: Caller::of_process(),
             inline_limit: 16 << 10,
             block_size: 256 << 20,
-            longest_block: GROWTH * (256 << 20),
+            max_block_size: MAX_BLOCK_GROWTH * (256 << 20),
             chunk_size: 4 << 20,
             bytes_per_checksum: 16 << 10,
             write_window: 32 << 20,
@@ -84,7 +83,7 @@ impl ClientConfig {
             hedge_after: Duration::from_millis(500),
             write_timeout: Duration::from_secs(30),
             write_attempts: 8,
-            avoid_failed_for: Duration::from_secs(30),
+            exclude_ttl: Duration::from_secs(30),
             net: TcpNet::shared(),
             identity: ClientIdentity::Plaintext,
             clock: Arc::new(SystemClock::new()),
@@ -92,13 +91,12 @@ impl ClientConfig {
         }
     }
 
-    /// What the configuration says, over the defaults. With security on it names the file that proves
-    /// who this client is, which is read here.
+    /// Applies `config` to the defaults. With security enabled, this reads the client's identity file.
     pub fn from_config(config: &Config) -> Result<Self> {
         let om = om_nodes(config)?;
         let mut client = Self::new(om.iter().map(|node| node.address.to_string()).collect());
         client.block_size = config.get_size("ozone.scm.block.size")?;
-        client.longest_block = GROWTH.saturating_mul(client.block_size);
+        client.max_block_size = MAX_BLOCK_GROWTH.saturating_mul(client.block_size);
         client.chunk_size = as_usize(config.get_size("ozone.scm.chunk.size")?);
         let window = config.get_size("ozone.client.bytes.per.checksum")?;
         client.bytes_per_checksum = u32::try_from(window).unwrap_or(u32::MAX);
@@ -121,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_om_of_the_service_is_known() {
+    fn config_lists_every_om_of_the_service() {
         let config = Config::from_pairs([
             ("ozone.om.service.ids", "s1"),
             ("ozone.om.nodes.s1", "om1,om2"),

@@ -1,7 +1,6 @@
-//! The one table from this system's errors to POSIX error numbers.
+//! The single mapping from client errors to POSIX error numbers.
 //!
-//! Both matches are exhaustive: a code that is added to the protocol does not compile until it has
-//! an errno here.
+//! The matches are exhaustive, so a new protocol code does not compile until it has an errno here.
 
 use ozone_proto::hdds::datanode::Result as NodeResult;
 use ozone_proto::om::Status;
@@ -19,7 +18,7 @@ impl ClientError {
             Self::Config(_) => libc::EINVAL,
             Self::Unavailable { .. }
             | Self::ChecksumMismatch { .. }
-            | Self::Behind { .. }
+            | Self::ReplicasLagging { .. }
             | Self::SessionExpired
             | Self::Unknown { .. }
             | Self::Protocol { .. }
@@ -81,6 +80,7 @@ pub fn of_status(status: Status) -> i32 {
         | S::OmNotInitialized => libc::EAGAIN,
         S::Timeout => libc::ETIMEDOUT,
         S::SessionExpired
+        | S::Fenced
         | S::InternalError
         | S::KeyAllocationError
         | S::KeyDeletionError
@@ -122,7 +122,7 @@ pub fn of_result(result: NodeResult) -> i32 {
         | R::ContainerIdMismatch
         | R::PipelineNotLeader
         | R::PipelineNotFound
-        | R::LogNotRead => libc::EIO,
+        | R::LogNotReplayed => libc::EIO,
     }
 }
 
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_programs_look_for_is_what_they_get() {
+    fn statuses_map_to_posix_errnos() {
         let cases = [
             (Status::FileNotFound, libc::ENOENT),
             (Status::DirectoryAlreadyExists, libc::EEXIST),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_too_long_says_so() {
+    fn an_overlong_name_maps_to_enametoolong() {
         let long = "x".repeat(256);
         let error = ozone_common::names::validate_key_component(&long).unwrap_err();
         assert_eq!(ClientError::from(error).errno(), libc::ENAMETOOLONG);

@@ -1,76 +1,75 @@
-//! What can go wrong between a face and the cluster, typed so that each face can say it in its own
-//! words: an errno, an S3 code, a line on a terminal.
+//! Typed client errors, which each interface translates to an errno, an S3 error code or a message.
 
 use ozone_common::config::ConfigError;
 use ozone_common::names::NameError;
 use ozone_proto::hdds::datanode;
 use ozone_proto::om::Status;
 
-/// A call that did not end well.
+/// The error of a client call.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ClientError {
-    /// The OM refused.
+    /// The OM rejected the request.
     #[error("{message}")]
     Om {
-        /// Why, as a code.
+        /// The status code.
         status: Status,
-        /// Why, in the OM's words; the name of the code when it had none.
+        /// The OM's message, or the name of the status if it sent none.
         message: String,
     },
-    /// A datanode refused.
+    /// A datanode rejected the request.
     #[error("datanode {node}: {}: {message}", result.as_str_name())]
     Datanode {
-        /// Why, as a code.
+        /// The result code.
         result: datanode::Result,
-        /// Why, in the datanode's words.
+        /// The datanode's message.
         message: String,
-        /// Its address.
+        /// The datanode's address.
         node: String,
     },
-    /// Nobody who could answer was reached.
+    /// A server or resource is unavailable.
     #[error("{what} unavailable: {reason}")]
     Unavailable {
-        /// Whom or what the call was for.
+        /// The server or resource.
         what: String,
         /// The last failure seen.
         reason: String,
     },
-    /// No OM was reached.
+    /// No OM is reachable.
     #[error(
-        "no OM answers at {} (ozone.om.address): {reason}: is it running there?", servers.join(", ")
+        "cannot reach an OM at {} (ozone.om.address): {reason}; check that it is running", servers.join(", ")
     )]
     NoOm {
-        /// Where it was looked for.
+        /// The addresses that were tried.
         servers: Vec<String>,
         /// The last failure seen.
         reason: String,
     },
-    /// No answer in time.
-    #[error("{what}: no answer within {after_ms} ms: {reason}")]
+    /// A request timed out.
+    #[error("{what}: timed out after {after_ms} ms: {reason}")]
     Timeout {
-        /// What was asked.
+        /// The server that did not reply.
         what: String,
-        /// How long it was waited for, in milliseconds.
+        /// The timeout in milliseconds.
         after_ms: u64,
         /// The last failure seen while waiting.
         reason: String,
     },
-    /// Every replica gave data that is not what was written.
-    #[error("block {block}: no replica has the bytes that were written ({})", replicas.join(", "))]
+    /// All replicas failed, at least one with corrupt data.
+    #[error("block {block}: no replica passed checksum verification ({})", replicas.join(", "))]
     ChecksumMismatch {
         /// `container:local`.
         block: String,
-        /// What each replica answered.
+        /// The error of each replica.
         replicas: Vec<String>,
     },
-    /// No replica has what was committed, though some may get it from their pipeline.
-    #[error("block {block}: no replica has what was committed ({})", replicas.join(", "))]
-    Behind {
+    /// No replica can serve the committed data yet, but at least one may catch up.
+    #[error("block {block}: no replica has the committed data yet ({})", replicas.join(", "))]
+    ReplicasLagging {
         /// `container:local`.
         block: String,
-        /// What each replica answered.
+        /// The error of each replica.
         replicas: Vec<String>,
-        /// One of them is reading its log again.
+        /// Whether a replica is replaying its Raft log.
         replaying: bool,
     },
     /// The OM may have received a change, and did not reply.
@@ -79,15 +78,15 @@ pub enum ClientError {
         /// The last failure.
         reason: String,
     },
-    /// The session ended, or could not be renewed in time; what depended on it is gone.
+    /// The session was closed or not renewed in time. Its state at the OM is lost.
     #[error("the session with the OM expired")]
     SessionExpired,
-    /// An answer that the protocol does not allow.
-    #[error("{from} broke the protocol: {what}")]
+    /// A response violates the protocol.
+    #[error("invalid response from {from}: {what}")]
     Protocol {
-        /// Who answered.
+        /// The sender of the response.
         from: String,
-        /// What was wrong with the answer.
+        /// The violation.
         what: String,
     },
     /// Reading the caller's own data failed.
@@ -96,19 +95,19 @@ pub enum ClientError {
         /// The error of the source.
         reason: String,
     },
-    /// A name that breaks a rule.
+    /// An invalid name.
     #[error(transparent)]
     Names(#[from] NameError),
-    /// A configuration that cannot be used.
+    /// An invalid configuration.
     #[error("{0}")]
     Config(String),
 }
 
-/// What calls of this crate give.
+/// The result of a client call.
 pub type Result<T, E = ClientError> = std::result::Result<T, E>;
 
 impl ClientError {
-    /// The OM's code, if it was the OM that refused.
+    /// Returns the status if the OM rejected the request.
     pub fn om_status(&self) -> Option<Status> {
         match self {
             Self::Om { status, .. } => Some(*status),
@@ -116,7 +115,7 @@ impl ClientError {
         }
     }
 
-    /// Whether nothing has the name that was asked for.
+    /// Whether the error maps to `ENOENT`.
     pub fn is_not_found(&self) -> bool {
         self.errno() == libc::ENOENT
     }

@@ -1,8 +1,7 @@
-//! The cluster as its users reach it: namespace calls to the OM, block data to and from datanodes.
+//! The client library: namespace calls to the OM, and block data to and from datanodes.
 //!
-//! Everything that faces applications (mount, shell, gateways) goes through a [`Client`]. It finds
-//! the OM's leader and follows it, repeats calls whose answers were lost without repeating their
-//! effect, and verifies every byte that it reads.
+//! The mount, the shell and the gateways all use a [`Client`]. It follows the OM leader, retries calls idempotently,
+//! and verifies every byte that it reads.
 
 pub mod config;
 pub mod data;
@@ -12,7 +11,6 @@ pub mod namespace;
 pub mod objects;
 pub mod ofs;
 mod om;
-mod request;
 pub mod session;
 
 use std::sync::Arc;
@@ -23,16 +21,19 @@ use ozone_rpc::channel::Channels;
 use tokio::sync::Mutex;
 
 pub use config::ClientConfig;
-pub use data::{Data, FileReader, FileWriter, LENT_FROM, Lending, LentFile};
+pub use data::{Data, FileReader, FileWriter, MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile};
 pub use error::{ClientError, Result};
 pub use namespace::Namespace;
 pub use objects::Objects;
 pub use ofs::Ofs;
-/// The messages of the namespace, as [`Namespace`] takes and gives them.
+/// The request and response types of [`Namespace`].
 pub use ozone_proto::namespace as proto;
+
+/// POSIX ACLs of inodes.
+pub use ozone_proto::acl;
 pub use session::Session;
 
-/// The messages that volumes, buckets and keys are described by.
+/// The protocol types for volumes, buckets and keys.
 pub mod wire {
     pub use ozone_proto::{hdds, om};
 }
@@ -47,15 +48,15 @@ pub struct Client {
     session: OwnSession,
 }
 
-/// The session that a client opens for itself when it first needs one, or when the last has expired.
+/// The client's own session. It is opened on first use and replaced after it expires.
 pub(crate) type OwnSession = Arc<Mutex<Option<Arc<Session>>>>;
 
 impl Client {
-    /// Connects to a cluster: an OM has to answer.
+    /// Connects to a cluster. Fails unless an OM replies.
     pub fn connect(config: ClientConfig) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let channels = Channels::new(config.net.clone(), config.identity.clone());
-            let channels = Arc::new(channels.with_connect_limit(config.connect_timeout));
+            let channels = Arc::new(channels.with_connect_timeout(config.connect_timeout));
             let namespace = Namespace::new(om::OmClient::new(&config, channels.clone())?);
             let data = Data::new(namespace.clone(), config.clone(), channels);
             let client = Self::assemble(Arc::new(config), namespace, data, OwnSession::default());
@@ -64,7 +65,7 @@ impl Client {
         })
     }
 
-    /// The same cluster for another caller.
+    /// Returns a client for another caller that shares the connections and the session.
     pub fn as_caller(&self, caller: Caller) -> Self {
         let namespace = self.namespace.for_caller(&caller);
         let data = self.data.with(namespace.clone());
@@ -92,12 +93,12 @@ impl Client {
         }
     }
 
-    /// What the client was made with; the caller there is the one of `connect`.
+    /// Returns the configuration passed to `connect`, including its original caller.
     pub fn config(&self) -> &ClientConfig {
         &self.config
     }
 
-    /// On whose behalf calls are made.
+    /// Returns the caller on whose behalf requests are sent.
     pub fn caller(&self) -> &Caller {
         self.namespace.om().caller()
     }
@@ -112,18 +113,31 @@ impl Client {
         &self.objects
     }
 
-    /// Bytes.
+    /// Readers and writers of file data.
     pub fn data(&self) -> &Data {
         &self.data
     }
 
-    /// The session of this client and its clones, opened when first asked for and when it expired. A mount opens one of
-    /// its own.
+    /// Sends a request that has no typed method to the OM's leader, with the usual failover and retries.
+    /// `extract` unwraps the expected reply. Any other reply is a [`ClientError::Protocol`].
+    pub async fn call_om<T>(
+        &self,
+        request: wire::om::om_request::Body,
+        extract: impl FnOnce(wire::om::om_response::Body) -> Option<T>,
+    ) -> Result<T> {
+        let reply = self.namespace.om().call(request).await?;
+        reply
+            .and_then(extract)
+            .ok_or_else(|| ClientError::protocol("OM", "the reply does not match the request"))
+    }
+
+    /// Returns the session of this client and its clones, and opens one if there is none or it has expired. A mount
+    /// opens a separate session.
     pub fn session(&self) -> BoxFuture<'_, Result<Arc<Session>>> {
         Box::pin(async move { own_session(&self.session, &self.namespace).await })
     }
 
-    /// Gives up the client's own session, if it has one.
+    /// Closes the client's own session, if it has one.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Some(session) = self.session.lock().await.take() {

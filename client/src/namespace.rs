@@ -1,7 +1,7 @@
-//! The namespace by id: one method for each message of `namespace.proto`, nothing added.
+//! The inode interface: one thin method for each request of `namespace.proto`.
 //!
-//! Places are (directory, name, object id): the OM finds an inode by its place and proves by the id
-//! that it is still the same, else it answers `STALE`.
+//! A request identifies an inode by directory, name and object id. The OM looks up the name and checks the id. It
+//! returns `STALE` if it cannot find that inode.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,8 +13,11 @@ use ozone_proto::namespace::{
     CommitRequest, CreateRequest, CreateResponse, DirRef, GetAttrRequest, GetExtentsRequest,
     GetExtentsResponse, Inode, InodeRef, LinkRequest, LinkResponse, LookupRequest, OpenRequest,
     ReadDirRequest, ReleaseBlocksRequest, ReleaseRequest, RenameRequest, RenameResponse,
-    ReserveIdsRequest, SetAttrRequest, StatFsRequest, StatFsResponse, UnlinkRequest,
-    UnlinkResponse,
+    ReserveIdsRequest, ReturnDelegationRequest, SetAttrRequest, StatFsRequest, StatFsResponse,
+    UnlinkRequest, UnlinkResponse,
+};
+use ozone_proto::namespace::{
+    DelegateLocksRequest, LockResponse, QueryLockRequest, SetLocksRequest,
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
@@ -37,26 +40,26 @@ pub struct Namespace {
     om: OmClient,
 }
 
-/// What is under a name.
+/// The result of [`Namespace::find`].
 #[derive(Debug, Clone)]
-pub enum Found {
-    /// An inode.
+pub enum LookupResult {
+    /// The name exists.
     Inode(Box<Inode>),
-    /// Nothing.
-    Nothing {
-        /// Whether the session may believe it.
+    /// The name does not exist.
+    Absent {
+        /// Whether the session may cache the negative entry.
         leased: bool,
     },
 }
 
-/// Sends a request and takes the answer out of the envelope of the same name.
-macro_rules! ask {
+/// Sends a request and extracts the response variant of the same name.
+macro_rules! call {
     ($om:expr, $variant:ident, $request:expr) => {
         match $om.call(Request::$variant($request)).await? {
-            Some(Response::$variant(answer)) => Ok(answer),
+            Some(Response::$variant(response)) => Ok(response),
             _ => Err(ClientError::protocol(
                 "OM",
-                concat!("no answer to ", stringify!($variant)),
+                concat!("missing response body for ", stringify!($variant)),
             )),
         }
     };
@@ -67,13 +70,13 @@ impl Namespace {
         Self { om }
     }
 
-    /// The same namespace for another caller.
+    /// Returns a handle for another caller.
     pub fn for_caller(&self, caller: &Caller) -> Self {
         Self::new(self.om.for_caller(caller))
     }
 
-    /// The same namespace, asked in the name of the session whose number is in `session` at the time of
-    /// each call: it may believe answers that are marked as leased while it renews its leases.
+    /// Returns a handle whose calls carry the current value of `session`. That session may cache responses marked as
+    /// leased for as long as it renews its leases.
     pub fn for_session(&self, session: Arc<AtomicU64>) -> Self {
         Self::new(self.om.for_session(session))
     }
@@ -82,17 +85,43 @@ impl Namespace {
         &self.om
     }
 
-    /// What has this name.
+    /// Replaces the locks of a session on a file. A conflict is an outcome, not an error.
+    pub async fn set_locks(&self, request: SetLocksRequest) -> Result<LockResponse> {
+        call!(self.om, SetLocks, request)
+    }
+
+    /// Tests or waits for a lock without taking it.
+    pub async fn query_lock(&self, request: QueryLockRequest) -> Result<LockResponse> {
+        call!(self.om, QueryLock, request)
+    }
+
+    /// Takes (`hold`) or returns the right to grant the locks of a bucket in memory.
+    pub async fn delegate_locks(
+        &self,
+        session: u64,
+        bucket_id: u64,
+        hold: bool,
+    ) -> Result<LockResponse> {
+        let request = DelegateLocksRequest {
+            session,
+            bucket_id,
+            acquire: hold,
+            contended: false,
+        };
+        call!(self.om, DelegateLocks, request)
+    }
+
+    /// Looks up a name in a directory.
     pub async fn lookup(&self, dir: DirRef, name: &[u8]) -> Result<Inode> {
         let request = LookupRequest {
             dir: Some(dir),
             name: name.to_vec().into(),
             ..Default::default()
         };
-        whole(ask!(self.om, Lookup, request)?.inode)
+        complete_inode(call!(self.om, Lookup, request)?.inode)
     }
 
-    /// As [`lookup`](Self::lookup), but a bucket link is answered as the bucket that it leads to, at its place.
+    /// Like [`lookup`](Self::lookup), but follows a bucket link and returns the source bucket with its own location.
     pub async fn lookup_bucket(&self, dir: DirRef, name: &[u8]) -> Result<Inode> {
         let request = LookupRequest {
             dir: Some(dir),
@@ -100,33 +129,40 @@ impl Namespace {
             follow: true,
             ..Default::default()
         };
-        whole(ask!(self.om, Lookup, request)?.inode)
+        complete_inode(call!(self.om, Lookup, request)?.inode)
     }
 
-    /// As [`lookup`](Self::lookup), but that nothing has the name is an answer, which may be leased.
-    pub async fn find(&self, dir: DirRef, name: &[u8]) -> Result<Found> {
+    /// Like [`lookup`](Self::lookup), but a missing name is a result that may be leased, not an error.
+    pub async fn find(&self, dir: DirRef, name: &[u8]) -> Result<LookupResult> {
         let request = LookupRequest {
             dir: Some(dir),
             name: name.to_vec().into(),
             absent_ok: true,
             follow: false,
         };
-        let answer = ask!(self.om, Lookup, request)?;
-        match answer.inode {
-            None => Ok(Found::Nothing {
-                leased: answer.absence_leased,
+        let response = call!(self.om, Lookup, request)?;
+        match response.inode {
+            None => Ok(LookupResult::Absent {
+                leased: response.absence_leased,
             }),
-            inode => Ok(Found::Inode(Box::new(whole(inode)?))),
+            inode => Ok(LookupResult::Inode(Box::new(complete_inode(inode)?))),
         }
     }
 
-    /// The attributes of an inode.
+    /// Returns the attributes of an inode.
     pub async fn get_attr(&self, inode: InodeRef) -> Result<Inode> {
         let request = GetAttrRequest { r#ref: Some(inode) };
-        whole(ask!(self.om, GetAttr, request)?.inode)
+        complete_inode(call!(self.om, GetAttr, request)?.inode)
     }
 
-    /// Up to `limit` entries after the name `after`, in order of names, and whether there are more.
+    /// Returns the current location of an inode. Fails with `STALE` if it has no name.
+    pub async fn locate(&self, object_id: u64) -> Result<InodeRef> {
+        let request = ozone_proto::namespace::LocateRequest { object_id };
+        let location = call!(self.om, Locate, request)?.r#ref;
+        location.ok_or_else(|| ClientError::protocol("OM", "Locate response has no location"))
+    }
+
+    /// Returns up to `limit` entries after the name `after`, sorted by name, and whether more follow.
     pub async fn read_dir(
         &self,
         dir: DirRef,
@@ -138,12 +174,12 @@ impl Namespace {
             after: after.to_vec().into(),
             limit,
         };
-        let answer = ask!(self.om, ReadDir, request)?;
-        Ok((answer.entries, answer.more))
+        let response = call!(self.om, ReadDir, request)?;
+        Ok((response.entries, response.more))
     }
 
-    /// Up to `limit` extents that cover the file from `offset` for `length` bytes (0: to its end),
-    /// with the places of their blocks.
+    /// Returns up to `limit` extents for `length` bytes at `offset`, with their block locations. A length of 0 means
+    /// the rest of the file.
     pub async fn get_extents(
         &self,
         inode: InodeRef,
@@ -161,102 +197,115 @@ impl Namespace {
         self.extents(request).await
     }
 
-    /// A piece of a file's map.
+    /// Returns a page of a file's extent map.
     pub(crate) async fn extents(&self, request: GetExtentsRequest) -> Result<GetExtentsResponse> {
-        ask!(self.om, GetExtents, request)
+        call!(self.om, GetExtents, request)
     }
 
-    /// Tells that the session has the inode open; its attributes as of now.
+    /// Registers the inode as open in the session, and returns its current attributes.
     pub async fn open(&self, inode: InodeRef, session: u64, write: bool) -> Result<Inode> {
         let request = OpenRequest {
             r#ref: Some(inode),
             session,
             write,
         };
-        whole(ask!(self.om, Open, request)?.inode)
+        complete_inode(call!(self.om, Open, request)?.inode)
     }
 
-    /// Tells that the session has closed these inodes.
+    /// Reports that the session has closed these inodes.
     pub async fn release(&self, session: u64, object_ids: Vec<u64>) -> Result<()> {
         let request = ReleaseRequest {
             session,
             object_ids,
         };
-        ask!(self.om, Release, request).map(drop)
+        call!(self.om, Release, request).map(drop)
     }
 
-    /// Sizes of the filesystem that `dir` is in.
+    /// Returns the recalled write delegation with this `number` to the OM.
+    pub async fn return_delegation(&self, session: u64, object_id: u64, number: u64) -> Result<()> {
+        let request = ReturnDelegationRequest {
+            session,
+            object_id,
+            delegation: number,
+        };
+        call!(self.om, ReturnDelegation, request).map(drop)
+    }
+
+    /// Returns the capacity and usage of the filesystem that contains `dir`.
     pub async fn stat_fs(&self, dir: DirRef) -> Result<StatFsResponse> {
-        ask!(self.om, StatFs, StatFsRequest { dir: Some(dir) })
+        call!(self.om, StatFs, StatFsRequest { dir: Some(dir) })
     }
 
-    /// Makes a file, directory, symlink or special file.
+    /// Creates a file, directory, symlink or special file.
     pub async fn create(&self, request: CreateRequest) -> Result<CreateResponse> {
-        ask!(self.om, Create, request)
+        call!(self.om, Create, request)
     }
 
-    /// Gives a file another name.
+    /// Creates a hard link.
     pub async fn link(&self, request: LinkRequest) -> Result<LinkResponse> {
-        ask!(self.om, Link, request)
+        call!(self.om, Link, request)
     }
 
     /// Removes a name.
     pub async fn unlink(&self, request: UnlinkRequest) -> Result<UnlinkResponse> {
-        ask!(self.om, Unlink, request)
+        call!(self.om, Unlink, request)
     }
 
-    /// Moves a name.
+    /// Renames a file or directory.
     pub async fn rename(&self, request: RenameRequest) -> Result<RenameResponse> {
-        ask!(self.om, Rename, request)
+        call!(self.om, Rename, request)
     }
 
-    /// Changes attributes; the inode as it is then.
+    /// Changes attributes and returns the updated inode.
     pub async fn set_attr(&self, request: SetAttrRequest) -> Result<Inode> {
-        whole(ask!(self.om, SetAttr, request)?.inode)
+        complete_inode(call!(self.om, SetAttr, request)?.inode)
     }
 
-    /// Makes written bytes part of a file; the inode as it is then.
+    /// Adds written extents to a file and returns the updated inode.
     pub async fn commit(&self, request: CommitRequest) -> Result<Inode> {
-        whole(ask!(self.om, Commit, request)?.inode)
+        complete_inode(call!(self.om, Commit, request)?.inode)
     }
 
-    /// Makes several changes as one command, in order. Each is made or refused on its own: how it went is
-    /// in the answer, in the same order.
+    /// Applies several changes in order, as one command, and returns a separate outcome for each. The OM stops when its
+    /// reply is full, after at least one part. Parts without an outcome had no effect and must be sent again.
     pub async fn batch(&self, parts: Vec<BatchPart>) -> Result<Vec<Result<Inode>>> {
         let count = parts.len();
-        let outcomes = ask!(self.om, Batch, BatchRequest { parts })?.outcomes;
-        if outcomes.len() != count {
-            return Err(ClientError::protocol("OM", "a batch was answered in part"));
+        let outcomes = call!(self.om, Batch, BatchRequest { parts })?.outcomes;
+        if !(count.min(1)..=count).contains(&outcomes.len()) {
+            return Err(ClientError::protocol(
+                "OM",
+                "wrong number of outcomes for a batch",
+            ));
         }
         Ok(outcomes.into_iter().map(outcome).collect())
     }
 
-    /// Gets object ids for the session to give to what it creates, instead of those that it had.
+    /// Reserves object ids for inodes that the session creates. The range replaces its previous one.
     pub async fn reserve_ids(&self, count: u64) -> Result<Range<u64>> {
-        let answer = ask!(self.om, ReserveIds, ReserveIdsRequest { count })?;
-        Ok(answer.first..answer.first + answer.count)
+        let response = call!(self.om, ReserveIds, ReserveIdsRequest { count })?;
+        Ok(response.first..response.first + response.count)
     }
 
-    /// Gets blocks to write to. Up to `count`, at least one.
+    /// Allocates between one and `count` blocks.
     pub async fn allocate_blocks(
         &self,
         request: AllocateBlocksRequest,
     ) -> Result<Vec<BlockLocation>> {
-        let blocks = ask!(self.om, AllocateBlocks, request)?.blocks;
+        let blocks = call!(self.om, AllocateBlocks, request)?.blocks;
         if blocks.is_empty() {
             return Err(ClientError::protocol("OM", "no block was allocated"));
         }
         Ok(blocks)
     }
 
-    /// Tells that the session writes no more to these blocks.
+    /// Reports that the session has finished writing to these blocks.
     pub async fn release_blocks(&self, session: u64, blocks: Vec<BlockSource>) -> Result<()> {
         let request = ReleaseBlocksRequest { session, blocks };
-        ask!(self.om, ReleaseBlocks, request).map(drop)
+        call!(self.om, ReleaseBlocks, request).map(drop)
     }
 }
 
-/// The directory `.snapshot` of a bucket, whose names are its snapshots.
+/// Returns the `.snapshot` directory of a bucket.
 pub fn snapshots_of(bucket: DirRef) -> DirRef {
     DirRef {
         snapshot: u64::MAX,
@@ -264,11 +313,11 @@ pub fn snapshots_of(bucket: DirRef) -> DirRef {
     }
 }
 
-/// The directory that an inode is, to look in.
+/// Returns the reference for lookups inside a directory inode.
 pub fn dir_of(inode: &Inode) -> Result<DirRef> {
-    let place = place_of(inode)?;
-    let within = place.dir.unwrap_or(ROOT);
-    let id = place.object_id;
+    let location = location_of(inode)?;
+    let within = location.dir.unwrap_or(ROOT);
+    let id = location.object_id;
     let (volume_id, bucket_id) = match (within.volume_id, within.bucket_id) {
         (0, _) => (id, 0),
         (volume_id, 0) => (volume_id, id),
@@ -286,29 +335,28 @@ pub fn dir_of(inode: &Inode) -> Result<DirRef> {
     })
 }
 
-/// Where an inode is.
-pub fn place_of(inode: &Inode) -> Result<&InodeRef> {
-    let missing = || ClientError::protocol("OM", "an inode without its place");
+/// Returns the location of an inode, or a protocol error if the OM omitted it.
+pub fn location_of(inode: &Inode) -> Result<&InodeRef> {
+    let missing = || ClientError::protocol("OM", "inode has no location");
     inode.r#ref.as_ref().ok_or_else(missing)
 }
 
-/// How one part of a batch went.
 fn outcome(outcome: BatchOutcome) -> Result<Inode> {
     let status = i32::try_from(outcome.status).unwrap_or_default();
     match Status::try_from(status) {
-        Ok(Status::Ok) => whole(outcome.inode),
+        Ok(Status::Ok) => complete_inode(outcome.inode),
         Ok(Status::SessionExpired) => Err(ClientError::SessionExpired),
         Ok(status) => Err(ClientError::om(status, outcome.message)),
         Err(_) => Err(ClientError::protocol("OM", outcome.message)),
     }
 }
 
-fn whole(inode: Option<Inode>) -> Result<Inode> {
+fn complete_inode(inode: Option<Inode>) -> Result<Inode> {
     match inode {
         Some(inode) if inode.r#ref.is_some() && inode.row.is_some() => Ok(inode),
         _ => Err(ClientError::protocol(
             "OM",
-            "an inode without place or attributes",
+            "inode has no location or no attributes",
         )),
     }
 }

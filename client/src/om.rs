@@ -1,5 +1,4 @@
-//! Calls to the OM: the leader is found and followed, and a call whose answer was lost is repeated
-//! under its own id, so that it takes effect once.
+//! Calls to the OM, with leader failover. A retry keeps its call id, so the OM's retry cache makes it idempotent.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -24,25 +23,24 @@ use ozone_rpc::trust::describe;
 use parking_lot::Mutex;
 
 use crate::config::ClientConfig;
-use crate::request::type_of;
 use crate::{ClientError, Result};
 
-/// Longest wait for one server's answer before another one is asked.
-const ATTEMPT: Duration = Duration::from_secs(20);
-/// First and longest pause between rounds over all servers.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
-/// How long the outcome of a change is asked for. The OM keeps replies for ten minutes; a call that is repeated later
-/// would take effect again.
-const SETTLE: Duration = Duration::from_secs(300);
+/// Timeout for one server before the next is tried.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Initial and maximum backoff between rounds over all servers.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// How long to retry a change whose outcome is unknown. This is safe: the OM's retry cache uses no clock, and keeps the
+/// reply while the call is pending.
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(300);
 /// Version of the client protocol.
 const VERSION: u32 = 3;
 
-/// The OM service as one caller uses it. Cheap to clone.
+/// A client of the OM service for one caller. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct OmClient {
     shared: Arc<Shared>,
     caller: Arc<Caller>,
-    /// The session that caches what is answered, 0 for none.
+    /// The session that receives leases on responses, or 0 for none.
     session: Arc<AtomicU64>,
 }
 
@@ -54,17 +52,16 @@ struct Shared {
     deadline: Duration,
     first_deadline: Duration,
     clock: Arc<dyn Clock>,
-    /// Whether any OM has ever answered.
+    /// Whether any OM has ever replied.
     reached: AtomicBool,
-    /// Why the last one did not.
-    unreached: Mutex<String>,
+    last_transport_error: Mutex<String>,
 }
 
-/// Why one server did not answer the call.
+/// The failure of one attempt at one server.
 #[derive(Debug)]
-enum Unanswered {
+enum AttemptError {
     Transport(tonic::Status),
-    /// It says that another one may, or that it may later.
+    /// The server asks the client to retry later or at another server.
     Deferred(Box<OmResponse>),
 }
 
@@ -80,9 +77,9 @@ impl OmClient {
         }
         let policy = FailoverPolicy {
             deadline: config.om_deadline,
-            attempt: ATTEMPT.min(config.om_deadline),
-            first_pause: PAUSE.0,
-            longest_pause: PAUSE.1,
+            attempt: ATTEMPT_TIMEOUT.min(config.om_deadline),
+            initial_backoff: BACKOFF.0,
+            max_backoff: BACKOFF.1,
         };
         let (clock, rng) = (config.clock.clone(), config.rng.clone());
         let shared = Shared {
@@ -93,7 +90,7 @@ impl OmClient {
             first_deadline: config.first_deadline,
             clock,
             reached: AtomicBool::new(false),
-            unreached: Mutex::default(),
+            last_transport_error: Mutex::default(),
         };
         Ok(Self {
             shared: Arc::new(shared),
@@ -102,7 +99,7 @@ impl OmClient {
         })
     }
 
-    /// The same connections and call ids, for another caller.
+    /// Returns a client for another caller that shares the connections and call ids.
     pub(crate) fn for_caller(&self, caller: &Caller) -> Self {
         Self {
             shared: self.shared.clone(),
@@ -111,7 +108,7 @@ impl OmClient {
         }
     }
 
-    /// The same, asking for the session whose number is in `session` at the time of the call.
+    /// Returns a client whose calls carry the current value of `session`.
     pub(crate) fn for_session(&self, session: Arc<AtomicU64>) -> Self {
         Self {
             session,
@@ -132,27 +129,30 @@ impl OmClient {
         })
     }
 
-    /// As [`call`](Self::call), for a change whose outcome has to be known. When the deadline passes after an OM may
-    /// have received the call, it is repeated under the same id, to which the OM replies with the first outcome.
-    /// Fails with [`ClientError::Unknown`] when there is no reply in [`SETTLE`] either.
-    pub(crate) fn settle(&self, body: Request) -> BoxFuture<'_, Result<Option<Response>>> {
+    /// Like [`call`](Self::call), for a change whose outcome must be known. If an OM may have received the call,
+    /// retries continue past the deadline, and the retry cache returns the first outcome. Fails with
+    /// [`ClientError::Unknown`] after [`OUTCOME_TIMEOUT`].
+    pub(crate) fn call_until_resolved(
+        &self,
+        body: Request,
+    ) -> BoxFuture<'_, Result<Option<Response>>> {
         Box::pin(async move {
             let call = self.shared.calls.begin();
             let request = self.request(&call, body);
             let received = AtomicBool::new(false);
             let start = self.shared.clock.monotonic();
             loop {
-                let answer = self.send(&call, &request, &received).await;
+                let response = self.send(&call, &request, &received).await;
                 let unanswered = matches!(
-                    answer,
+                    response,
                     Err(ClientError::NoOm { .. } | ClientError::Timeout { .. })
                 );
                 if !unanswered || !received.load(Ordering::Relaxed) {
-                    return answer;
+                    return response;
                 }
                 let waited = self.shared.clock.monotonic().saturating_sub(start);
-                if let Err(error) = answer
-                    && waited >= SETTLE
+                if let Err(error) = response
+                    && waited >= OUTCOME_TIMEOUT
                 {
                     let reason = error.to_string();
                     return Err(ClientError::Unknown { reason });
@@ -168,44 +168,47 @@ impl OmClient {
         request: &OmRequest,
         received: &AtomicBool,
     ) -> Result<Option<Response>> {
-        let answer = self.shared.failover.call(|server| {
+        let response = self.shared.failover.call(|server| {
             let mut request = request.clone();
             if let Some(context) = &mut request.context {
                 context.lowest_pending_call = Some(call.lowest_pending().get());
             }
             async move {
-                // Set before the attempt: one that takes too long is dropped.
+                // Set the flag first, because an attempt that times out is cancelled.
                 let before = received.swap(true, Ordering::Relaxed);
-                let answer = self.shared.attempt(server, request).await;
-                if answer.as_ref().is_err_and(Unanswered::is_unreceived) {
+                let response = self.shared.attempt(server, request).await;
+                if response.as_ref().is_err_and(AttemptError::had_no_effect) {
                     received.store(before, Ordering::Relaxed);
                 }
-                answer
+                response
             }
         });
-        let answer = tokio::select! {
-            answer = answer => answer.map_err(|error| self.shared.unanswered(error))?,
-            reason = self.shared.nobody() => {
+        let response = tokio::select! {
+            response = response => response.map_err(|error| self.shared.client_error(error))?,
+            reason = self.shared.first_contact_timeout() => {
                 let servers = self.shared.failover.servers().to_vec();
                 return Err(ClientError::NoOm { servers, reason });
             }
         };
-        match answer.status() {
-            Status::Ok => Ok(answer.body),
+        match response.status() {
+            Status::Ok => Ok(response.body),
             Status::SessionExpired => Err(ClientError::SessionExpired),
-            status => Err(ClientError::om(status, answer.message.unwrap_or_default())),
+            status => Err(ClientError::om(
+                status,
+                response.message.unwrap_or_default(),
+            )),
         }
     }
 
-    /// Makes one call, giving up after `patience`.
+    /// Like [`call`](Self::call), with an additional timeout.
     pub(crate) async fn call_within(
         &self,
         body: Request,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<Response>> {
-        match tokio::time::timeout(patience, self.call(body)).await {
-            Ok(answer) => answer,
-            Err(_) => Err(timeout(patience, "no answer".into())),
+        match tokio::time::timeout(timeout, self.call(body)).await {
+            Ok(response) => response,
+            Err(_) => Err(timeout_error(timeout, "no response".into())),
         }
     }
 
@@ -228,7 +231,7 @@ impl OmClient {
             host_name: None,
         };
         OmRequest {
-            cmd_type: type_of(&body).into(),
+            cmd_type: body.cmd_type().into(),
             trace_id: Some(current_id().unwrap_or_else(|| call.request_id())),
             client_id: client.to_string(),
             user_info: Some(user),
@@ -241,79 +244,86 @@ impl OmClient {
 }
 
 impl Shared {
-    async fn attempt(&self, server: String, request: OmRequest) -> Result<OmResponse, Unanswered> {
+    async fn attempt(
+        &self,
+        server: String,
+        request: OmRequest,
+    ) -> Result<OmResponse, AttemptError> {
         let channel = self.channels.get(&server);
         let channel = channel.map_err(|error| {
-            Unanswered::Transport(tonic::Status::unavailable(error.to_string()))
+            AttemptError::Transport(tonic::Status::unavailable(error.to_string()))
         })?;
         let mut stub = OzoneManagerServiceClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
-        let answer = match stub.submit_request(request).await {
-            Ok(answer) => answer.into_inner(),
+        let response = match stub.submit_request(request).await {
+            Ok(response) => response.into_inner(),
             Err(status) => {
-                *self.unreached.lock() = describe(&status);
-                return Err(Unanswered::Transport(status));
+                *self.last_transport_error.lock() = describe(&status);
+                return Err(AttemptError::Transport(status));
             }
         };
         self.reached.store(true, Ordering::Relaxed);
-        match answer.status() {
+        match response.status() {
             Status::NotLeader
             | Status::OmNotInitialized
             | Status::RatisError
             | Status::Timeout
-            | Status::ScmInSafeMode => Err(Unanswered::Deferred(Box::new(answer))),
-            _ => Ok(answer),
+            | Status::ScmInSafeMode => Err(AttemptError::Deferred(Box::new(response))),
+            _ => Ok(response),
         }
     }
 
-    /// Returns, with the last reason, when no OM was reached in the time that there is for that.
-    async fn nobody(&self) -> String {
+    /// Completes with the last error if no OM has ever replied by `first_deadline`. Otherwise it never completes.
+    async fn first_contact_timeout(&self) -> String {
         if !self.reached.load(Ordering::Relaxed) && self.first_deadline < self.deadline {
             self.clock.sleep(self.first_deadline).await;
             if !self.reached.load(Ordering::Relaxed) {
-                return self.unreached.lock().clone();
+                return self.last_transport_error.lock().clone();
             }
         }
         std::future::pending().await
     }
 
-    fn unanswered(&self, error: FailoverError<Unanswered>) -> ClientError {
+    fn client_error(&self, error: FailoverError<AttemptError>) -> ClientError {
         let reason = error.to_string();
         match error {
-            // Only a server that is none of ours refuses in this way.
-            FailoverError::Refused(Unanswered::Transport(status)) => {
-                let asked = self.failover.servers().join(", ");
-                ClientError::protocol(format!("the server at {asked}"), no_om(&status))
+            // Only a server that is not an OM fails in this way.
+            FailoverError::Refused(AttemptError::Transport(status)) => {
+                let addresses = self.failover.servers().join(", ");
+                ClientError::protocol(
+                    format!("the server at {addresses}"),
+                    describe_wrong_server(&status),
+                )
             }
             FailoverError::Refused(_) => ClientError::protocol("OM", reason),
-            // What the server said last is more use than that time ran out.
-            FailoverError::GaveUp {
-                last: Some(Unanswered::Deferred(answer)),
+            // The safe mode error is more useful than a timeout.
+            FailoverError::DeadlineExceeded {
+                last: Some(AttemptError::Deferred(response)),
                 ..
-            } if answer.status() == Status::ScmInSafeMode => {
-                ClientError::om(answer.status(), answer.message.unwrap_or_default())
+            } if response.status() == Status::ScmInSafeMode => {
+                ClientError::om(response.status(), response.message.unwrap_or_default())
             }
-            FailoverError::GaveUp {
+            FailoverError::DeadlineExceeded {
                 servers,
-                last: Some(Unanswered::Transport(status)),
+                last: Some(AttemptError::Transport(status)),
                 ..
             } => ClientError::NoOm {
                 servers,
                 reason: describe(&status),
             },
-            FailoverError::GaveUp { .. } => timeout(self.deadline, reason),
+            FailoverError::DeadlineExceeded { .. } => timeout_error(self.deadline, reason),
         }
     }
 }
 
-impl Unanswered {
-    /// Whether the call certainly had no effect: there was no connection, or the server does not serve.
-    fn is_unreceived(&self) -> bool {
+impl AttemptError {
+    /// Whether the call certainly had no effect: the connection failed, or the server is not accepting such requests.
+    fn had_no_effect(&self) -> bool {
         match self {
-            Self::Transport(status) => is_unconnected(status),
-            Self::Deferred(answer) => matches!(
-                answer.status(),
+            Self::Transport(status) => is_connect_error(status),
+            Self::Deferred(response) => matches!(
+                response.status(),
                 Status::NotLeader | Status::OmNotInitialized | Status::ScmInSafeMode
             ),
         }
@@ -321,7 +331,7 @@ impl Unanswered {
 }
 
 /// Whether a call failed because there was no connection to send it on.
-fn is_unconnected(status: &tonic::Status) -> bool {
+fn is_connect_error(status: &tonic::Status) -> bool {
     let mut cause = status.source();
     while let Some(error) = cause {
         let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
@@ -340,12 +350,12 @@ fn is_unconnected(status: &tonic::Status) -> bool {
     false
 }
 
-impl Classify for Unanswered {
+impl Classify for AttemptError {
     fn verdict(&self) -> Verdict {
         match self {
             Self::Transport(status) => status.verdict(),
-            Self::Deferred(answer) if answer.status() == Status::NotLeader => {
-                let leader = answer.leader_om_node_id.clone();
+            Self::Deferred(response) if response.status() == Status::NotLeader => {
+                let leader = response.leader_om_node_id.clone();
                 Verdict::NotLeader(leader.filter(|leader| !leader.is_empty()))
             }
             Self::Deferred(_) => Verdict::Retry,
@@ -353,33 +363,31 @@ impl Classify for Unanswered {
     }
 }
 
-impl fmt::Display for Unanswered {
+impl fmt::Display for AttemptError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Transport(status) => f.write_str(&describe(status)),
-            Self::Deferred(answer) => {
-                let message = answer.message.as_deref().unwrap_or_default();
-                write!(f, "{} {message}", answer.status().as_str_name())
+            Self::Deferred(response) => {
+                let message = response.message.as_deref().unwrap_or_default();
+                write!(f, "{} {message}", response.status().as_str_name())
             }
         }
     }
 }
 
-/// What an answer says of a server that does not do what an OM does.
-fn no_om(status: &tonic::Status) -> String {
+/// Describes the error from a server that is not an OM.
+fn describe_wrong_server(status: &tonic::Status) -> String {
     match (status.code(), describe(status)) {
-        (tonic::Code::Unimplemented, _) => {
-            "it does not know the OM's calls: ozone.om.address has to be that of an OM".to_owned()
-        }
-        (code, text) if text.is_empty() => format!("it answers {code:?}: {code}"),
+        (tonic::Code::Unimplemented, _) => "not an OM: check ozone.om.address".to_owned(),
+        (code, text) if text.is_empty() => format!("gRPC status {code:?}: {code}"),
         (_, text) => text,
     }
 }
 
-fn timeout(patience: Duration, reason: String) -> ClientError {
+fn timeout_error(timeout: Duration, reason: String) -> ClientError {
     ClientError::Timeout {
         what: "OM".into(),
-        after_ms: u64::try_from(patience.as_millis()).unwrap_or(u64::MAX),
+        after_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
         reason,
     }
 }

@@ -1,5 +1,5 @@
-//! Sessions: what a mount or another long-lived client holds at the OM — open files, blocks being
-//! written — lives as long as its session, which is kept alive from here.
+//! Sessions and their keepalives. The OM keeps the open files and unfinished blocks of a mount or another long-lived
+//! client for as long as its session lives.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,71 +28,85 @@ pub struct Session {
     id: u64,
     lease: Duration,
     expired: AtomicBool,
-    /// When the last keepalive that was acknowledged was sent.
+    /// Send time of the last acknowledged keepalive.
     renewed: Mutex<Instant>,
-    opens: Mutex<HashSet<u64>>,
-    keeper: Mutex<Option<AbortHandle>>,
+    /// Object ids of open files. Shared with the session that resumes this one.
+    opens: Arc<Mutex<HashSet<u64>>>,
+    keepalive_task: Mutex<Option<AbortHandle>>,
     pools: Mutex<Vec<Arc<BlockPool>>>,
 }
 
 impl Session {
-    /// Opens a session. `description` tells operators whose it is, such as `mount /mnt on host7`.
+    /// Opens a session. `description` identifies it to operators, for example `mount /mnt on host7`.
     pub async fn open(client: &Client, description: &str) -> Result<Arc<Self>> {
         Self::open_with(client.namespace(), description).await
     }
 
     pub(crate) async fn open_with(namespace: &Namespace, description: &str) -> Result<Arc<Self>> {
-        let om = namespace.om().clone();
+        Self::start(namespace.om().clone(), description, None).await
+    }
+
+    /// Opens the successor of this expired session. It inherits the open files and reserved object ids, if the OM has
+    /// retained them, but no locks and no blocks.
+    pub async fn resume(&self, description: &str) -> Result<Arc<Self>> {
+        let session = Self::start(self.om.clone(), description, Some(self)).await?;
+        session.probe().await;
+        Ok(session)
+    }
+
+    async fn start(om: OmClient, description: &str, expired: Option<&Self>) -> Result<Arc<Self>> {
         let sent = Instant::now();
         let request = OpenSessionRequest {
             description: description.to_owned(),
+            resume: expired.map_or(0, Self::id),
         };
-        let answer = match om.call(Request::OpenSession(request)).await? {
-            Some(Response::OpenSession(answer)) if answer.session != 0 => answer,
+        let response = match om.call(Request::OpenSession(request)).await? {
+            Some(Response::OpenSession(response)) if response.session != 0 => response,
             _ => {
                 return Err(ClientError::protocol(
                     "OM",
-                    "no session in answer to OpenSession",
+                    "OpenSession response has no session id",
                 ));
             }
         };
         let session = Arc::new(Self {
             om,
-            id: answer.session,
-            lease: Duration::from_millis(answer.lease_ms.max(1)),
+            id: response.session,
+            lease: Duration::from_millis(response.lease_ms.max(1)),
             expired: AtomicBool::new(false),
             renewed: Mutex::new(sent),
-            opens: Mutex::default(),
-            keeper: Mutex::default(),
+            opens: expired.map(|old| old.opens.clone()).unwrap_or_default(),
+            keepalive_task: Mutex::default(),
             pools: Mutex::default(),
         });
-        let keeper = tokio::spawn(keep(Arc::downgrade(&session), session.lease / 3));
-        *session.keeper.lock() = Some(keeper.abort_handle());
+        let keepalive_task =
+            tokio::spawn(keepalive_loop(Arc::downgrade(&session), session.lease / 3));
+        *session.keepalive_task.lock() = Some(keepalive_task.abort_handle());
         Ok(session)
     }
 
-    /// Its number; 0 stands for no session and is never one.
+    /// Returns the session id. It is never 0, which means "no session".
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// Remembers that the object is open, to tell a new leader.
+    /// Records an open file, to be announced to a new OM leader.
     pub fn track_open(&self, object_id: u64) {
         self.opens.lock().insert(object_id);
     }
 
-    /// Forgets that the object is open.
+    /// Removes the record of an open file.
     pub fn track_close(&self, object_id: u64) {
         self.opens.lock().remove(&object_id);
     }
 
-    /// Whether the session may be gone: the OM said so (for good), or it could not be renewed for
-    /// as long as its lease (until a renewal succeeds). Nothing may be acknowledged meanwhile.
+    /// Whether the session may have expired. Either the OM has reported that, which is final, or no renewal has
+    /// succeeded for a whole lease period. The caller must not acknowledge writes meanwhile.
     pub fn lost(&self) -> bool {
         self.expired.load(Ordering::Acquire) || self.renewed.lock().elapsed() > self.lease
     }
 
-    /// `SessionExpired` once the OM has said so.
+    /// Fails with `SessionExpired` once the OM has reported the expiry or the session is closed.
     pub fn check(&self) -> Result<()> {
         if self.expired.load(Ordering::Acquire) {
             return Err(ClientError::SessionExpired);
@@ -100,18 +114,17 @@ impl Session {
         Ok(())
     }
 
-    /// Asks the OM whether the session is still there, for whoever was refused something in its name:
-    /// [`check`](Self::check) knows then, without waiting for the next renewal.
+    /// Renews the session now, so that [`check`](Self::check) is up to date after the OM has rejected a request.
     pub async fn probe(&self) {
         if let Err(error) = self.renew().await {
-            tracing::debug!(session = self.id, %error, "the session was not renewed");
+            tracing::debug!(session = self.id, %error, "session renewal failed");
         }
     }
 
-    /// Gives up the session and all it holds. Does nothing when it has expired.
+    /// Closes the session and releases its resources. Does nothing if it has expired.
     pub async fn close(&self) {
-        if let Some(keeper) = self.keeper.lock().take() {
-            keeper.abort();
+        if let Some(keepalive_task) = self.keepalive_task.lock().take() {
+            keepalive_task.abort();
         }
         if self.check().is_err() {
             return;
@@ -119,19 +132,20 @@ impl Session {
         let request = CloseSessionRequest {
             session: self.id,
             expired: false,
+            resumable: None,
         };
-        let patience = self.lease;
+        let timeout = self.lease;
         if let Err(error) = self
             .om
-            .call_within(Request::CloseSession(request), patience)
+            .call_within(Request::CloseSession(request), timeout)
             .await
         {
-            tracing::warn!(session = self.id, %error, "session not closed, it will expire");
+            tracing::warn!(session = self.id, %error, "cannot close the session: it will expire");
         }
         self.expired.store(true, Ordering::Release);
     }
 
-    /// The session's pool of blocks for this use, the same for every writer.
+    /// Returns the block pool for `key`, which all writers of the session share.
     pub(crate) fn pool(&self, key: PoolKey, env: &Arc<DataEnv>) -> Arc<BlockPool> {
         let mut pools = self.pools.lock();
         if let Some(pool) = pools.iter().find(|pool| pool.key() == &key) {
@@ -142,7 +156,7 @@ impl Session {
         pool
     }
 
-    /// Renews the session, telling what is open when the OM asks for it.
+    /// Sends a keepalive, and announces the open files if the OM requests them.
     async fn renew(&self) -> Result<()> {
         if self.keep_alive(false).await?.reannounce {
             self.keep_alive(true).await?;
@@ -150,21 +164,43 @@ impl Session {
         Ok(())
     }
 
-    /// Renews what the session may believe, acknowledging changes up to `seen`, and asks for the `wanted`
-    /// buckets. Answered when there are changes to hear of, or after a while.
+    /// Renews the leases, acknowledges invalidations up to `seen`, and requests delegations of the `wanted` buckets.
+    /// This is a long poll: the OM replies when it has invalidations, or after a short time.
     pub async fn renew_leases(&self, seen: u64, wanted: Vec<u64>) -> Result<RenewLeasesResponse> {
+        self.send_renewal(seen, 0, wanted).await
+    }
+
+    /// Renews the leases, acknowledging all changes up to `seen` and only the revocations up to `revoked`.
+    pub async fn acknowledge_revocations(
+        &self,
+        seen: u64,
+        revoked: u64,
+    ) -> Result<RenewLeasesResponse> {
+        self.send_renewal(seen, revoked, Vec::new()).await
+    }
+
+    async fn send_renewal(
+        &self,
+        seen: u64,
+        revoked: u64,
+        wanted: Vec<u64>,
+    ) -> Result<RenewLeasesResponse> {
         let request = RenewLeasesRequest {
             session: self.id,
-            seen,
-            wanted,
+            acked_seq: seen,
+            requested_buckets: wanted,
+            revoked_seq: revoked,
         };
         match self
             .om
             .call_within(Request::RenewLeases(request), self.lease)
             .await?
         {
-            Some(Response::RenewLeases(answer)) => Ok(answer),
-            _ => Err(ClientError::protocol("OM", "no answer to RenewLeases")),
+            Some(Response::RenewLeases(response)) => Ok(response),
+            _ => Err(ClientError::protocol(
+                "OM",
+                "missing response body for RenewLeases",
+            )),
         }
     }
 
@@ -177,18 +213,21 @@ impl Session {
         let request = KeepAliveRequest {
             session: self.id,
             announcing,
-            opens,
+            open_files: opens,
         };
-        let answer = self
+        let response = self
             .om
             .call_within(Request::KeepAlive(request), self.lease)
             .await;
-        match answer {
-            Ok(Some(Response::KeepAlive(answer))) => {
+        match response {
+            Ok(Some(Response::KeepAlive(response))) => {
                 *self.renewed.lock() = sent;
-                Ok(answer)
+                Ok(response)
             }
-            Ok(_) => Err(ClientError::protocol("OM", "no answer to KeepAlive")),
+            Ok(_) => Err(ClientError::protocol(
+                "OM",
+                "missing response body for KeepAlive",
+            )),
             Err(error) => {
                 if matches!(error, ClientError::SessionExpired) {
                     self.expired.store(true, Ordering::Release);
@@ -201,19 +240,19 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        if let Some(keeper) = self.keeper.lock().take() {
-            keeper.abort();
+        if let Some(keepalive_task) = self.keepalive_task.lock().take() {
+            keepalive_task.abort();
         }
     }
 }
 
-async fn keep(session: Weak<Session>, interval: Duration) {
+async fn keepalive_loop(session: Weak<Session>, interval: Duration) {
     loop {
         tokio::time::sleep(interval).await;
         let Some(session) = session.upgrade() else {
             return;
         };
-        // On its own, so that it never delays a renewal.
+        // Release blocks in a separate task, so that they never delay a renewal.
         let pools = session.pools.lock().clone();
         tokio::spawn(async move {
             for pool in pools {
@@ -226,7 +265,7 @@ async fn keep(session: Weak<Session>, interval: Duration) {
                 tracing::error!(session = session.id, "session expired");
                 return;
             }
-            Err(error) => tracing::warn!(session = session.id, %error, "session not renewed"),
+            Err(error) => tracing::warn!(session = session.id, %error, "session renewal failed"),
         }
     }
 }

@@ -1,5 +1,4 @@
-//! Who asks: the identity that every request carries, from the face that received it to the
-//! operation that is allowed or refused.
+//! The caller's identity, which a request carries from the frontend that received it to the authorization check.
 
 use std::ffi::CString;
 use std::fmt;
@@ -20,12 +19,12 @@ pub struct Caller {
     pub gid: u32,
     /// POSIX supplementary group ids.
     pub gids: Vec<u32>,
-    /// Where the request came from, if over the network.
+    /// Source address of a request that arrived over the network.
     pub remote: Option<IpAddr>,
 }
 
 impl Caller {
-    /// The user whom this process runs as, with names from the system's user database.
+    /// Returns this process's effective user, with names from the system's user database.
     pub fn of_process() -> Self {
         let (uid, gid) = (Uid::effective(), Gid::effective());
         let gids = getgroups().unwrap_or_default();
@@ -39,8 +38,8 @@ impl Caller {
         }
     }
 
-    /// A user known by name alone, as object-store faces see them. Ids come from the system's user
-    /// database; a user unknown there gets the id of `nobody`.
+    /// Returns a caller identified only by name, as in S3 requests. Ids come from the system's user database; an
+    /// unknown user gets id 65534.
     pub fn named(user: &str) -> Self {
         let entry = User::from_name(user).ok().flatten();
         let (uid, gid) = entry.map_or((NOBODY, NOBODY), |e| (e.uid.as_raw(), e.gid.as_raw()));
@@ -54,7 +53,7 @@ impl Caller {
         }
     }
 
-    /// Whether `gid` is the caller's primary group or one of the others.
+    /// Returns whether `gid` is the caller's primary group or a supplementary group.
     pub fn in_group(&self, gid: u32) -> bool {
         self.gid == gid || self.gids.contains(&gid)
     }
@@ -71,22 +70,22 @@ impl fmt::Display for Caller {
     }
 }
 
-/// The id of a user that the system does not know.
+/// The uid and gid of unknown users.
 pub const NOBODY: u32 = 65_534;
 
-/// The name of a user id; the number itself when the system knows none.
+/// Returns the name of a user, or the id as text if it is unknown.
 pub fn user_name(uid: u32) -> String {
     let entry = User::from_uid(Uid::from_raw(uid)).ok().flatten();
     entry.map_or_else(|| uid.to_string(), |entry| entry.name)
 }
 
-/// The name of a group id; the number itself when the system knows none.
+/// Returns the name of a group, or the id as text if it is unknown.
 pub fn group_name(gid: u32) -> String {
     let entry = Group::from_gid(Gid::from_raw(gid)).ok().flatten();
     entry.map_or_else(|| gid.to_string(), |entry| entry.name)
 }
 
-/// Ids of all groups of a user whose primary one is `gid`.
+/// Returns all group ids of a user with the primary group `gid`.
 pub fn groups_of(user: &str, gid: u32) -> Vec<u32> {
     let name = CString::new(user).ok();
     let groups = name.and_then(|name| getgrouplist(&name, Gid::from_raw(gid)).ok());
@@ -96,7 +95,7 @@ pub fn groups_of(user: &str, gid: u32) -> Vec<u32> {
     )
 }
 
-/// The id of a user by name, or by number; none when the system does not know the name.
+/// Resolves a user name or a numeric id. Returns `None` for an unknown name.
 pub fn user_id(name: &str) -> Option<u32> {
     let entry = User::from_name(name).ok().flatten();
     entry
@@ -104,7 +103,7 @@ pub fn user_id(name: &str) -> Option<u32> {
         .or_else(|| name.parse().ok())
 }
 
-/// The id of a group by name, or by number; none when the system does not know the name.
+/// Resolves a group name or a numeric id. Returns `None` for an unknown name.
 pub fn group_id(name: &str) -> Option<u32> {
     let entry = Group::from_name(name).ok().flatten();
     entry
@@ -126,13 +125,13 @@ mod tests {
     }
 
     #[test]
-    fn a_user_is_in_its_primary_group_at_least() {
+    fn groups_include_the_primary_group() {
         assert!(groups_of("root", 0).contains(&0));
         assert_eq!(groups_of("no-such-user-here", 7), [7]);
     }
 
     #[test]
-    fn unknown_users_are_nobody() {
+    fn unknown_users_get_the_overflow_id() {
         let caller = Caller::named("no-such-user-here");
         assert_eq!((caller.uid, caller.gid), (NOBODY, NOBODY));
         assert!(!caller.is_root());

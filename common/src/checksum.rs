@@ -1,15 +1,14 @@
-//! CRC-32C over fixed windows of data: how every byte in the system is proved to be the one that
-//! was written.
+//! CRC-32C checksums over fixed-size windows, for end-to-end data integrity.
 //!
-//! Windows start at multiples of `bytes_per_checksum` from the start of the data they belong to, so
-//! a read that starts and ends on window borders can be verified without the rest.
+//! Windows start at multiples of `bytes_per_checksum` from the start of the data, so a window-aligned read can be
+//! verified on its own.
 
 use crc_fast::{CrcAlgorithm, Digest};
 
 /// Default window, in bytes (ozone.client.bytes.per.checksum).
 pub const BYTES_PER_CHECKSUM: u32 = 16 * 1024;
 
-/// Data that is not what its checksum was made of.
+/// A failed checksum verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChecksumError {
     /// A window whose CRC differs.
@@ -19,44 +18,37 @@ pub enum ChecksumError {
     Mismatch {
         /// Index of the window.
         window: usize,
-        /// Where the window starts, in bytes from the start of the data.
+        /// Byte offset of the window in the data.
         offset: u64,
         /// The stored CRC.
         expected: u32,
-        /// The CRC of the data given.
+        /// The computed CRC.
         actual: u32,
     },
-    /// More or fewer windows than checksums.
+    /// The number of windows differs from the number of checksums.
     #[error("{windows} windows of data but {checksums} checksums")]
-    Count {
-        /// Windows in the data.
-        windows: usize,
-        /// Checksums at hand.
-        checksums: usize,
-    },
-    /// A range that does not start on a window border.
+    Count { windows: usize, checksums: usize },
+    /// The range does not start on a window boundary. Both values are in bytes.
     #[error("offset {offset} is not a multiple of {bytes_per_checksum}")]
     Unaligned {
-        /// The offset, in bytes.
         offset: u64,
-        /// The window size, in bytes.
         bytes_per_checksum: u32,
     },
 }
 
-/// The CRC-32C of `data`.
+/// Returns the CRC-32C of `data`.
 pub fn crc32c(data: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(data)
 }
 
-/// The CRC-32C of several pieces as if they were one.
+/// Returns the CRC-32C of the concatenation of `parts`.
 pub fn crc32c_parts(parts: &[&[u8]]) -> u32 {
     let mut crc = RunningCrc::default();
     parts.iter().for_each(|part| crc.update(part));
     crc.value()
 }
 
-/// The CRC-32C of data that comes piece by piece.
+/// An incremental CRC-32C.
 #[derive(Debug)]
 pub struct RunningCrc {
     digest: Digest,
@@ -71,12 +63,11 @@ impl Default for RunningCrc {
 }
 
 impl RunningCrc {
-    /// Takes the next piece.
     pub fn update(&mut self, data: &[u8]) {
         self.digest.update(data);
     }
 
-    /// The CRC of everything that was taken.
+    /// Returns the CRC of all data so far.
     pub fn value(&self) -> u32 {
         low_half(&self.digest)
     }
@@ -92,7 +83,7 @@ pub struct Checksums {
 }
 
 impl Checksums {
-    /// Computes the checksums of `data`. A window size of zero counts as the default.
+    /// Computes the checksums of `data`. A window size of zero selects the default.
     pub fn compute(data: &[u8], bytes_per_checksum: u32) -> Self {
         let bytes_per_checksum = window_or_default(bytes_per_checksum);
         let crcs = data
@@ -117,8 +108,8 @@ impl Checksums {
         self.verify_from(0, data)
     }
 
-    /// Verifies a part of the data that starts at `offset` (a window border) and ends on a window
-    /// border or at the end of the data.
+    /// Verifies the part of the data at `offset`. It must start on a window boundary, and end on a boundary or at the
+    /// end of the data.
     pub fn verify_range(&self, offset: u64, data: &[u8]) -> Result<(), ChecksumError> {
         let window = self.window() as u64;
         if !offset.is_multiple_of(window) {
@@ -138,7 +129,7 @@ impl Checksums {
         self.verify_from(first, data)
     }
 
-    /// Each CRC as four big-endian bytes, the form that messages carry.
+    /// Returns the CRCs in wire format: four big-endian bytes each.
     pub fn to_be_bytes(&self) -> Vec<[u8; 4]> {
         self.crcs.iter().map(|crc| crc.to_be_bytes()).collect()
     }
@@ -174,7 +165,7 @@ pub struct ChecksumBuilder {
 }
 
 impl ChecksumBuilder {
-    /// Starts at the first byte. A window size of zero counts as the default.
+    /// A window size of zero selects the default.
     pub fn new(bytes_per_checksum: u32) -> Self {
         Self {
             bytes_per_checksum: window_or_default(bytes_per_checksum),
@@ -184,8 +175,8 @@ impl ChecksumBuilder {
         }
     }
 
-    /// Goes on after data whose checksums are known. `tail` is the content of its short last
-    /// window, empty if the last window is full.
+    /// Continues after data with the checksums `known`. `tail` is the content of the partial last window, or empty if
+    /// that window is full.
     pub fn resume(known: Checksums, tail: &[u8]) -> Self {
         let mut builder = Self::new(known.bytes_per_checksum);
         builder.crcs = known.crcs;
@@ -196,11 +187,11 @@ impl ChecksumBuilder {
         builder
     }
 
-    /// Takes the next piece.
     pub fn update(&mut self, mut data: &[u8]) {
         while !data.is_empty() {
-            let room = self.bytes_per_checksum as usize - self.in_window;
-            let (now, rest) = data.split_at(room.min(data.len()));
+            let remaining = self.bytes_per_checksum as usize - self.in_window;
+            debug_assert!(remaining > 0, "a full window was not closed");
+            let (now, rest) = data.split_at(remaining.min(data.len()));
             self.digest.update(now);
             self.in_window += now.len();
             if self.in_window == self.bytes_per_checksum as usize {
@@ -210,7 +201,7 @@ impl ChecksumBuilder {
         }
     }
 
-    /// The checksums of everything taken.
+    /// Returns the checksums of all data, including a partial last window.
     pub fn finish(mut self) -> Checksums {
         if self.in_window > 0 {
             self.close_window();
@@ -235,7 +226,7 @@ fn window_or_default(bytes_per_checksum: u32) -> u32 {
     }
 }
 
-/// A 32-bit CRC from a digest that holds 64.
+/// Extracts the 32-bit CRC from the digest's 64-bit result.
 fn low_half(digest: &Digest) -> u32 {
     (digest.finalize() & 0xffff_ffff) as u32
 }
@@ -256,14 +247,14 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_is_found_and_placed() {
+    fn a_flipped_bit_is_detected_and_located() {
         let good = data(40_000);
-        let sums = Checksums::compute(&good, 0);
-        assert_eq!(sums.crcs.len(), 3);
-        sums.verify(&good).unwrap();
+        let checksums = Checksums::compute(&good, 0);
+        assert_eq!(checksums.crcs.len(), 3);
+        checksums.verify(&good).unwrap();
         let mut bad = good;
         bad[20_000] ^= 1;
-        let error = sums.verify(&bad).unwrap_err();
+        let error = checksums.verify(&bad).unwrap_err();
         assert!(
             matches!(
                 error,
@@ -280,25 +271,31 @@ mod tests {
     #[test]
     fn missing_or_extra_bytes_are_found() {
         let good = data(32_768);
-        let sums = Checksums::compute(&good, 16_384);
-        assert!(sums.verify(&good[..16_384]).is_err());
-        assert!(sums.verify(&data(32_769)).is_err());
-        assert!(sums.verify(&good[..32_767]).is_err());
+        let checksums = Checksums::compute(&good, 16_384);
+        assert!(checksums.verify(&good[..16_384]).is_err());
+        assert!(checksums.verify(&data(32_769)).is_err());
+        assert!(checksums.verify(&good[..32_767]).is_err());
     }
 
     #[test]
     fn aligned_parts_verify_alone() {
         let good = data(50_000);
-        let sums = Checksums::compute(&good, 16_384);
-        sums.verify_range(16_384, &good[16_384..32_768]).unwrap();
-        sums.verify_range(32_768, &good[32_768..]).unwrap();
-        assert!(sums.verify_range(100, &good[100..200]).is_err());
-        assert!(sums.verify_range(16_384, &good[16_384..20_000]).is_err());
-        assert!(sums.verify_range(65_536, &good[..10]).is_err());
+        let checksums = Checksums::compute(&good, 16_384);
+        checksums
+            .verify_range(16_384, &good[16_384..32_768])
+            .unwrap();
+        checksums.verify_range(32_768, &good[32_768..]).unwrap();
+        assert!(checksums.verify_range(100, &good[100..200]).is_err());
+        assert!(
+            checksums
+                .verify_range(16_384, &good[16_384..20_000])
+                .is_err()
+        );
+        assert!(checksums.verify_range(65_536, &good[..10]).is_err());
     }
 
     #[test]
-    fn pieces_give_what_the_whole_gives() {
+    fn incremental_checksums_match_one_shot_checksums() {
         let whole = data(100_003);
         let want = Checksums::compute(&whole, 4096);
         for piece in [1, 7, 4095, 4096, 4097, 70_000] {
@@ -309,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn resuming_an_append_gives_what_the_whole_gives() {
+    fn resumed_checksums_match_one_shot_checksums() {
         let whole = data(30_000);
         let want = Checksums::compute(&whole, 4096);
         for cut in [0, 1, 4096, 5000, 8192, 29_999, 30_000] {

@@ -1,7 +1,6 @@
-//! The time seam: wall time for timestamps, monotonic time for timeouts and leases, and sleeping.
+//! An injectable clock: wall time for timestamps, monotonic time for timeouts and leases, and sleeping.
 //!
-//! Code takes a `&dyn Clock` instead of asking the machine, so that tests and the simulator decide
-//! what time it is.
+//! Code takes a `&dyn Clock` instead of reading the system clock, so that tests and simulations control time.
 
 use std::fmt;
 use std::future::Future;
@@ -10,10 +9,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::watch;
 
-/// A future that ends when a sleep is over.
+/// The future returned by [`Clock::sleep`].
 pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Where time comes from.
+/// A source of time.
 pub trait Clock: fmt::Debug + Send + Sync {
     /// Wall time: nanoseconds since 1970. May jump.
     fn wall_ns(&self) -> u64;
@@ -23,21 +22,21 @@ pub trait Clock: fmt::Debug + Send + Sync {
         self.wall_ns() / 1_000_000
     }
 
-    /// Time since some fixed moment of this process; never goes back.
+    /// Returns the time since a fixed point in this process's life. Never decreases.
     fn monotonic(&self) -> Duration;
 
-    /// Ends once `duration` of monotonic time has passed.
+    /// Completes after `duration` of monotonic time.
     fn sleep(&self, duration: Duration) -> Sleep;
 }
 
-/// The machine's clocks.
+/// The system's clocks.
 #[derive(Debug, Clone, Copy)]
 pub struct SystemClock {
     start: Instant,
 }
 
 impl SystemClock {
-    /// Monotonic time counts from here.
+    /// Monotonic time starts at zero with this call.
     pub fn new() -> Self {
         Self {
             start: Instant::now(),
@@ -53,7 +52,7 @@ impl Default for SystemClock {
 
 impl Clock for SystemClock {
     fn wall_ns(&self) -> u64 {
-        // A wall clock before 1970 or past 2554 reads as the nearest end.
+        // Saturates before 1970 and after 2554.
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
@@ -75,7 +74,7 @@ struct Now {
     monotonic: Duration,
 }
 
-/// A clock that stands still until it is told to move. Sleepers wake when it passes their time.
+/// A clock that moves only when a test advances it. Sleeps complete when it reaches their deadline.
 #[derive(Debug)]
 pub struct ManualClock {
     now: watch::Sender<Now>,
@@ -93,7 +92,7 @@ impl ManualClock {
         }
     }
 
-    /// Moves both times on.
+    /// Advances wall time and monotonic time.
     pub fn advance(&self, by: Duration) {
         self.now.send_modify(|now| {
             now.monotonic += by;
@@ -101,7 +100,7 @@ impl ManualClock {
         });
     }
 
-    /// Sets wall time alone, as an operator or NTP does; monotonic time is untouched.
+    /// Sets only the wall time, as an operator or NTP would.
     pub fn set_wall_ms(&self, wall_ms: u64) {
         self.now
             .send_modify(|now| now.wall_ns = wall_ms * 1_000_000);
@@ -121,7 +120,7 @@ impl Clock for ManualClock {
         let mut watcher = self.now.subscribe();
         let until = self.monotonic() + duration;
         Box::pin(async move {
-            // An error means that the clock is gone: nobody can end this sleep any more.
+            // An error means that the clock was dropped, so the sleep can never complete.
             if watcher
                 .wait_for(|now| now.monotonic >= until)
                 .await

@@ -1,16 +1,15 @@
-//! Which bytes of something were looked at, in whatever order.
+//! Tracks which byte ranges have been read, in any order.
 
 use std::ops::Range;
 
-/// Gaps that are remembered; with more, what is behind them is forgotten.
-const MOST: usize = 64;
+/// Maximum number of ranges. The highest ranges beyond this limit are dropped.
+const MAX_RANGES: usize = 64;
 
-/// A set of bytes: ranges in order, with gaps between them.
+/// A set of byte offsets, stored as sorted ranges that neither overlap nor touch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Coverage(Vec<Range<u64>>);
 
 impl Coverage {
-    /// Adds the bytes of `range`.
     pub fn add(&mut self, range: Range<u64>) {
         if range.is_empty() {
             return;
@@ -22,10 +21,14 @@ impl Coverage {
         let end = touched.last().map_or(range.end, |known| known.end);
         let whole = start.min(range.start)..end.max(range.end);
         self.0.splice(first..last, [whole]);
-        self.0.truncate(MOST);
+        self.0.truncate(MAX_RANGES);
+        debug_assert!(
+            self.0.is_sorted_by(|a, b| a.end < b.start),
+            "ranges must be sorted and must not touch"
+        );
     }
 
-    /// Whether all of the first `length` bytes are in it.
+    /// Returns whether the set contains all of `0..length`.
     pub fn covers(&self, length: u64) -> bool {
         let first = self.0.first();
         length == 0 || first.is_some_and(|known| known.start == 0 && known.end >= length)
@@ -51,18 +54,18 @@ mod tests {
     }
 
     #[test]
-    fn what_was_seen_in_tatters_takes_bounded_memory() {
+    fn fragmented_coverage_uses_bounded_memory() {
         let mut seen = Coverage::default();
         for at in 0..1000 {
             seen.add(at * 10..at * 10 + 5);
         }
-        assert_eq!(seen.0.len(), MOST);
+        assert_eq!(seen.0.len(), MAX_RANGES);
         seen.add(0..10_000);
         assert!(seen.covers(10_000));
     }
 
     #[test]
-    fn nothing_covers_nothing() {
+    fn an_empty_range_adds_no_coverage() {
         let mut seen = Coverage::default();
         seen.add(7..7);
         assert!(seen.covers(0) && !seen.covers(1));

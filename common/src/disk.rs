@@ -1,14 +1,12 @@
-//! The disk seam: every durable byte outside RocksDB goes through [`Disk`], so that tests can put a
-//! [`FaultyDisk`] in the place of [`RealDisk`] and prove what survives a failed fsync, a full disk or
-//! a power cut.
+//! An injectable disk. All durable data outside RocksDB goes through [`Disk`], so that tests can replace [`RealDisk`]
+//! with [`FaultyDisk`] and inject fsync failures, a full disk or a power cut.
 //!
-//! The rules are those of POSIX, and callers rely on nothing beyond them: a write is durable after
-//! [`DiskFile::sync_data`], a name (create, rename, remove) after [`Disk::sync_dir`] of its
-//! directory. All calls block.
+//! Callers rely only on POSIX guarantees: a write is durable after [`DiskFile::sync_data`], and a create, rename or
+//! remove after [`Disk::sync_dir`] of its directory. All calls block.
 
 mod direct;
 mod faulty;
-mod large_pages;
+mod huge_pages;
 mod real;
 mod replace;
 
@@ -19,12 +17,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-pub use direct::{PAST_CACHE_FROM, aligned_copy, fits_past_cache};
-pub use faulty::{Cut, FaultyDisk};
+pub use direct::{UNCACHED_WRITE_OFFSET, aligned_copy, is_direct_io_aligned};
+pub use faulty::{FaultyDisk, PowerCut};
 pub use real::RealDisk;
 pub use replace::{TMP_SUFFIX, create_dir_durably, replace_file};
 
-/// How to open a file. All modes but [`Read`](OpenMode::Read) also allow reading.
+/// How to open a file. Every mode allows reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
     /// Must exist; writes fail.
@@ -33,74 +31,67 @@ pub enum OpenMode {
     Write,
     /// Must not exist.
     CreateNew,
-    /// Created when missing, kept as it is otherwise.
+    /// Created if missing.
     OpenOrCreate,
-    /// Created when missing, emptied otherwise.
+    /// Created if missing, truncated otherwise.
     Truncate,
 }
 
-/// What a path is.
+/// Metadata of a file or directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileInfo {
-    /// Bytes of a file.
+    /// File size in bytes.
     pub len: u64,
-    /// Bytes that the file takes on disk, which holes make less than `len`.
+    /// Bytes allocated on disk; less than `len` for a sparse file.
     pub allocated: u64,
-    /// A directory rather than a file.
     pub is_dir: bool,
     /// Last change of the content.
     pub modified: SystemTime,
-    /// The device that holds it: paths with equal values share its bandwidth and its fsyncs.
+    /// Device id. Paths on the same device share its bandwidth and its cache flushes.
     pub device: u64,
 }
 
-/// One name in a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirEntry {
-    /// Last part of the path.
+    /// Last component of `path`.
     pub name: String,
-    /// Whole path.
     pub path: PathBuf,
-    /// What it is.
     pub info: FileInfo,
 }
 
-/// Room on the filesystem that holds a path, in bytes.
+/// Capacity and free space of a filesystem, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Size of the filesystem.
     pub total: u64,
-    /// What an unprivileged process may still use.
+    /// Free space available to an unprivileged process.
     pub available: u64,
 }
 
 /// An open file. Positions are explicit, so one handle may serve many threads.
 #[allow(clippy::len_without_is_empty)]
 pub trait DiskFile: Send + Sync + Debug {
-    /// Reads at `offset`; fewer bytes than asked for mean the end of the file.
+    /// Reads at `offset`. A short read means end of file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Writes all of `bufs`, one after the other, from `offset` on.
+    /// Writes all of `bufs` contiguously at `offset`.
     fn write_vectored_at(&self, bufs: &[IoSlice<'_>], offset: u64) -> io::Result<()>;
 
-    /// What was written is durable when this returns. After a failure nothing is known of what was
-    /// written since the last success, and a later success proves nothing about it.
+    /// Makes earlier writes durable. After a failure, any write since the last successful sync may be lost, even if a
+    /// later sync succeeds.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Cuts or extends with zeros (a hole).
+    /// Truncates the file, or extends it with a hole.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// A descriptor of the file that another process can be given; none if it is no file of the
-    /// operating system.
+    /// Returns a descriptor that can be passed to another process, or `None` for a simulated file.
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
     }
 
-    /// Writes zeros over `[offset, offset + len)`, so that after a sync later writes there change
-    /// nothing but data.
+    /// Writes zeros over `[offset, offset + len)`. After a sync, overwriting that range needs no block allocation.
     fn zero(&self, offset: u64, len: u64) -> io::Result<()> {
         const BLOCK: usize = 1 << 20;
         let zeros = vec![0u8; BLOCK.min(usize::try_from(len).unwrap_or(BLOCK))];
@@ -118,13 +109,12 @@ pub trait DiskFile: Send + Sync + Debug {
         self.write_vectored_at(&[IoSlice::new(buf)], offset)
     }
 
-    /// As `write_at`, and keeps what was written out of memory where the disk can: for what is long and will
-    /// hardly be read soon.
-    fn write_past_cache(&self, buf: &[u8], offset: u64) -> io::Result<()> {
+    /// Like `write_at`, but bypasses the page cache if possible. For long streams that are unlikely to be read soon.
+    fn write_uncached(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.write_at(buf, offset)
     }
 
-    /// Brings bytes that will be read into memory, where that helps.
+    /// Prefetches a range into the page cache, if supported.
     fn populate(&self, _offset: u64, _length: u64) -> io::Result<()> {
         Ok(())
     }
@@ -143,22 +133,21 @@ pub trait DiskFile: Send + Sync + Debug {
     }
 }
 
-/// A tree of files.
+/// A filesystem.
 pub trait Disk: Send + Sync + Debug + 'static {
-    /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Renames a file or directory, replacing a file at `to` atomically.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Makes `to`, which must not exist, a file with the content of `from`.
+    /// Copies `from` to `to`, which must not exist.
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
-        const PIECE: usize = 1 << 20;
+        const BUFFER_BYTES: usize = 1 << 20;
         let (from, to) = (
             self.open(from, OpenMode::Read)?,
             self.open(to, OpenMode::CreateNew)?,
         );
-        let (mut piece, mut at) = (vec![0; PIECE], 0);
+        let (mut piece, mut at) = (vec![0; BUFFER_BYTES], 0);
         loop {
             let read = from.read_at(&mut piece, at)?;
             if read == 0 {
@@ -169,31 +158,28 @@ pub trait Disk: Send + Sync + Debug + 'static {
         }
     }
 
-    /// Gives the file at `from` a second name.
+    /// Creates `to` as a hard link to `from`.
     fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes the name of a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a directory and all in it. Fine when there is none.
+    /// Removes a directory recursively. Succeeds if it does not exist.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Creates a directory and those above it. Fine when it exists.
+    /// Creates a directory and its ancestors. Succeeds if it exists.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Names in a directory, sorted.
+    /// Returns the entries of a directory, sorted by name.
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>>;
 
-    /// What is at `path`.
     fn metadata(&self, path: &Path) -> io::Result<FileInfo>;
 
-    /// Names created, renamed and removed in `dir` are durable when this returns.
+    /// Makes earlier creates, renames and removals in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Room left where `path` is.
+    /// Returns the capacity and free space of the filesystem that holds `path`.
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
 
-    /// Whether something is at `path`.
     fn exists(&self, path: &Path) -> io::Result<bool> {
         match self.metadata(path) {
             Ok(_) => Ok(true),
@@ -202,7 +188,7 @@ pub trait Disk: Send + Sync + Debug + 'static {
         }
     }
 
-    /// The whole content of a file.
+    /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let file = self.open(path, OpenMode::Read)?;
         let len = usize::try_from(file.len()?).map_err(io::Error::other)?;

@@ -1,5 +1,4 @@
-//! The small HTTP server of every daemon: `/prom` for Prometheus, `/health` for whoever starts and
-//! watches it, and what the daemon adds.
+//! The HTTP server of every daemon: `/prom` for Prometheus, `/health` for supervisors, and the daemon's own routes.
 
 use std::future::Future;
 use std::io;
@@ -19,19 +18,18 @@ use crate::config::{UnsafeListener, check_listener, listener_hint};
 use crate::net::{BoxStream, Net, NetListener};
 use crate::telemetry::{self, TelemetryError};
 
-/// Pause after a failed accept, such as one for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Delay after a failed accept, for example when file descriptors have run out.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What a daemon says of itself.
+/// A daemon's health report.
 #[derive(Debug, Clone)]
 pub struct Health {
-    /// Whether it can do its work.
     pub healthy: bool,
-    /// What an operator wants to know, as a JSON object.
+    /// Details for operators, as a JSON object.
     pub details: serde_json::Value,
 }
 
-/// Asked on each `/health`.
+/// Called for each `/health` request.
 pub type HealthCheck =
     Arc<dyn Fn() -> Pin<Box<dyn Future<Output = Health> + Send>> + Send + Sync + 'static>;
 
@@ -47,18 +45,16 @@ where
 /// Why the HTTP server could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
-    /// It would serve a network without security.
+    /// The address is not loopback, and security is off.
     #[error(transparent)]
     Unsafe(#[from] UnsafeListener),
-    /// The address is taken or not ours.
+    /// The address is in use or not local.
     #[error("cannot listen on {address} for HTTP: {source}")]
     Bind {
-        /// The address.
         address: SocketAddr,
-        /// Why.
         source: io::Error,
     },
-    /// There are no metrics to serve.
+    /// The metrics recorder could not be installed.
     #[error(transparent)]
     Telemetry(#[from] TelemetryError),
 }
@@ -72,7 +68,7 @@ pub struct HttpServer {
 }
 
 impl HttpError {
-    /// It, and what to do about it where `key` sets the address.
+    /// Returns the message with a remedy. `key` is the configuration key of the address.
     pub fn hint(&self, key: &str) -> String {
         match self {
             Self::Unsafe(_) => format!("{key}: {self}"),
@@ -83,8 +79,8 @@ impl HttpError {
 }
 
 impl HttpServer {
-    /// Binds the address and serves `/prom`, `/health` and `extra` until shut down. Without security
-    /// (`secure`) that is done for this machine alone.
+    /// Binds the address and serves `/prom`, `/health` and `extra` until shutdown. Unless `secure` is set, the address
+    /// must be loopback.
     pub async fn start(
         net: &dyn Net,
         (address, secure): (SocketAddr, bool),
@@ -100,14 +96,14 @@ impl HttpServer {
             let text = telemetry::render_metrics(metrics);
             ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)
         };
-        let health = move || async move { answer(health().await) };
+        let health = move || async move { health_response(health().await) };
         let router = extra
             .route("/prom", get(prom))
             .route("/health", get(health));
         let gate = CancellationToken::new();
         let stop = gate.clone().cancelled_owned();
         let task = tokio::spawn(async move {
-            let served = axum::serve(Seam(listener), router).with_graceful_shutdown(stop);
+            let served = axum::serve(AxumListener(listener), router).with_graceful_shutdown(stop);
             if let Err(error) = served.await {
                 tracing::error!(%error, "HTTP server stopped");
             }
@@ -119,16 +115,16 @@ impl HttpServer {
         })
     }
 
-    /// Where it listens, with the port that was picked.
+    /// Returns the bound address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Stops taking requests and waits for those under way.
+    /// Stops accepting requests and waits for in-flight ones.
     pub async fn shutdown(mut self) {
         self.gate.cancel();
         if let Some(task) = self.task.take() {
-            // A task that panicked has logged it, and is over.
+            // A panic in the task has already been logged.
             let _ = task.await;
         }
     }
@@ -140,7 +136,7 @@ impl Drop for HttpServer {
     }
 }
 
-fn answer(health: Health) -> impl IntoResponse {
+fn health_response(health: Health) -> impl IntoResponse {
     let status = match health.healthy {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
@@ -151,9 +147,9 @@ fn answer(health: Health) -> impl IntoResponse {
 }
 
 /// Lets axum accept from any [`Net`].
-struct Seam(Box<dyn NetListener>);
+struct AxumListener(Box<dyn NetListener>);
 
-impl axum::serve::Listener for Seam {
+impl axum::serve::Listener for AxumListener {
     type Io = BoxStream;
     type Addr = SocketAddr;
 
@@ -163,7 +159,7 @@ impl axum::serve::Listener for Seam {
                 Ok(accepted) => return accepted,
                 Err(error) => {
                     tracing::warn!(%error, "HTTP accept failed");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
@@ -195,8 +191,8 @@ mod tests {
 
     #[tokio::test]
     async fn health_follows_the_daemon_and_extras_are_served() {
-        let well = Arc::new(AtomicBool::new(true));
-        let seen = well.clone();
+        let is_healthy = Arc::new(AtomicBool::new(true));
+        let seen = is_healthy.clone();
         let check = health_check(move || {
             let healthy = seen.load(Ordering::SeqCst);
             async move {
@@ -216,7 +212,7 @@ mod tests {
             good.starts_with("HTTP/1.1 200") && good.contains("leader"),
             "{good}"
         );
-        well.store(false, Ordering::SeqCst);
+        is_healthy.store(false, Ordering::SeqCst);
         let bad = get_path(server.address(), "/health").await;
         assert!(bad.starts_with("HTTP/1.1 503"), "{bad}");
         assert!(get_path(server.address(), "/hello").await.ends_with("hi"));
@@ -229,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_network_is_served_with_security_alone() {
+    async fn non_loopback_addresses_require_security() {
         let any = "0.0.0.0:0".parse().unwrap();
         let check = || {
             health_check(|| async {
@@ -253,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_taken_address_is_named() {
+    async fn a_bind_error_names_the_address() {
         let any = "127.0.0.1:0".parse().unwrap();
         let taken = TcpNet.bind(any).await.unwrap();
         let address = taken.local_addr().unwrap();

@@ -1,7 +1,7 @@
-//! Ids of everything that is named by a number or a UUID.
+//! Numeric and UUID identifiers.
 //!
-//! Each kind has a type of its own, so that a container id can never be passed for a local id. All
-//! of them print as the bare value, parse from it, and keep the order of the value.
+//! Each kind has its own type, so that a container id cannot be passed as a local id. All ids print, parse and sort
+//! like the underlying value.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,15 +9,14 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Text that is not an id of the wanted kind.
+/// Text that is not a valid id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a {kind}: expected {expected}")]
 pub struct IdError {
     /// Name of the id type.
     pub kind: &'static str,
-    /// What was given.
     pub text: String,
-    /// The form that would be right.
+    /// Describes the valid format.
     pub expected: &'static str,
 }
 
@@ -31,7 +30,6 @@ macro_rules! number_id {
         pub struct $name(pub u64);
 
         impl $name {
-            /// The bare number.
             pub const fn get(self) -> u64 {
                 self.0
             }
@@ -79,7 +77,6 @@ macro_rules! uuid_id {
         pub struct $name(pub Uuid);
 
         impl $name {
-            /// The bare UUID.
             pub const fn uuid(self) -> Uuid {
                 self.0
             }
@@ -123,7 +120,7 @@ number_id!(
     ObjectId
 );
 number_id!(
-    /// A container: a super block of blocks, replicated as one.
+    /// A container: a set of blocks, and the unit of replication.
     ContainerId
 );
 number_id!(
@@ -131,11 +128,11 @@ number_id!(
     LocalId
 );
 number_id!(
-    /// One call of a client; grows by one with each call.
+    /// A client's call. Increases by one with each call.
     CallId
 );
 number_id!(
-    /// A session that a mount holds with the namespace.
+    /// A mount's session with the OM.
     SessionId
 );
 number_id!(
@@ -147,7 +144,7 @@ uuid_id!(
     PipelineId
 );
 uuid_id!(
-    /// A datanode, for its whole life.
+    /// A datanode. Stable across restarts.
     DatanodeId
 );
 uuid_id!(
@@ -155,19 +152,16 @@ uuid_id!(
     ClientId
 );
 
-/// A block: a container and the block's place in it. Prints as `container/local`.
+/// A block: its container and its id within that container. Prints as `container/local`.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct BlockId {
-    /// The container that holds the block.
     pub container: ContainerId,
-    /// The block within it.
     pub local: LocalId,
 }
 
 impl BlockId {
-    /// The block `local` of container `container`.
     pub const fn new(container: u64, local: u64) -> Self {
         Self {
             container: ContainerId(container),
@@ -205,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_parse_what_they_print() {
+    fn ids_round_trip_through_text() {
         let block = BlockId::new(7, 115_816_896_921_600_001);
         assert_eq!(block.to_string(), "7/115816896921600001");
         assert_eq!(block.to_string().parse::<BlockId>().unwrap(), block);
@@ -215,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_ids_say_what_would_be_right() {
+    fn invalid_ids_report_the_expected_format() {
         let error = "7".parse::<BlockId>().unwrap_err();
         assert!(error.to_string().contains("container/local"), "{error}");
         assert!("-1".parse::<ContainerId>().is_err());

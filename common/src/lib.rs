@@ -1,6 +1,5 @@
-//! What every crate of the system leans on: names and ids, configuration, errors of the machine,
-//! checksums, telemetry, and the seams (clock, disk, network, randomness) through which all other
-//! code reaches the world, so that simulation and fault tests can stand in its place.
+//! Foundations for all crates: names and ids, configuration, checksums, telemetry, and the injectable interfaces
+//! (clock, disk, network, randomness) that simulations and fault tests replace.
 
 pub mod caller;
 pub mod checksum;
@@ -10,6 +9,7 @@ pub mod coverage;
 pub mod disk;
 pub mod http;
 pub mod ids;
+pub mod metric;
 pub mod names;
 pub mod net;
 mod properties;

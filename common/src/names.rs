@@ -1,7 +1,7 @@
-//! The rules for names of volumes, buckets, snapshots and keys.
+//! Validation of volume, bucket, snapshot and key names.
 //!
-//! Volume and bucket names follow the S3 rules, so that any bucket can be a host name. Names within
-//! a bucket are bytes, as POSIX has them. Every refusal names the rule that was broken.
+//! Volume and bucket names follow the S3 rules, so that any bucket can be a host name. Names within a bucket are byte
+//! strings, as in POSIX. Each error names the violated rule.
 
 use std::fmt;
 
@@ -12,10 +12,9 @@ pub const MAX_COMPONENT: usize = 255;
 /// Longest key name, in bytes (PATH_MAX).
 pub const MAX_KEY_NAME: usize = 4096;
 
-/// What a name is for; opens the message of a refusal.
+/// The kind of object being named. Error messages start with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameKind {
-    /// A volume.
     Volume,
     /// A bucket, or a link to one.
     Bucket,
@@ -45,19 +44,17 @@ pub enum NameError {
     /// Too short or too long.
     #[error("{kind} name must have {min} to {max} characters, not {length}")]
     Length {
-        /// What the name is for.
         kind: NameKind,
         /// Shortest allowed, in bytes.
         min: usize,
         /// Longest allowed, in bytes.
         max: usize,
-        /// Length given, in bytes.
+        /// Actual length, in bytes.
         length: usize,
     },
     /// A character outside the allowed set.
     #[error("{kind} name has an unsupported character : {character}")]
     Character {
-        /// What the name is for.
         kind: NameKind,
         /// The first offending character.
         character: char,
@@ -65,41 +62,29 @@ pub enum NameError {
     /// Upper-case letters.
     #[error("{kind} name has an upper-case character : {character}")]
     UpperCase {
-        /// What the name is for.
         kind: NameKind,
         /// The first offending character.
         character: char,
     },
     /// A period or dash at either end.
     #[error("{kind} name must not start or end with '.' or '-'")]
-    Edge {
-        /// What the name is for.
-        kind: NameKind,
-    },
+    Edge { kind: NameKind },
     /// Two separators in a row.
     #[error("{kind} name must not contain {pair:?}")]
     Separators {
-        /// What the name is for.
         kind: NameKind,
         /// `..`, `.-` or `-.`.
         pair: &'static str,
     },
     /// Only digits and periods.
     #[error("{kind} name must not be an IPv4 address or all numeric")]
-    Numeric {
-        /// What the name is for.
-        kind: NameKind,
-    },
+    Numeric { kind: NameKind },
     /// `.` or `..`.
     #[error("{kind} name must not be \".\" or \"..\"")]
-    Dots {
-        /// What the name is for.
-        kind: NameKind,
-    },
-    /// A slash or NUL where none may be.
+    Dots { kind: NameKind },
+    /// A forbidden slash or NUL.
     #[error("{kind} name must not contain {what}")]
     Forbidden {
-        /// What the name is for.
         kind: NameKind,
         /// `'/'` or `NUL`.
         what: &'static str,
@@ -134,8 +119,7 @@ pub fn validate_key_component(name: impl AsRef<[u8]>) -> Result<(), NameError> {
     check_nul(kind, name)
 }
 
-/// Checks a whole key name as an object store takes it: 1 to 4096 bytes, no NUL. Slashes may stand
-/// anywhere.
+/// Checks a full object key: 1 to 4096 bytes, no NUL. Slashes are allowed anywhere.
 pub fn validate_key_name(name: impl AsRef<[u8]>) -> Result<(), NameError> {
     let (kind, name) = (NameKind::Key, name.as_ref());
     check_length(kind, name.len(), 1, MAX_KEY_NAME)?;

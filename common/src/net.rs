@@ -1,7 +1,7 @@
-//! The network seam: byte streams between addresses.
+//! An injectable network of byte streams.
 //!
-//! Servers bind and clients connect through a [`Net`], so that the simulator can put a network of
-//! its own (delays, cuts, partitions) in the place of TCP.
+//! Servers bind and clients connect through a [`Net`], so that a simulation can replace TCP and inject delays,
+//! disconnects and partitions.
 
 use std::fmt;
 use std::io;
@@ -12,15 +12,14 @@ use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
-/// A connection in both directions.
+/// A bidirectional connection.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> ByteStream for T {}
 
-/// A connection of any network.
+/// A type-erased connection.
 pub type BoxStream = Box<dyn ByteStream>;
 
-/// A network.
 #[async_trait]
 pub trait Net: fmt::Debug + Send + Sync {
     /// Connects to `host:port`.
@@ -33,14 +32,14 @@ pub trait Net: fmt::Debug + Send + Sync {
 /// A bound listener. Dropping it closes it.
 #[async_trait]
 pub trait NetListener: Send + Sync {
-    /// Waits for the next connection; gives it with the address of its other end.
+    /// Waits for the next connection and returns it with the peer's address.
     async fn accept(&self) -> io::Result<(BoxStream, SocketAddr)>;
 
-    /// Where it listens, with the port that was picked.
+    /// Returns the bound address, with the actual port.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// TCP, without Nagle's delay.
+/// TCP with Nagle's algorithm disabled.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TcpNet;
 
@@ -97,9 +96,9 @@ mod tests {
         });
         let mut client = net.connect(&address).await.unwrap();
         client.write_all(b"ping").await.unwrap();
-        let mut answer = [0; 4];
-        client.read_exact(&mut answer).await.unwrap();
-        assert_eq!(&answer, b"ping");
+        let mut reply = [0; 4];
+        client.read_exact(&mut reply).await.unwrap();
+        assert_eq!(&reply, b"ping");
         server.await.unwrap();
     }
 }

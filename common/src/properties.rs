@@ -1,11 +1,11 @@
-//! Java properties files: `key=value` lines with escapes, under a comment with the time.
+//! Java properties files: a timestamp comment followed by escaped `key=value` lines.
 
 use std::collections::BTreeMap;
 
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-/// Java properties: a comment with the time, then one escaped `key=value` per line.
+/// Formats a properties file. `written_ms` is in milliseconds since 1970.
 pub(crate) fn print(written_ms: u64, properties: &BTreeMap<String, String>) -> String {
     let seconds = i64::try_from(written_ms / 1000).unwrap_or(0);
     let when = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH);
@@ -42,7 +42,7 @@ fn escape(out: &mut String, text: &str, is_key: bool) {
     }
 }
 
-/// The pairs of a file; comments are skipped, continued lines joined, escapes resolved.
+/// Parses a properties file: skips comments, joins continuation lines and resolves escapes.
 pub(crate) fn parse(text: &str) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     let mut lines = text.lines();
@@ -51,7 +51,7 @@ pub(crate) fn parse(text: &str) -> BTreeMap<String, String> {
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
         }
-        // A line that ends in an odd number of backslashes goes on in the next.
+        // An odd number of trailing backslashes continues the line.
         while (line.len() - line.trim_end_matches('\\').len()) % 2 == 1 {
             line.pop();
             let Some(more) = lines.next() else { break };
@@ -63,7 +63,7 @@ pub(crate) fn parse(text: &str) -> BTreeMap<String, String> {
     all
 }
 
-/// Splits at the first `=`, `:` or space that no backslash precedes.
+/// Splits at the first unescaped `=`, `:` or whitespace.
 fn split(line: &str) -> (&str, &str) {
     let mut escaped = false;
     for (at, c) in line.char_indices() {
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn printed_pairs_parse_back_whatever_they_hold() {
+    fn special_characters_round_trip() {
         let odd = [
             " lead",
             "a=b",
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn javas_other_forms_are_understood() {
+    fn java_syntax_variants_are_parsed() {
         let text = "! comment\n\n  a : 1\nb 2\nc=\\u00e4\\\n   x\\\\\nd\n";
         let want = [("a", "1"), ("b", "2"), ("c", "äx\\"), ("d", "")];
         let want = want.map(|(key, value)| (key.to_owned(), value.to_owned()));

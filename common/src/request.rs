@@ -1,9 +1,8 @@
-//! The id that follows one operation, from the face where it began through every process that works
-//! on it: in the logs, `request_id` of the span of each.
+//! Request ids, which trace one operation from its frontend through all processes. Logs show them as the span field
+//! `request_id`.
 //!
-//! A face begins an operation with [`begin`]; a server goes on with the id that came with a message
-//! ([`proceed`]); whoever sends a message on behalf of it asks for [`current_id`]. A task that is
-//! started for the operation and outlives the call is given the id with [`carry`].
+//! A frontend starts an operation with [`begin`]. A sender puts [`current_id`] into its messages, and the receiving
+//! server continues with [`proceed`]. [`carry`] propagates the id to a spawned task.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,18 +14,18 @@ tokio::task_local! {
     static CURRENT: Arc<str>;
 }
 
-/// Tells the processes of a cluster apart.
+/// Random prefix that makes ids unique across processes.
 static PROCESS: LazyLock<String> =
     LazyLock::new(|| uuid::Uuid::new_v4().simple().to_string()[..8].to_owned());
 static LAST: AtomicU64 = AtomicU64::new(0);
 
-/// An operation begins: everything that is logged and sent within carries a new id.
+/// Runs `work` under a new request id.
 pub fn begin<F: Future>(op: &'static str, work: F) -> impl Future<Output = F::Output> {
     let number = LAST.fetch_add(1, Ordering::Relaxed) + 1;
     within(op, format!("{}-{number}", *PROCESS).into(), work)
 }
 
-/// An operation that began elsewhere goes on here. Without an id it is a new one.
+/// Runs `work` under a request id received from another process, or under a new id if there is none.
 pub async fn proceed<F: Future>(op: &'static str, id: Option<&str>, work: F) -> F::Output {
     match id.filter(|id| !id.is_empty()) {
         Some(id) => within(op, id.into(), work).await,
@@ -34,12 +33,12 @@ pub async fn proceed<F: Future>(op: &'static str, id: Option<&str>, work: F) -> 
     }
 }
 
-/// The operation that this task works on.
+/// Returns the request id of the current task.
 pub fn current_id() -> Option<String> {
     CURRENT.try_with(|id| id.to_string()).ok()
 }
 
-/// The same operation in a task of its own.
+/// Attaches the current request id and span to `work`, which will run in another task.
 pub fn carry<F: Future>(work: F) -> impl Future<Output = F::Output> {
     let id = CURRENT.try_with(Arc::clone).ok();
     let work = work.in_current_span();
@@ -53,7 +52,7 @@ pub fn carry<F: Future>(work: F) -> impl Future<Output = F::Output> {
 
 fn within<F: Future>(op: &'static str, id: Arc<str>, work: F) -> impl Future<Output = F::Output> {
     let span = crate::telemetry::request_span(op, &id);
-    // Kilobytes, which the wrappers would move about.
+    // Boxed, because the future can be kilobytes in size and each wrapper would move it.
     CURRENT.scope(id, Box::pin(work).instrument(span))
 }
 

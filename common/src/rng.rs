@@ -1,4 +1,4 @@
-//! The randomness seam: ids, jitter and keys come from here, so that a seed can decide them all.
+//! Injectable randomness for ids, jitter and keys, so that a seed makes tests deterministic.
 
 use std::fmt;
 
@@ -7,26 +7,25 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use uuid::Uuid;
 
-/// Where randomness comes from.
+/// A source of randomness.
 pub trait Rng: fmt::Debug + Send + Sync {
     /// Fills `buffer` with random bytes.
     fn fill(&self, buffer: &mut [u8]);
 
-    /// A random number.
     fn u64(&self) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);
         u64::from_le_bytes(bytes)
     }
 
-    /// A random (version 4) UUID.
+    /// Returns a random (version 4) UUID.
     fn uuid(&self) -> Uuid {
         let mut bytes = [0; 16];
         self.fill(&mut bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
-    /// A random number below `bound`; 0 when `bound` is 0.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0.
     fn below(&self, bound: u64) -> u64 {
         // The product's high half is uniform enough: the bias is bound / 2^64.
         ((u128::from(self.u64()) * u128::from(bound)) >> 64) as u64
@@ -43,14 +42,13 @@ impl Rng for OsRng {
     }
 }
 
-/// The same sequence for the same seed. For tests and simulation, never for keys.
+/// A deterministic generator for tests and simulation. Never use it for keys.
 #[derive(Debug)]
 pub struct SeededRng {
     state: Mutex<StdRng>,
 }
 
 impl SeededRng {
-    /// Starts the sequence of `seed`.
     pub fn new(seed: u64) -> Self {
         Self {
             state: Mutex::new(StdRng::seed_from_u64(seed)),
@@ -70,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_decides_everything() {
+    fn the_same_seed_gives_the_same_sequence() {
         let (a, b, c) = (SeededRng::new(7), SeededRng::new(7), SeededRng::new(8));
         let draw = |rng: &SeededRng| (rng.uuid(), rng.u64(), rng.below(100));
         assert_eq!(draw(&a), draw(&b));
@@ -85,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn below_stays_below_and_reaches_all() {
+    fn below_covers_exactly_its_range() {
         let rng = SeededRng::new(1);
         let mut seen = [false; 5];
         for _ in 0..200 {

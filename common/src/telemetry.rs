@@ -6,6 +6,7 @@
 use std::fs::OpenOptions;
 use std::path::PathBuf;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use parking_lot::Mutex;
@@ -16,16 +17,19 @@ use tracing_subscriber::fmt::writer::BoxMakeWriter;
 /// (`info,ozone_om=debug`).
 pub const LOG_LEVEL_ENV: &str = "OZONE_LOGLEVEL";
 
-/// The log level when nobody sets one. openraft tells of each vote, and of each attempt to reach a
-/// member that is down; what an operator has to know of that, the servers say themselves. At a clean
-/// stop it calls it an error that callers learn of the end, and fuser warns that what was unmounted
-/// cannot be unmounted once more. s3s calls every refusal an error.
+/// The default log filter. It silences noisy dependencies:
+///
+/// - openraft logs every vote and every attempt to reach a dead member, and logs errors during a clean shutdown. The
+///   servers log the events that matter to operators themselves.
+/// - fuser warns when it unmounts a filesystem that is already unmounted.
+/// - s3s logs every rejected request as an error.
 pub const DEFAULT_LEVEL: &str = "info,openraft=error,openraft::raft=off,fuser::mnt=error,s3s=off";
 
-/// How log lines look.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
     /// One JSON object per line.
@@ -35,11 +39,10 @@ pub enum LogFormat {
 /// Where and how to log.
 #[derive(Debug, Clone, Default)]
 pub struct LogOptions {
-    /// Look of a line.
     pub format: LogFormat,
-    /// Append to this file; standard error when none.
+    /// File to append to; `None` for standard error.
     pub file: Option<PathBuf>,
-    /// Level when the environment does not set one; [`DEFAULT_LEVEL`] when none.
+    /// Used if the environment sets no level. Defaults to [`DEFAULT_LEVEL`].
     pub level: Option<String>,
 }
 
@@ -49,20 +52,13 @@ pub enum TelemetryError {
     /// The log file cannot be opened.
     #[error("cannot open log file {}: {source}", path.display())]
     LogFile {
-        /// The file.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
-    /// The level is none.
+    /// The log level is invalid.
     #[error("bad log level {level:?}: expected error, warn, info, debug or trace: {reason}")]
-    Level {
-        /// What was given.
-        level: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// Logging or metrics are already set up by someone else.
+    Level { level: String, reason: String },
+    /// A global logger or metrics recorder is already installed.
     #[error("{what} is already set up in this process")]
     AlreadySet {
         /// `logging` or `metrics`.
@@ -83,12 +79,12 @@ pub fn init_logging(options: &LogOptions) -> Result<(), TelemetryError> {
     done.map_err(|_| TelemetryError::AlreadySet { what: "logging" })
 }
 
-/// The span of one request: everything logged within carries its id.
+/// Returns a span that adds the request id to all log lines within it.
 pub fn request_span(name: &'static str, request_id: &str) -> tracing::Span {
     tracing::info_span!("request", op = name, request_id)
 }
 
-/// The metrics of this process. Installs the recorder when first called.
+/// Returns the handle to this process's metrics. The first call installs the recorder.
 pub fn metrics_handle() -> Result<&'static PrometheusHandle, TelemetryError> {
     static HANDLE: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
     HANDLE
@@ -96,13 +92,30 @@ pub fn metrics_handle() -> Result<&'static PrometheusHandle, TelemetryError> {
             let recorder = PrometheusBuilder::new().build_recorder();
             let handle = recorder.handle();
             metrics::set_global_recorder(recorder).ok()?;
+            start_upkeep(handle.clone());
+            crate::metric::describe();
             Some(handle)
         })
         .as_ref()
         .ok_or(TelemetryError::AlreadySet { what: "metrics" })
 }
 
-/// All metrics in Prometheus' text format.
+/// The recorder buffers every latency sample until upkeep runs, so a server that is never scraped would grow without
+/// bound.
+fn start_upkeep(handle: PrometheusHandle) {
+    let upkeep = move || {
+        loop {
+            std::thread::sleep(UPKEEP_INTERVAL);
+            handle.run_upkeep();
+        }
+    };
+    let thread = std::thread::Builder::new().name("metrics-upkeep".to_owned());
+    if let Err(error) = thread.spawn(upkeep) {
+        tracing::warn!(%error, "cannot start the metrics thread: scrape /prom to bound memory use");
+    }
+}
+
+/// Renders all metrics in the Prometheus text format.
 pub fn render_metrics(handle: &PrometheusHandle) -> String {
     handle.run_upkeep();
     handle.render()
@@ -191,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn counted_things_are_printed() {
+    fn counters_are_rendered() {
         let handle = metrics_handle().unwrap();
         metrics::counter!("telemetry_test_total", "op" => "x").increment(3);
         let text = render_metrics(handle);

@@ -1,5 +1,5 @@
-//! The names of the trash: `.Trash/<user>/Current` in a bucket is what a user has thrown away since the last
-//! checkpoint, and a checkpoint beside it has the time as its name.
+//! The layout of the trash. In a bucket, `.Trash/<user>/Current` holds the files that a user deleted since the last
+//! checkpoint. Checkpoints are sibling directories named by their timestamp.
 
 use std::time::Duration;
 
@@ -7,20 +7,20 @@ use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 
 use crate::config::{Config, ConfigError};
 
-/// The directory of a bucket that has everybody's trash.
+/// The directory in a bucket that holds the trash of all users.
 pub const TRASH: &str = ".Trash";
-/// What was thrown away since the last checkpoint.
+/// The directory for files deleted since the last checkpoint.
 pub const CURRENT: &str = "Current";
 
 const MINUTE: u64 = 60;
 
-/// How long a checkpoint is kept; nothing when the trash is switched off.
-pub fn keep(config: &Config) -> Result<Option<Duration>, ConfigError> {
+/// Returns the retention time of checkpoints, or `None` if the trash is disabled.
+pub fn retention(config: &Config) -> Result<Option<Duration>, ConfigError> {
     let keep = minutes(config, ["ozone.fs.trash.interval", "fs.trash.interval"])?;
     Ok(Some(keep).filter(|keep| !keep.is_zero()))
 }
 
-/// How often checkpoints are made and removed that are kept for so long.
+/// Returns the interval at which checkpoints are created and expired. At most the retention time `keep`.
 pub fn checkpoint_interval(config: &Config, keep: Duration) -> Result<Duration, ConfigError> {
     let keys = [
         "ozone.fs.trash.checkpoint.interval",
@@ -33,7 +33,7 @@ pub fn checkpoint_interval(config: &Config, keep: Duration) -> Result<Duration, 
     })
 }
 
-/// Of two keys the first wins, where it is set.
+/// Reads a number of minutes from `first` if it is set, otherwise from `second`.
 fn minutes(config: &Config, [first, second]: [&str; 2]) -> Result<Duration, ConfigError> {
     let key = match config.is_set(first) {
         true => first,
@@ -43,8 +43,8 @@ fn minutes(config: &Config, [first, second]: [&str; 2]) -> Result<Duration, Conf
     Ok(Duration::from_secs(minutes.saturating_mul(MINUTE)))
 }
 
-/// The name of a checkpoint: year, month, day, hour, minute and second, two digits each.
-pub fn stamp(at: OffsetDateTime) -> String {
+/// Returns the checkpoint name for a time: `yyMMddHHmmss`.
+pub fn checkpoint_name(at: OffsetDateTime) -> String {
     format!(
         "{:02}{:02}{:02}{:02}{:02}{:02}",
         at.year() % 100,
@@ -56,8 +56,8 @@ pub fn stamp(at: OffsetDateTime) -> String {
     )
 }
 
-/// When the checkpoint of that name was made, if it is the name of one.
-pub fn made_at(name: &str) -> Option<OffsetDateTime> {
+/// Parses the creation time from a checkpoint name. Returns `None` for other names.
+pub fn checkpoint_time(name: &str) -> Option<OffsetDateTime> {
     let digits = name.split('-').next().unwrap_or(name);
     if digits.len() != 12 || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return None;
@@ -75,21 +75,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_checkpoint_is_named_by_its_time_and_found_by_it() {
+    fn checkpoint_names_round_trip() {
         let at = OffsetDateTime::from_unix_timestamp(1_700_000_000).unwrap();
-        assert_eq!(stamp(at), "231114221320");
-        assert_eq!(made_at(&stamp(at)), Some(at));
-        assert_eq!(made_at("231114221320-1"), Some(at));
+        assert_eq!(checkpoint_name(at), "231114221320");
+        assert_eq!(checkpoint_time(&checkpoint_name(at)), Some(at));
+        assert_eq!(checkpoint_time("231114221320-1"), Some(at));
         for name in ["Current", "231314221320", "2311142213", "23111422132x"] {
-            assert_eq!(made_at(name), None, "{name}");
+            assert_eq!(checkpoint_time(name), None, "{name}");
         }
     }
 
     #[test]
-    fn the_interval_of_checkpoints_is_at_most_as_long_as_they_are_kept() {
+    fn the_checkpoint_interval_is_capped_by_the_retention() {
         let pairs = |pairs: &[(&str, &str)]| {
             let config = Config::from_pairs(pairs.iter().copied()).unwrap();
-            let keep = keep(&config).unwrap()?;
+            let keep = retention(&config).unwrap()?;
             let interval = checkpoint_interval(&config, keep).unwrap();
             Some((keep.as_secs() / 60, interval.as_secs() / 60))
         };

@@ -1,19 +1,18 @@
-//! Sizes and durations as people write them in configuration and on the command line.
+//! Parsing and formatting of sizes and durations for configuration and the command line.
 //!
-//! Sizes count in 1024s (`KB`, `MB`, `GB`, `TB`, `PB`), durations take `ns us ms s m h d`. Whole
-//! numbers only: `1.5GB` is refused, as it is for quotas.
+//! Size units are powers of 1024 (`KB`, `MB`, `GB`, `TB`, `PB`). Duration units are `ns us ms s m h d`. Only integers
+//! are accepted: `1.5GB` is rejected, as it is for quotas.
 
 use std::time::Duration;
 
-/// Text that is no size or duration.
+/// Text that is not a valid size or duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a {what}: expected {expected}")]
 pub struct UnitError {
     /// `size` or `duration`.
     pub what: &'static str,
-    /// What was given.
     pub text: String,
-    /// The form that would be right.
+    /// Describes the valid format.
     pub expected: &'static str,
 }
 
@@ -76,7 +75,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     Ok(Duration::from_nanos(total))
 }
 
-/// Prints a size in the largest unit that keeps it whole: `256MB`, `1000B`.
+/// Formats a size in the largest unit that divides it: `256MB`, `1000B`.
 pub fn format_size(bytes: u64) -> String {
     let unit = SIZE_UNITS
         .iter()
@@ -87,7 +86,7 @@ pub fn format_size(bytes: u64) -> String {
     }
 }
 
-/// Prints a duration in the largest unit that keeps it whole: `30s`, `1500ms`.
+/// Formats a duration in the largest unit that divides it: `30s`, `1500ms`.
 pub fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     let unit = NANOS

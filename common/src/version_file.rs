@@ -14,17 +14,15 @@ use uuid::Uuid;
 use crate::disk::{Disk, replace_file};
 use crate::properties::{parse, print};
 
-/// Name of the file.
 pub const FILE_NAME: &str = "VERSION";
 
-/// What kind of server a directory belongs to.
+/// The kind of server that owns a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeType {
     /// An Ozone Manager.
     Om,
     /// A Storage Container Manager.
     Scm,
-    /// A datanode.
     Datanode,
 }
 
@@ -65,88 +63,74 @@ impl FromStr for NodeType {
 /// The content of a `VERSION` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionFile {
-    /// Kind of server.
     pub node_type: NodeType,
     /// `CID-<uuid>`, the same on all servers of a cluster.
     pub cluster_id: String,
-    /// This server.
+    /// The server's id.
     pub uuid: Uuid,
-    /// When it was formatted; milliseconds since 1970.
+    /// Time of formatting, in milliseconds since 1970.
     pub c_time: u64,
-    /// Layout of the data beside the file; grows with each incompatible change.
+    /// Version of the directory's data layout. Increases with each incompatible change.
     pub layout_version: u32,
-    /// All other properties, kept as they are.
+    /// All other properties, preserved unchanged.
     pub extra: BTreeMap<String, String>,
 }
 
-/// What is wrong with a `VERSION` file.
+/// An unusable `VERSION` file.
 #[derive(Debug, thiserror::Error)]
 pub enum VersionError {
-    /// It cannot be read or written.
+    /// The file cannot be read or written.
     #[error("{}: {source}", path.display())]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// A property is missing, or is not what it should be.
+    Io { path: PathBuf, source: io::Error },
+    /// A property is missing or invalid.
     #[error(
         "{}: {property} should be {expected}, {}", path.display(),
         found.as_ref().map_or("is missing".to_owned(), |found| format!("is {found:?}"))
     )]
     Property {
-        /// The file.
         path: PathBuf,
-        /// The property.
         property: &'static str,
-        /// What would be right.
         expected: &'static str,
-        /// What is there; none if nothing is.
+        /// `None` if the property is missing.
         found: Option<String>,
     },
-    /// It is not of the kind of server that it says.
+    /// `nodeType` contradicts the file's UUID property.
     #[error(
         "{}: nodeType is {node_type}, but there is no {}: with {} it should be {likely}", path.display(),
         node_type.uuid_key(), likely.uuid_key()
     )]
-    OtherKind {
-        /// The file.
+    InconsistentNodeType {
         path: PathBuf,
-        /// In the file.
+        /// The declared type.
         node_type: NodeType,
-        /// What the file is of, as it seems.
+        /// The type that the UUID property suggests.
         likely: NodeType,
     },
     /// The directory belongs to another kind of server, cluster or server.
     #[error("{}: {property} is {found}, but this server has {expected}", path.display())]
     Foreign {
-        /// The file.
         path: PathBuf,
         /// The property that differs.
         property: &'static str,
-        /// In the file.
+        /// The value in the file.
         found: String,
-        /// In this server.
+        /// This server's value.
         expected: String,
     },
-    /// The data is of a layout that this software does not know.
+    /// The data layout is newer than this release supports.
     #[error(
         "{}: data has layout version {found}, this software supports up to {supported}: \
          start a newer version", path.display()
     )]
     NewerLayout {
-        /// The file.
         path: PathBuf,
-        /// In the file.
         found: u32,
-        /// Newest that this software knows.
         supported: u32,
     },
 }
 
 impl VersionFile {
-    /// Reads `<dir>/VERSION`; none if there is no such file. Blocks.
+    /// Reads `<dir>/VERSION`, or returns `None` if it does not exist. Blocks.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, VersionError> {
         let path = dir.join(FILE_NAME);
         match disk.read(&path) {
@@ -159,7 +143,7 @@ impl VersionFile {
         }
     }
 
-    /// Writes `<dir>/VERSION`, durable and never half there; makes `dir` if needed. Blocks.
+    /// Writes `<dir>/VERSION` atomically and durably, creating `dir` if needed. Blocks.
     pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), VersionError> {
         let path = dir.join(FILE_NAME);
         let text = print(self.c_time, &self.properties());
@@ -168,7 +152,7 @@ impl VersionFile {
             .map_err(|source| VersionError::Io { path, source })
     }
 
-    /// Sets one of the other properties of `<dir>/VERSION`, if it is not so already. Blocks.
+    /// Sets an extra property in `<dir>/VERSION`. Writes only if the value changes. Blocks.
     pub fn set_extra(
         disk: &dyn Disk,
         dir: &Path,
@@ -187,8 +171,8 @@ impl VersionFile {
         }
     }
 
-    /// Checks that data in `dir` is of this kind of server, of this cluster, and not newer than
-    /// `layout`. An empty `cluster_id` stands for a server that has not joined one yet.
+    /// Checks that the node type and cluster id match and that the layout is not newer than `layout`. An empty
+    /// `cluster_id` means that the server has not joined a cluster yet.
     pub fn check(
         &self,
         dir: &Path,
@@ -242,7 +226,7 @@ impl VersionFile {
             v.parse().ok()
         })?;
         if let Some(likely) = likely_type(node_type, &all) {
-            return Err(VersionError::OtherKind {
+            return Err(VersionError::InconsistentNodeType {
                 path: path.to_owned(),
                 node_type,
                 likely,
@@ -266,10 +250,10 @@ impl VersionFile {
     }
 }
 
-/// The kind of server whose id the file holds, where it lacks that of the kind that it says to be of. Those of
-/// other servers hold the id of an SCM as well.
-fn likely_type(said: NodeType, all: &BTreeMap<String, String>) -> Option<NodeType> {
-    if all.contains_key(said.uuid_key()) {
+/// Infers the node type from the UUID properties if the declared type's UUID is missing. SCM is tried last, because
+/// other servers also record an SCM's UUID.
+fn likely_type(declared: NodeType, all: &BTreeMap<String, String>) -> Option<NodeType> {
+    if all.contains_key(declared.uuid_key()) {
         return None;
     }
     let kinds = [NodeType::Datanode, NodeType::Om, NodeType::Scm];
@@ -278,7 +262,7 @@ fn likely_type(said: NodeType, all: &BTreeMap<String, String>) -> Option<NodeTyp
         .find(|kind| all.contains_key(kind.uuid_key()))
 }
 
-/// Creates `dir` and those above it, and makes the new names durable.
+/// Durably creates `dir` and its ancestors.
 fn create_dirs(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let mut changed = Vec::new();
     for pair in dir.ancestors().zip(dir.ancestors().skip(1)) {
@@ -328,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn a_version_file_round_trips() {
         let dir = tempfile::tempdir().unwrap();
         let home = dir.path().join("scm/current");
         assert!(VersionFile::read(&RealDisk, &home).unwrap().is_none());
@@ -379,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn other_properties_can_be_set_later_and_the_rest_stays() {
+    fn set_extra_preserves_other_properties() {
         let dir = tempfile::tempdir().unwrap();
         let set = |value| VersionFile::set_extra(&RealDisk, dir.path(), "omCertSerialId", value);
         assert!(set("3").is_err());
@@ -395,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_type_that_the_rest_of_the_file_belies_is_named() {
+    fn an_inconsistent_node_type_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let refused = |text: &str| {
             std::fs::write(dir.path().join(FILE_NAME), text).unwrap();

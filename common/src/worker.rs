@@ -1,7 +1,7 @@
-//! Background work: loops with a name, a status that an operator can see, and one way to stop.
+//! Named background loops with an observable status and a common shutdown.
 //!
-//! A [`Worker`] does one round at a time and says when it wants the next. A round that fails is
-//! counted, logged and tried again after a growing pause. Shutdown waits for the round under way.
+//! A [`Worker`] runs one round at a time and returns when the next is due. A failed round is counted, logged and
+//! retried with exponential backoff. Shutdown waits for the current round.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,10 +16,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 
-/// First pause after a failed round; doubles with each failure in a row.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// Longest pause after a failed round.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// Backoff after a failed round. Doubles with each consecutive failure.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// Why a round failed. Shown to the operator as text.
 pub type WorkError = Box<dyn std::error::Error + Send + Sync>;
@@ -40,23 +39,21 @@ pub enum Next {
 /// A background loop.
 #[async_trait]
 pub trait Worker: Send + 'static {
-    /// Its name, unique in the process.
+    /// Returns a name that is unique in the process.
     fn name(&self) -> String;
 
-    /// One round. Long rounds watch `gate` and end early when it closes.
+    /// Runs one round. A long round should return early when `gate` is cancelled.
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError>;
 }
 
-/// What a worker is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WorkerState {
-    /// In a round.
+    /// Running a round.
     Busy,
     /// Waiting for its next round.
     Idle,
     /// Waiting after a failed round.
     Failing,
-    /// Over.
     Stopped,
 }
 
@@ -71,12 +68,10 @@ impl fmt::Display for WorkerState {
     }
 }
 
-/// What an operator sees of a worker.
+/// A worker's status, for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerStatus {
-    /// Its name.
     pub name: String,
-    /// What it is doing.
     pub state: WorkerState,
     /// Rounds finished, failed ones included.
     pub rounds: u64,
@@ -108,7 +103,6 @@ impl fmt::Debug for Workers {
 }
 
 impl Workers {
-    /// No workers yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
@@ -118,7 +112,7 @@ impl Workers {
         }
     }
 
-    /// Starts a worker. One of the same name that still runs is replaced in the list, not stopped.
+    /// Starts a worker. A running worker of the same name is replaced in the list, but not stopped.
     pub fn spawn(&self, worker: impl Worker) {
         let name = worker.name();
         let status = WorkerStatus {
@@ -138,14 +132,14 @@ impl Workers {
             clock: self.clock.clone(),
             gate: self.gate.clone(),
             slot,
-            pause: FIRST_PAUSE,
+            pause: INITIAL_BACKOFF,
         };
         let mut tasks = self.tasks.lock();
         tasks.retain(|task| !task.is_finished());
         tasks.push(tokio::spawn(loop_.run(worker)));
     }
 
-    /// Makes a waiting worker do its next round at once. False if there is none of that name.
+    /// Starts a waiting worker's next round at once. Returns false if no worker has that name.
     pub fn wake(&self, name: &str) -> bool {
         let slot = self.slots.lock().get(name).cloned();
         if let Some(slot) = &slot {
@@ -154,24 +148,24 @@ impl Workers {
         slot.is_some()
     }
 
-    /// What every worker is doing, by name.
+    /// Returns the status of all workers, sorted by name.
     pub fn list(&self) -> Vec<WorkerStatus> {
         let slots = self.slots.lock();
         slots.values().map(|s| s.status.lock().clone()).collect()
     }
 
-    /// The gate that closes at shutdown, for loops that are no [`Worker`].
-    pub fn gate(&self) -> &CancellationToken {
+    /// Returns the token that shutdown cancels, for loops that are not a [`Worker`].
+    pub fn shutdown_token(&self) -> &CancellationToken {
         &self.gate
     }
 
-    /// Closes the gate and waits until every worker has ended its round.
+    /// Cancels all workers and waits for their current rounds.
     pub async fn shutdown(&self) {
         self.gate.cancel();
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
             if let Err(error) = task.await {
-                tracing::error!(%error, "worker ended badly");
+                tracing::error!(%error, "background worker panicked or was aborted");
             }
         }
     }
@@ -208,7 +202,7 @@ impl Loop {
         match outcome {
             Ok(next) => {
                 status.state = WorkerState::Idle;
-                self.pause = FIRST_PAUSE;
+                self.pause = INITIAL_BACKOFF;
                 next
             }
             Err(error) => {
@@ -217,7 +211,7 @@ impl Loop {
                 status.failures += 1;
                 status.last_error = Some(error.to_string());
                 let pause = self.pause;
-                self.pause = (pause * 2).min(LONGEST_PAUSE);
+                self.pause = (pause * 2).min(MAX_BACKOFF);
                 Next::After(pause)
             }
         }
@@ -304,7 +298,7 @@ mod tests {
         assert_eq!(seen.recv().await, Some(3));
         assert!(workers.wake("scripted"));
         assert_eq!(seen.recv().await, Some(4));
-        assert!(!workers.wake("nobody"));
+        assert!(!workers.wake("unknown"));
         workers.shutdown().await;
     }
 

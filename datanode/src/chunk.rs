@@ -1,7 +1,7 @@
-//! One chunk of a block: where it lies, and the CRC-32C of each of its windows.
+//! A chunk of a block: its position, and a CRC-32C for each checksum window.
 //!
-//! A chunk describes itself, so that any replica can check whether it has the bytes, and read any
-//! run of whole windows back with their checksums.
+//! Chunks are self-describing, so any replica can verify that it has the data, and can serve any run of whole windows
+//! with their checksums.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ozone_common::checksum::crc32c;
@@ -10,17 +10,17 @@ use ozone_proto::scm::StoredChunk;
 
 use crate::error::{OpError, OpResult};
 
-/// Largest chunk that is taken, in bytes.
+/// Maximum chunk size in bytes.
 pub const MAX_CHUNK: u64 = 32 << 20;
-/// Smallest window, in bytes: less would make more checksum than data.
+/// Minimum checksum window in bytes; bounds the checksum overhead.
 pub const MIN_WINDOW: u32 = 512;
 
-/// A chunk of a block.
+/// Metadata of a chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
-    /// Where it begins in the block.
+    /// Byte offset in the block.
     pub offset: u64,
-    /// Its bytes; never zero.
+    /// Length in bytes; never zero.
     pub len: u32,
     /// Bytes per checksum; the last window may be shorter.
     pub window: u32,
@@ -29,68 +29,71 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// Where it ends in the block.
+    /// Returns the exclusive end offset in the block.
     pub fn end(&self) -> u64 {
         self.offset + u64::from(self.len)
     }
 
-    /// Takes what a client sent, when it makes sense.
+    /// Validates and converts a chunk from a client.
     pub fn from_info(info: &ChunkInfo) -> OpResult<Self> {
-        let sums = &info.checksum_data;
-        if sums.r#type() != ChecksumType::Crc32c {
-            let kind = sums.r#type().as_str_name();
+        let checksums = &info.checksum_data;
+        if checksums.r#type() != ChecksumType::Crc32c {
+            let kind = checksums.r#type().as_str_name();
             let text = format!("checksum type is {kind}, this datanode stores CRC32C");
             return Err(OpError::new(Code::InvalidArgument, text));
         }
-        if let Some(odd) = sums.checksums.iter().find(|crc| crc.len() != 4) {
+        if let Some(odd) = checksums.checksums.iter().find(|crc| crc.len() != 4) {
             let text = format!("a checksum has {} bytes, CRC32C has 4", odd.len());
             return Err(OpError::malformed(text));
         }
-        let mut crcs = BytesMut::with_capacity(sums.checksums.len() * 4);
-        sums.checksums.iter().for_each(|crc| crcs.put_slice(crc));
+        let mut crcs = BytesMut::with_capacity(checksums.checksums.len() * 4);
+        checksums
+            .checksums
+            .iter()
+            .for_each(|crc| crcs.put_slice(crc));
         let len = u32::try_from(info.len).unwrap_or(u32::MAX);
         Self {
             offset: info.offset,
             len,
-            window: sums.bytes_per_checksum,
+            window: checksums.bytes_per_checksum,
             crcs: crcs.freeze(),
         }
-        .checked()
+        .validated()
     }
 
-    /// What everything that is done with a chunk relies on, whoever sent it.
-    fn checked(self) -> OpResult<Self> {
-        let bad = |why: String| {
+    /// Checks the invariants that all chunk handling relies on.
+    fn validated(self) -> OpResult<Self> {
+        let bad = |reason: String| {
             Err(OpError::malformed(format!(
-                "chunk at {}: {why}",
+                "chunk at {}: {reason}",
                 self.offset
             )))
         };
         let len = u64::from(self.len);
         if len == 0 || len > MAX_CHUNK {
-            return bad(format!("length {len} is not 1 to {MAX_CHUNK}"));
+            return bad(format!("length {len} is not between 1 and {MAX_CHUNK}"));
         }
-        // Offsets in files are signed.
+        // File offsets are signed.
         let end = self.offset.checked_add(len);
         if end.is_none_or(|end| i64::try_from(end).is_err()) {
-            return bad("its offset is out of range".to_owned());
+            return bad("offset is out of range".to_owned());
         }
         if self.window < MIN_WINDOW {
             return bad(format!(
-                "{} bytes per checksum, at least {MIN_WINDOW}",
+                "{} bytes per checksum, the minimum is {MIN_WINDOW}",
                 self.window
             ));
         }
         let (have, windows) = (self.crcs.len(), self.windows());
         if have != windows * 4 {
             return bad(format!(
-                "{have} bytes of checksums, expected {windows} of 4 bytes"
+                "{have} bytes of checksums, expected {windows} checksums of 4 bytes"
             ));
         }
         Ok(self)
     }
 
-    /// The form that clients see.
+    /// Converts to the wire format for clients.
     pub fn to_info(&self, local: i64) -> ChunkInfo {
         ChunkInfo {
             chunk_name: format!("{local}_chunk_{}", self.offset),
@@ -102,7 +105,7 @@ impl Chunk {
         }
     }
 
-    /// The form that datanodes tell each other.
+    /// Converts to the wire format used between datanodes.
     pub fn to_stored(&self) -> StoredChunk {
         StoredChunk {
             offset: self.offset,
@@ -112,7 +115,7 @@ impl Chunk {
         }
     }
 
-    /// Takes what another datanode sent, when it makes sense.
+    /// Validates and converts a chunk from another datanode.
     pub fn from_stored(stored: &StoredChunk) -> OpResult<Self> {
         Self {
             offset: stored.offset,
@@ -120,15 +123,15 @@ impl Chunk {
             window: stored.bytes_per_checksum,
             crcs: stored.crcs.clone(),
         }
-        .checked()
+        .validated()
     }
 
-    /// Number of windows.
+    /// Returns the number of checksum windows.
     pub fn windows(&self) -> usize {
         self.len.div_ceil(self.window.max(1)) as usize
     }
 
-    /// The checksums of windows `from` to before `to`.
+    /// Returns the checksums of the windows `from..to`.
     pub fn checksums(&self, from: usize, to: usize) -> ChecksumData {
         ChecksumData {
             r#type: ChecksumType::Crc32c.into(),
@@ -139,19 +142,24 @@ impl Chunk {
         }
     }
 
-    /// Whether `data` is the content of the chunk.
+    /// Verifies the length and the checksums of `data`.
     pub fn verify(&self, data: &[u8]) -> OpResult<()> {
         if data.len() != self.len as usize {
-            let text = format!("chunk of {} bytes came with {}", self.len, data.len());
+            let text = format!(
+                "chunk length is {}, but its data has {} bytes",
+                self.len,
+                data.len()
+            );
             return Err(OpError::new(Code::InvalidWriteSize, text));
         }
         self.verify_windows(0, data)
     }
 
-    /// Whether `data` is the content of the windows from `first` on.
+    /// Verifies `data` against the checksums starting at window `first`.
     pub fn verify_windows(&self, first: usize, data: &[u8]) -> OpResult<()> {
-        let sums = self.crcs.chunks_exact(4).skip(first);
-        for (index, (part, want)) in (first..).zip(data.chunks(self.window as usize).zip(sums)) {
+        let checksums = self.crcs.chunks_exact(4).skip(first);
+        for (index, (part, want)) in (first..).zip(data.chunks(self.window as usize).zip(checksums))
+        {
             let have = crc32c(part).to_be_bytes();
             if have != want {
                 let at = self.offset + index as u64 * u64::from(self.window);
@@ -172,10 +180,10 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// The chunk that a client would make of `data`.
+    /// Builds the chunk metadata that a client would send for `data`.
     pub(crate) fn chunk_of(offset: u64, data: &[u8]) -> Chunk {
-        let sums = Checksums::compute(data, 1024);
-        let crcs: Vec<u8> = sums.to_be_bytes().concat();
+        let checksums = Checksums::compute(data, 1024);
+        let crcs: Vec<u8> = checksums.to_be_bytes().concat();
         Chunk {
             offset,
             len: u32::try_from(data.len()).unwrap(),
@@ -185,7 +193,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_chunk_outlives_both_wire_forms() {
+    fn a_chunk_round_trips_through_both_wire_formats() {
         let chunk = chunk_of(4096, &[7; 2500]);
         assert_eq!(Chunk::from_info(&chunk.to_info(1)).unwrap(), chunk);
         assert_eq!(Chunk::from_stored(&chunk.to_stored()).unwrap(), chunk);
@@ -194,7 +202,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_and_a_missing_byte_are_found() {
+    fn a_flipped_bit_and_a_missing_byte_are_detected() {
         let mut data = vec![1; 3000];
         let chunk = chunk_of(0, &data);
         chunk.verify(&data).unwrap();
@@ -209,7 +217,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn invalid_chunks_are_rejected() {
         let good = chunk_of(0, &[1; 2000]).to_info(1);
         let refused = |change: &dyn Fn(&mut ChunkInfo)| {
             let mut info = good.clone();
@@ -236,9 +244,9 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn numbers_from_another_datanode_are_bounded_as_those_of_a_client() {
+    fn peer_and_client_chunks_have_the_same_limits() {
         let good = chunk_of(0, &[1; 2000]).to_stored();
-        let taken = |change: &dyn Fn(&mut StoredChunk)| {
+        let accepted = |change: &dyn Fn(&mut StoredChunk)| {
             let mut stored = good.clone();
             change(&mut stored);
             let one = |stored: &StoredChunk| Chunk::from_stored(stored).map(|chunk| chunk.end());
@@ -256,12 +264,12 @@ pub(crate) mod tests {
             one.ok()
         };
         let last = i64::MAX as u64;
-        assert_eq!(taken(&|c| c.offset = last - 2000), Some(last));
-        assert_eq!(taken(&|c| c.offset = last - 1999), None);
-        assert_eq!(taken(&|c| c.offset = u64::MAX), None);
-        assert_eq!(taken(&|c| c.offset = u64::MAX - 1999), None);
+        assert_eq!(accepted(&|c| c.offset = last - 2000), Some(last));
+        assert_eq!(accepted(&|c| c.offset = last - 1999), None);
+        assert_eq!(accepted(&|c| c.offset = u64::MAX), None);
+        assert_eq!(accepted(&|c| c.offset = u64::MAX - 1999), None);
         let sized = |len: u32, window: u32| {
-            taken(&move |c| {
+            accepted(&move |c| {
                 c.len = len;
                 c.bytes_per_checksum = window;
                 c.crcs = vec![0; len.div_ceil(window) as usize * 4].into();

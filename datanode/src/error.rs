@@ -1,7 +1,6 @@
-//! What a datanode answers when it cannot do what it was asked.
+//! Errors of container commands and of startup.
 //!
-//! An [`OpError`] crosses the wire as a result code and a message; the code is what a client acts
-//! on, the message is for the person who reads its log.
+//! An [`OpError`] is sent as a result code and a message. Clients act on the code; the message is for their logs.
 
 use std::io;
 use std::path::Path;
@@ -15,16 +14,13 @@ pub type OpResult<T> = std::result::Result<T, OpError>;
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{}: {message}", code.as_str_name())]
 pub struct OpError {
-    /// What a client acts on.
     pub code: Code,
-    /// What happened, for people.
     pub message: String,
-    /// With `PIPELINE_NOT_LEADER`: the uuid of the member to ask instead, where known.
+    /// With `PIPELINE_NOT_LEADER`: the UUID of the leader, if known.
     pub leader: Option<String>,
 }
 
 impl OpError {
-    /// Any failure.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -33,7 +29,7 @@ impl OpError {
         }
     }
 
-    /// A request that no retry can make right.
+    /// An invalid request, which must not be retried.
     pub fn malformed(message: impl Into<String>) -> Self {
         Self::new(Code::MalformedRequest, message)
     }
@@ -43,7 +39,7 @@ impl OpError {
         Self::new(Code::ContainerInternalError, message)
     }
 
-    /// The disk refused. A full disk has a code of its own, so that the client goes elsewhere.
+    /// A disk error. A full disk has its own code, so that the client picks another datanode.
     pub fn io(action: &str, path: &Path, cause: &io::Error) -> Self {
         let code = match is_full(cause) {
             true => Code::DiskOutOfSpace,
@@ -53,7 +49,6 @@ impl OpError {
     }
 }
 
-/// No room, or no quota on the filesystem of the machine.
 fn is_full(cause: &io::Error) -> bool {
     matches!(
         cause.kind(),
@@ -61,92 +56,78 @@ fn is_full(cause: &io::Error) -> bool {
     )
 }
 
-/// Why a datanode cannot start, or cannot join.
+/// Why a datanode cannot start or join its cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A setting is missing or makes no sense.
+    /// A setting is missing or invalid.
     #[error(transparent)]
     Config(#[from] ozone_common::config::ConfigError),
-    /// An address is no address, or would serve the network unprotected.
+    /// An address is invalid, or would expose an unprotected listener to the network.
     #[error("{0}")]
     Address(String),
     /// A directory cannot be used.
     #[error("{}: {action}: {source}", path.display())]
     Io {
-        /// What was tried.
         action: &'static str,
-        /// On what.
         path: std::path::PathBuf,
-        /// Why not.
         source: io::Error,
     },
-    /// A file says that its directory belongs to someone else, or to a newer version.
+    /// A directory belongs to another cluster or datanode, or has a newer layout version.
     #[error(
         "{}: {property} is {found}, but this datanode has {expected}{}", path.display(), remedy(property)
     )]
     Foreign {
-        /// The file.
         path: std::path::PathBuf,
         /// The property that differs.
         property: &'static str,
-        /// In the file.
+        /// The value in the file.
         found: String,
-        /// In this datanode.
+        /// The value of this datanode.
         expected: String,
     },
-    /// A file that cannot be understood.
+    /// A file is malformed or missing.
     #[error("{}: {reason}", path.display())]
     BadFile {
-        /// The file.
         path: std::path::PathBuf,
-        /// What is wrong with it.
         reason: String,
     },
-    /// More disks failed than may.
+    /// More volumes have failed than the configuration tolerates.
     #[error(
         "{failed} of {all} data directories cannot be used, {tolerated} may fail (hdds.datanode.failed.data.volumes.tolerated): {first}"
     )]
     Volumes {
-        /// That failed.
         failed: usize,
-        /// That are configured.
         all: usize,
-        /// That may fail.
         tolerated: u64,
-        /// What is wrong with the first.
+        /// The error of the first failed volume.
         first: String,
     },
     /// A database cannot be opened or used.
     #[error("{}: {reason}", path.display())]
     Database {
-        /// Its directory.
         path: std::path::PathBuf,
-        /// What is wrong with it.
         reason: String,
     },
     /// A listener cannot be opened.
     #[error("{0}")]
     Listen(String),
-    /// Replication.
     #[error(transparent)]
     Raft(#[from] ozone_raft::RaftError),
-    /// SCM does not want this datanode.
+    /// SCM rejected the registration.
     #[error("SCM {scm} refused this datanode: {reason}")]
     Refused {
         /// Address of the SCM.
         scm: String,
-        /// In its words.
         reason: String,
     },
-    /// There is no certificate, and security is on.
+    /// Security is enabled, but no certificate could be obtained.
     #[error(transparent)]
     Certificate(ozone_security::enrol::EnrolError),
-    /// The datanode was shut down meanwhile.
     #[error("the datanode is shutting down")]
     ShuttingDown,
 }
 
-/// What makes a file right that names another owner.
+/// Returns the advice to append to a mismatch of `property`.
 fn remedy(property: &str) -> &'static str {
     match property {
         "datanodeUuid" => {
@@ -157,7 +138,7 @@ fn remedy(property: &str) -> &'static str {
 }
 
 impl StartError {
-    /// Wraps a failure of the disk.
+    /// Returns a function that wraps an I/O error with its action and path.
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| Self::Io {

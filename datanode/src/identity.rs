@@ -1,4 +1,4 @@
-//! The identity of a datanode: a uuid that outlives restarts and moves of its address.
+//! The identity of a datanode: a UUID that survives restarts and address changes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,8 @@ use crate::layout::VolumeVersion;
 
 const FILE_NAME: &str = "datanode.id";
 
-/// The uuid kept in `<dir>/datanode.id`, made on first start: while the data directories belong to nobody. Blocks.
+/// Reads the UUID from `<dir>/datanode.id`. Creates the file on the first start, when no data directory has an owner.
+/// Blocking.
 pub(crate) fn load_or_create(
     disk: &dyn Disk,
     dir: &Path,
@@ -43,9 +44,9 @@ pub(crate) fn load_or_create(
         .ok_or_else(bad)
 }
 
-/// Without its file a datanode would be another one, which its own data does not belong to.
+/// Fails if a data directory has an owner: a new UUID would lock the datanode out of its own data.
 fn check_unowned(disk: &dyn Disk, id_file: &Path, data_dirs: &[PathBuf]) -> Result<(), StartError> {
-    // A directory that cannot be read is for those to judge who use it.
+    // Unreadable directories are reported later, when the volumes are opened.
     let owned = data_dirs
         .iter()
         .find_map(|dir| Some((dir, VolumeVersion::read(disk, dir).ok()??)));
@@ -57,13 +58,13 @@ fn check_unowned(disk: &dyn Disk, id_file: &Path, data_dirs: &[PathBuf]) -> Resu
         path: id_file.to_path_buf(),
         reason: format!(
             "the file is missing, and the data in {} belongs to datanode {uuid}: restore the file, \
-             or make it with the line 'uuid: {uuid}'",
+             or create it with the line 'uuid: {uuid}'",
             dir.display()
         ),
     })
 }
 
-/// Writes the number of the datanode's certificate beside its uuid. Blocks.
+/// Stores the serial number of the datanode's certificate next to its UUID. Blocking.
 pub(crate) fn record_serial(
     disk: &dyn Disk,
     dir: &Path,
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn identity_outlives_restarts_and_damage_is_an_error() {
+    fn identity_survives_restarts_and_damage_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let home = dir.path().join("id");
         let first = load_or_create(&RealDisk, &home, &[], &OsRng).unwrap();
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_identity_is_named_with_the_uuid_that_the_data_has() {
+    fn the_error_for_a_missing_identity_names_the_uuid_of_the_volumes() {
         let dir = tempfile::tempdir().unwrap();
         let (home, data) = (dir.path().join("id"), dir.path().join("data"));
         let version = VolumeVersion {
@@ -131,7 +132,7 @@ mod tests {
             text.contains("datanode.id") && text.contains(&line),
             "{text}"
         );
-        assert!(!home.join(FILE_NAME).exists(), "no other identity is made");
+        assert!(!home.join(FILE_NAME).exists(), "no new identity is created");
         assert!(load_or_create(&RealDisk, &home, &dirs[..1], &OsRng).is_ok());
     }
 }

@@ -1,11 +1,14 @@
-//! Threads for work that blocks, bounded per disk.
+//! Per-volume concurrency limits for blocking I/O.
 //!
-//! Reads, writes and fsyncs of a volume each have their own number of threads at most, so that a
-//! slow fsync never keeps a read from starting, and many fsyncs overlap.
+//! Reads, writes and fsyncs have separate thread limits, so a slow fsync never delays the start of a read, and many
+//! fsyncs can overlap.
+
+use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
 use crate::error::{OpError, OpResult};
+use crate::stall::{StallLimit, Watchdog};
 
 /// Kind of disk work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,37 +24,43 @@ pub enum Lane {
 /// The lanes of one volume.
 #[derive(Debug)]
 pub struct IoLanes {
-    read: Semaphore,
-    write: Semaphore,
-    sync: Semaphore,
-}
-
-impl Default for IoLanes {
-    fn default() -> Self {
-        Self {
-            read: Semaphore::new(32),
-            write: Semaphore::new(16),
-            sync: Semaphore::new(64),
-        }
-    }
+    /// Threads and watchdog of each [`Lane`].
+    lanes: [(Arc<Semaphore>, Arc<Watchdog>); 3],
 }
 
 impl IoLanes {
-    /// Runs `work` on a thread that may block, once the lane has room.
+    pub(crate) fn new(limit: &StallLimit) -> Self {
+        let lane = |threads| {
+            (
+                Arc::new(Semaphore::new(threads)),
+                Arc::new(Watchdog::new(limit)),
+            )
+        };
+        let (read, write, sync) = (lane(32), lane(16), lane(64));
+        Self {
+            lanes: [read, write, sync],
+        }
+    }
+
+    /// Whether the disk makes no progress with the work of a lane.
+    pub fn is_stalled(&self, lane: Lane) -> bool {
+        self.lanes[lane as usize].1.is_stalled()
+    }
+
+    /// Runs `work` on a blocking thread once the lane has a free slot.
     pub async fn run<T, F>(&self, lane: Lane, work: F) -> OpResult<T>
     where
         T: Send + 'static,
         F: FnOnce() -> OpResult<T> + Send + 'static,
     {
-        let lane = match lane {
-            Lane::Read => &self.read,
-            Lane::Write => &self.write,
-            Lane::Sync => &self.sync,
+        let (threads, watchdog) = self.lanes[lane as usize].clone();
+        let permit = threads.acquire_owned().await;
+        let permit = permit.map_err(|_| OpError::internal("shutting down"))?;
+        // The thread holds the permit. Otherwise cancelled callers would let a stalled disk exhaust the thread pool.
+        let work = move || {
+            let _permit = permit;
+            watchdog.watch(work)
         };
-        let _permit = lane
-            .acquire()
-            .await
-            .map_err(|_| OpError::internal("shutting down"))?;
         match ozone_kv::blocking(work).await {
             Ok(done) => done,
             Err(error) => Err(OpError::internal(error.to_string())),

@@ -1,8 +1,6 @@
-//! Becoming part of a cluster: the volumes are formatted (once) and opened, containers are found
-//! again, pipelines go on.
+//! Joining a cluster: formats new volumes, opens all volumes, loads their containers and reopens the pipelines.
 //!
-//! A datanode that has been in its cluster before does this by itself at start. A new one learns
-//! from SCM which cluster it is in.
+//! A formatted datanode joins at startup without SCM. A new datanode first gets the cluster id from SCM.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,24 +12,24 @@ use parking_lot::Mutex;
 use crate::container::load_volume;
 use crate::error::{OpError, StartError};
 use crate::layout::VolumeVersion;
-use crate::node::{Node, off_thread};
+use crate::node::{Node, run_blocking};
+use crate::stall::StallLimit;
 use crate::volume::{Owner, Volume, VolumeSet, VolumeSettings, probe};
 
-/// What is done once the volumes are open.
-pub(crate) type Joined = Box<dyn Fn(&Arc<Node>) + Send + Sync>;
+pub(crate) type JoinCallback = Box<dyn Fn(&Arc<Node>) + Send + Sync>;
 
-/// What [`Join`] is told.
 pub(crate) struct JoinSettings {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dirs: Vec<PathBuf>,
     pub(crate) min_free: u64,
+    pub(crate) stall: StallLimit,
     pub(crate) tolerated: u64,
     pub(crate) cache: BlockCache,
     /// Called once the volumes are open.
-    pub(crate) joined: Joined,
+    pub(crate) on_joined: JoinCallback,
 }
 
-/// The way into a cluster.
+/// Joins the cluster, at most once.
 pub(crate) struct Join {
     settings: JoinSettings,
     cluster: Mutex<Option<Owner>>,
@@ -47,13 +45,13 @@ impl Join {
         }
     }
 
-    /// The cluster that this datanode is in, once known.
+    /// Returns the cluster of this datanode, once joined.
     pub(crate) fn cluster(&self) -> Option<Owner> {
         self.cluster.lock().clone()
     }
 
-    /// Looks at the data directories: can they be used, and which cluster do they belong to? Blocks.
-    pub(crate) fn look(&self, datanode: &str) -> Result<Option<Owner>, StartError> {
+    /// Probes the data directories and returns their owner, or `None` if none is formatted. Blocking.
+    pub(crate) fn probe_dirs(&self, datanode: &str) -> Result<Option<Owner>, StartError> {
         let mut owner = None;
         let mut broken = Vec::new();
         for dir in &self.settings.dirs {
@@ -94,7 +92,7 @@ impl Join {
         })
     }
 
-    /// Joins the cluster; fine when that was done before.
+    /// Joins the cluster. Idempotent; fails if the datanode belongs to another cluster.
     pub(crate) async fn join(
         &self,
         node: &Arc<Node>,
@@ -113,6 +111,10 @@ impl Join {
                 }),
             };
         }
+        let unsupported = node.pipelines.find_unsupported_log().await;
+        if let Some(error) = unsupported.map_err(|error| database(&error))? {
+            return Err(error.into());
+        }
         let owner = Owner {
             cluster_id: cluster_id.to_owned(),
             datanode: node.uuid.to_string(),
@@ -126,22 +128,30 @@ impl Join {
             .collect();
         let (disk, settings) = (
             self.settings.disk.clone(),
-            (self.settings.min_free, self.settings.cache.clone()),
+            (
+                self.settings.min_free,
+                self.settings.cache.clone(),
+                self.settings.stall.clone(),
+            ),
         );
         let (containers, owned) = (node.containers.clone(), owner.clone());
         let opened =
-            off_thread(move || Ok(open_volumes(&disk, opening, &owned, &settings, &containers)));
+            run_blocking(move || Ok(open_volumes(&disk, opening, &owned, &settings, &containers)));
         let volumes = opened.await.map_err(|error| database(&error))??;
-        let broken: Vec<_> = volumes.failures().into_iter().map(|(_, why)| why).collect();
+        let broken: Vec<_> = volumes
+            .failures()
+            .into_iter()
+            .map(|(_, reason)| reason)
+            .collect();
         self.check_tolerated(&broken)?;
-        // Joining is done once: nobody else sets it.
-        let _ = node.volumes.set(volumes);
+        let is_first = node.volumes.set(volumes).is_ok();
+        debug_assert!(is_first, "only the first join opens the volumes");
         *self.cluster.lock() = Some(owner);
         crate::pipeline::reopen_all(node)
             .await
             .map_err(|error| database(&error))?;
-        (self.settings.joined)(node);
-        node.note_lacking();
+        (self.settings.on_joined)(node);
+        node.trigger_repair();
         Ok(())
     }
 }
@@ -153,13 +163,12 @@ fn database(error: &OpError) -> StartError {
     }
 }
 
-/// Opens volumes and loads their containers. Data of others is an error; a directory that does not
-/// work is left out. Blocks.
+/// Opens the volumes and loads their containers. Foreign data is an error; a broken directory is skipped. Blocking.
 fn open_volumes(
     disk: &Arc<dyn Disk>,
     dirs: Vec<(PathBuf, uuid::Uuid)>,
     owner: &Owner,
-    settings: &(u64, BlockCache),
+    settings: &(u64, BlockCache, StallLimit),
     containers: &crate::container::ContainerSet,
 ) -> Result<VolumeSet, StartError> {
     let (mut working, mut broken) = (Vec::new(), Vec::new());
@@ -167,6 +176,7 @@ fn open_volumes(
         let settings = VolumeSettings {
             min_free: settings.0,
             cache: settings.1.clone(),
+            stall: settings.2.clone(),
             new_storage_id,
         };
         match probe(&**disk, &dir).and_then(|()| Volume::open(disk, &dir, owner, &settings)) {

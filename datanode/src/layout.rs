@@ -1,4 +1,4 @@
-//! Where things lie on a data volume, and the `VERSION` file that says whose they are.
+//! The directory layout of a data volume, and the `VERSION` file that records its owner.
 //!
 //! ```text
 //! <dir>/hdds/VERSION
@@ -16,9 +16,9 @@ use ozone_common::disk::{Disk, create_dir_durably, replace_file};
 
 use crate::error::StartError;
 
-/// Newest layout of a data volume that this software knows.
+/// The newest supported layout version of a data volume.
 pub const LAYOUT_VERSION: u32 = 1;
-/// Directory of everything below a data directory.
+/// The top-level directory inside a data directory.
 pub const HDDS: &str = "hdds";
 
 /// The paths of one volume of one cluster.
@@ -29,7 +29,6 @@ pub struct VolumeLayout {
 }
 
 impl VolumeLayout {
-    /// The volume at `dir` that is called `storage_id`, in cluster `cluster_id`.
     pub fn new(dir: &Path, cluster_id: &str, storage_id: &str) -> Self {
         let cluster = dir.join(HDDS).join(cluster_id);
         Self {
@@ -38,12 +37,12 @@ impl VolumeLayout {
         }
     }
 
-    /// All containers.
+    /// The parent directory of all containers.
     pub fn current(&self) -> PathBuf {
         self.cluster.join("current")
     }
 
-    /// One container. 512 containers with consecutive ids share a directory, 256 directories at most.
+    /// The directory of a container. Runs of 512 consecutive ids share one of 256 parent directories.
     pub fn container(&self, id: i64) -> PathBuf {
         self.current()
             .join(format!("containerDir{}", (id >> 9) & 0xff))
@@ -55,40 +54,40 @@ impl VolumeLayout {
         self.cluster.join(&self.storage_id).join("container.db")
     }
 
-    /// What is half made or half removed; emptied at every start.
+    /// Holds partially created or removed data; emptied at startup.
     pub fn tmp(&self) -> PathBuf {
         self.cluster.join("tmp")
     }
 
-    /// Containers on their way in.
+    /// The staging directory of a container import.
     pub fn incoming(&self, id: i64) -> PathBuf {
         self.tmp().join("container-copy").join(id.to_string())
     }
 
-    /// A block on its way to another file.
-    pub fn moving(&self, container: i64, local: i64) -> PathBuf {
+    /// The temporary copy of a shared block file.
+    pub fn block_copy(&self, container: i64, local: i64) -> PathBuf {
         self.tmp()
             .join("moved-blocks")
             .join(format!("{container}-{local}"))
     }
 
-    /// Containers on their way out.
+    /// The directory of a container during its removal.
     pub fn outgoing(&self, id: i64) -> PathBuf {
         self.tmp().join("deleted-containers").join(id.to_string())
     }
 }
 
-/// The descriptor of a container in its directory.
+/// Returns the path of the descriptor in a container directory.
 pub fn descriptor_path(container: &Path, id: i64) -> PathBuf {
     container.join("metadata").join(format!("{id}.container"))
 }
 
-/// Where a container has the files of its blocks.
+/// Returns the directory of the block files in a container directory.
 pub fn chunks_dir(container: &Path) -> PathBuf {
     container.join("chunks")
 }
 
-/// Other users of the machine may not look into this directory. Blocks.
+/// Restricts a directory to its owner. Blocking.
 pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
     fs::set_permissions(dir, fs::Permissions::from_mode(0o700))
 }
@@ -98,13 +97,10 @@ pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
 pub struct VolumeVersion {
     /// `DS-<uuid>`.
     pub storage_id: String,
-    /// Cluster that the data belongs to.
     pub cluster_id: String,
-    /// Datanode that the volume belongs to.
     pub datanode_uuid: String,
-    /// When the volume was formatted; milliseconds since 1970.
+    /// Creation time of the cluster, in milliseconds since the Unix epoch.
     pub c_time: u64,
-    /// Layout of the data.
     pub layout_version: u32,
 }
 
@@ -113,7 +109,7 @@ impl VolumeVersion {
         dir.join(HDDS).join("VERSION")
     }
 
-    /// Reads the file of a data directory; none when the directory is not formatted.
+    /// Reads the file of a data directory. Returns `None` if the directory is not formatted.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StartError> {
         let path = Self::path(dir);
         let bytes = match disk.read(&path) {
@@ -149,7 +145,7 @@ impl VolumeVersion {
         }))
     }
 
-    /// Writes the file, whole and durable.
+    /// Writes the file atomically and durably.
     pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
         let path = Self::path(dir);
         let text = format!(
@@ -163,7 +159,7 @@ impl VolumeVersion {
             .map_err(StartError::io("write", &path))
     }
 
-    /// Refuses the data of another cluster or datanode, or of newer software.
+    /// Rejects data of another cluster or datanode, or with a newer layout. An empty `cluster_id` matches any cluster.
     pub fn check(&self, dir: &Path, cluster_id: &str, datanode: &str) -> Result<(), StartError> {
         let foreign = |property, found: &str, expected: &str| {
             let (found, expected) = (found.to_owned(), expected.to_owned());
@@ -213,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn the_file_round_trips() {
         let dir = tempfile::tempdir().unwrap();
         assert!(
             VolumeVersion::read(&RealDisk, dir.path())
@@ -228,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_looks_into_a_volume() {
+    fn a_volume_is_private_to_its_owner() {
         let dir = tempfile::tempdir().unwrap();
         version().write(&RealDisk, dir.path()).unwrap();
         let mode = fs::metadata(dir.path().join(HDDS)).unwrap().permissions();

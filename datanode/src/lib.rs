@@ -1,16 +1,19 @@
-//! The datanode: containers of blocks on disks.
+//! The datanode: stores containers of blocks on local disks.
 //!
-//! Chunk data goes straight to block files and from datanode to datanode; what makes bytes exist is
-//! a commit in the log of the container's pipeline, which binds their length and checksums. What
-//! was committed is served with its checksums, and nothing else is.
+//! Chunk data bypasses the Raft log: it is written directly to block files and forwarded from datanode to datanode. A
+//! commit in the log of the container's pipeline records its length and checksums, and makes it visible. Clients read
+//! only committed data.
 //!
-//! Read in this order: [`container`] (what is on disk), `ops` (the commands), `pipeline` (how a
-//! commit gets to all members), `door` (files lent to clients of the same machine), `peer` (what datanodes ask one another), `heartbeat` (what SCM is
-//! told and asks for).
+//! Suggested reading order:
+//! - [`container`]: the on-disk state
+//! - `ops`: client commands
+//! - `pipeline`: replication of commits
+//! - `short_circuit`: block files shared with clients on this host
+//! - `peer`: calls between datanodes
+//! - `heartbeat`: reports to SCM and commands from SCM
 
 pub mod chunk;
 pub mod container;
-mod door;
 mod error;
 mod heartbeat;
 mod identity;
@@ -30,6 +33,8 @@ mod security;
 mod sequence;
 mod server;
 mod service;
+mod short_circuit;
+mod stall;
 mod sweep;
 mod tokens;
 mod volume;

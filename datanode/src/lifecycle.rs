@@ -1,16 +1,15 @@
-//! Closing and deleting containers, whoever asks for it.
+//! Closes and deletes containers, for both client and SCM commands.
 
 use std::sync::Arc;
 
 use crate::container::State;
 use crate::error::OpResult;
 use crate::io::Lane;
-use crate::node::{Node, off_thread, on_container};
+use crate::node::{Node, on_container, run_blocking};
 use crate::pipeline;
 
-/// Closes a container: through the log of its pipeline while this datanode leads it; a member that
-/// does not lead stops writing and leaves the rest to the leader. Without a pipeline the replica is
-/// closed on its own, by `force` for good.
+/// Closes a container. The pipeline leader closes it through the log; a follower only stops accepting writes. Without a
+/// pipeline, the replica is quasi-closed locally, or closed if `force` is set.
 pub(crate) async fn close(node: &Arc<Node>, id: i64, force: bool) -> OpResult<()> {
     let container = node.containers.get(id)?;
     match (container.state(), force) {
@@ -19,7 +18,7 @@ pub(crate) async fn close(node: &Arc<Node>, id: i64, force: bool) -> OpResult<()
         _ => {}
     }
     let Ok(pipeline) = node.pipelines.get(&container.pipeline_id()) else {
-        node.pipelines.check_no_log_waits(&container)?;
+        node.pipelines.check_no_unreadable_log(&container)?;
         let state = if force {
             State::Closed
         } else {
@@ -28,7 +27,7 @@ pub(crate) async fn close(node: &Arc<Node>, id: i64, force: bool) -> OpResult<()
         return finish(node, &container, state).await;
     };
     on_container(&container, Lane::Write, |container| container.begin_close()).await?;
-    node.containers.note_change(id);
+    node.containers.mark_changed(id);
     if pipeline.group.is_leader() {
         pipeline::close_in_log(&pipeline, id).await?;
     }
@@ -44,31 +43,30 @@ async fn finish(
         container.close(state)
     })
     .await?;
-    node.containers.note_change(container.id());
+    node.containers.mark_changed(container.id());
     Ok(())
 }
 
-/// Leaves a pipeline. Containers that its log did not close are closed as they are: SCM compares
-/// the replicas.
+/// Leaves a pipeline and quasi-closes its remaining open containers. SCM then compares their replicas.
 pub(crate) async fn close_pipeline(node: &Arc<Node>, id: &str) -> OpResult<()> {
     pipeline::leave(node, id).await?;
     let mut done = Ok(());
     for container in node.containers.list() {
         let open = matches!(container.state(), State::Open | State::Closing);
         if open && container.pipeline_id() == id {
-            // One that cannot be closed keeps no other open.
+            // Continue after a failure, so that the other containers still close.
             done = done.and(finish(node, &container, State::QuasiClosed).await);
         }
     }
     done
 }
 
-/// Deletes a replica. The logs of pipelines are not replayed over it afterwards.
+/// Deletes a replica. Flushes the pipelines first, so that log replay does not touch the container again.
 pub(crate) async fn delete(node: &Arc<Node>, id: i64, force: bool) -> OpResult<()> {
     let container = node.containers.get(id)?;
     node.pipelines.check_replayed(Some(&container))?;
     let node = node.clone();
-    off_thread(move || {
+    run_blocking(move || {
         node.pipelines.flush()?;
         node.containers.delete(id, force)
     })

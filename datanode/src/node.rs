@@ -1,4 +1,4 @@
-//! What the parts of one datanode share.
+//! State shared by all components of a datanode.
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,7 +17,6 @@ use crate::pipeline::Pipelines;
 use crate::tokens::Tokens;
 use crate::volume::VolumeSet;
 
-/// One datanode.
 pub(crate) struct Node {
     pub(crate) uuid: Uuid,
     pub(crate) containers: Arc<ContainerSet>,
@@ -26,20 +25,20 @@ pub(crate) struct Node {
     pub(crate) pipelines: Pipelines,
     pub(crate) peers: Peers,
     pub(crate) tokens: Arc<Tokens>,
-    /// Bytes at which a container should be closed.
+    /// Target size of a container in bytes.
     pub(crate) container_size: u64,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) rng: Arc<dyn Rng>,
-    /// Counted up whenever SCM should hear something at once.
-    pub(crate) news: watch::Sender<u64>,
-    /// Counted up whenever committed bytes turn out to lack here.
-    pub(crate) lacking: watch::Sender<u64>,
-    /// Closes at shutdown.
-    pub(crate) gate: CancellationToken,
+    /// Incremented to trigger an immediate heartbeat.
+    pub(crate) heartbeat_trigger: watch::Sender<u64>,
+    /// Incremented to wake the repair worker.
+    pub(crate) repair_trigger: watch::Sender<u64>,
+    /// Cancelled at shutdown.
+    pub(crate) shutdown: CancellationToken,
 }
 
 impl Node {
-    /// The volumes, once there are any.
+    /// Returns the volumes. Fails until the datanode has joined its cluster.
     pub(crate) fn volumes(&self) -> OpResult<&VolumeSet> {
         self.volumes.get().ok_or_else(|| {
             let text = "this datanode has not joined its cluster yet";
@@ -47,53 +46,73 @@ impl Node {
         })
     }
 
-    /// The container `id`, made for `pipeline` when it is not here, on a volume with room for `margin` bytes. Blocks.
-    pub(crate) fn container_for(
+    /// Returns the container `id`. If absent, creates it for `pipeline`; see [`Self::new_container`]. Blocking.
+    pub(crate) fn get_or_create_container(
         &self,
         id: i64,
         pipeline: &str,
-        margin: u64,
+        required_space: u64,
     ) -> OpResult<Arc<Container>> {
         if let Some(container) = self.containers.find(id) {
             return Ok(container);
         }
-        let made = self.make_container(&self.new_container(id, pipeline, margin));
-        // Somebody else may have made it meanwhile.
-        made.or_else(|error| self.containers.find(id).ok_or(error))
+        let created = self.create_container(&self.new_container(id, pipeline, required_space));
+        // Another thread may have created the container concurrently.
+        created.or_else(|error| self.containers.find(id).ok_or(error))
     }
 
-    /// Makes a container that never was here. One that is gone, with its disk perhaps, is not made again: hollow, it would
-    /// pass for a replica. Blocks.
-    pub(crate) fn make_container(&self, new: &NewContainer) -> OpResult<Arc<Container>> {
+    /// Creates a container that has never existed on this datanode. A lost container, for example on a missing disk, is
+    /// not recreated: the empty container would look like a valid replica. Blocking.
+    pub(crate) fn create_container(&self, new: &NewContainer) -> OpResult<Arc<Container>> {
         let store = self.pipelines.store();
-        if store.has_made(&new.pipeline_id, new.id)? && self.containers.find(new.id).is_none() {
-            let text = format!("container {} was here, and its disk is not", new.id);
+        if store.has_created(&new.pipeline_id, new.id)? && self.containers.find(new.id).is_none() {
+            let text = format!(
+                "container {} was created on this datanode but is missing: check its data volumes",
+                new.id
+            );
             return Err(OpError::new(Code::ContainerMissing, text));
         }
         let container = self.containers.create(self.volumes()?, new)?;
-        store.note_made(&new.pipeline_id, new.id)?;
+        store.record_created(&new.pipeline_id, new.id)?;
         Ok(container)
     }
 
-    /// A container `id` of this datanode, on a volume with room for `margin` bytes.
-    pub(crate) fn new_container(&self, id: i64, pipeline: &str, margin: u64) -> NewContainer {
+    /// Returns the parameters of a new container that needs `required_space` free bytes.
+    pub(crate) fn new_container(
+        &self,
+        id: i64,
+        pipeline: &str,
+        required_space: u64,
+    ) -> NewContainer {
         NewContainer {
             id,
             pipeline_id: pipeline.to_owned(),
             node_id: self.uuid.to_string(),
             max_size: self.container_size,
-            margin,
+            required_space,
         }
     }
 
-    /// SCM should hear from this datanode now.
-    pub(crate) fn tell_scm(&self) {
-        self.news.send_modify(|count| *count += 1);
+    /// Resolves when writes to the container `id` stall or, if it does not exist yet, when container creation stalls.
+    pub(crate) async fn wait_write_stall(&self, id: i64) {
+        let is_stalled = || match self.containers.find(id) {
+            Some(container) => container.volume().io().is_stalled(Lane::Write),
+            None => {
+                let mut volumes = self.volumes.get().into_iter().flat_map(VolumeSet::iter);
+                volumes.any(|volume| volume.creations().is_stalled())
+            }
+        };
+        crate::stall::until(&*self.clock, is_stalled).await;
     }
 
-    /// Committed bytes lack here: they should be fetched.
-    pub(crate) fn note_lacking(&self) {
-        self.lacking.send_modify(|count| *count += 1);
+    /// Triggers an immediate heartbeat.
+    pub(crate) fn trigger_heartbeat(&self) {
+        self.heartbeat_trigger.send_modify(|count| *count += 1);
+    }
+
+    /// Wakes the repair worker to fetch missing data.
+    pub(crate) fn trigger_repair(&self) {
+        self.repair_trigger.send_modify(|count| *count += 1);
     }
 }
 
@@ -112,7 +131,7 @@ pub(crate) async fn on_container<T: Send + 'static>(
 }
 
 /// Runs blocking work that belongs to no volume yet.
-pub(crate) async fn off_thread<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> OpResult<T> + Send + 'static,
 ) -> OpResult<T> {
     match ozone_kv::blocking(work).await {

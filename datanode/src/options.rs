@@ -1,4 +1,4 @@
-//! What a datanode is told: its configuration, and the seams through which it reaches the world.
+//! The configuration and injectable interfaces of a datanode.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use ozone_common::config::{Config, HostPort, check_listener, scm_addresses};
 use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
-use ozone_security::settings::{SecuritySettings, machine_name};
+use ozone_security::settings::{SecuritySettings, local_hostname};
 
 use crate::error::StartError;
 use crate::layout::make_private;
@@ -22,32 +22,30 @@ pub(crate) const PEER_KEY: &str = "hdds.container.ratis.server.port";
 /// Address of metrics and health.
 pub(crate) const HTTP_KEY: &str = "hdds.datanode.http-address";
 
-/// Directories of what is no data.
-const OWN_DIRS: [&str; 2] = [
+/// Config keys of the metadata directories.
+const METADATA_DIR_KEYS: [&str; 2] = [
     "hdds.datanode.id.dir",
     "hdds.container.ratis.datanode.storage.dir",
 ];
 
-/// Everything that a datanode is started with.
+/// Startup options of a datanode.
 #[derive(Clone)]
 pub struct DatanodeOptions {
-    /// Settings.
     pub config: Config,
-    /// Disks of data and logs.
+    /// Used for both data and Raft logs.
     pub disk: Arc<dyn Disk>,
-    /// Time.
     pub clock: Arc<dyn Clock>,
-    /// Chance.
     pub rng: Arc<dyn Rng>,
-    /// Network.
     pub net: Arc<dyn Net>,
-    /// `host:port` of the datanode services of the SCMs, and of whoever else wants the heartbeats;
-    /// from the configuration when empty.
+    /// `host:port` of each SCM's datanode service, and of any other heartbeat receiver. If empty, read from the
+    /// configuration.
     pub scm: Vec<String>,
+    /// Time without progress after which a data disk counts as stalled.
+    pub stall_after: Duration,
 }
 
 impl DatanodeOptions {
-    /// A datanode on this machine.
+    /// Returns options that use the real disk, clock and network.
     pub fn new(config: Config) -> Self {
         Self {
             config,
@@ -56,11 +54,12 @@ impl DatanodeOptions {
             rng: Arc::new(OsRng),
             net: TcpNet::shared(),
             scm: Vec::new(),
+            stall_after: Duration::from_secs(1),
         }
     }
 }
 
-/// The settings of a datanode, checked.
+/// The validated settings of a datanode.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) data_dirs: Vec<PathBuf>,
@@ -72,19 +71,18 @@ pub(crate) struct Settings {
     pub(crate) client_address: SocketAddr,
     pub(crate) peer_address: SocketAddr,
     pub(crate) http_address: SocketAddr,
-    /// Name under which others reach this datanode; its address when empty, which it never is for a
-    /// listener on all addresses.
+    /// The advertised host name. If empty, the listen address is advertised. Never empty for a wildcard listener.
     pub(crate) host_name: String,
     pub(crate) scm: Vec<String>,
     pub(crate) min_free: u64,
     pub(crate) tolerated: u64,
     pub(crate) cache_bytes: usize,
     pub(crate) container_size: u64,
-    /// Entries that a member of a pipeline may lack.
-    pub(crate) log_gap: u64,
+    /// Number of log entries by which a pipeline member may lag.
+    pub(crate) max_log_lag: u64,
     pub(crate) heartbeat: Duration,
     pub(crate) full_report: Duration,
-    pub(crate) copies: usize,
+    pub(crate) replication_limit: usize,
     pub(crate) scan: Option<ScanSettings>,
 }
 
@@ -95,10 +93,10 @@ pub(crate) struct ScanSettings {
 }
 
 impl Settings {
-    /// Reads and checks what a datanode needs. Asks the resolver: blocks.
+    /// Reads and validates the settings, and creates the metadata directories. Blocking (DNS and disk).
     pub(crate) fn read(options: &DatanodeOptions) -> Result<Self, StartError> {
         let config = &options.config;
-        let own_dirs = OWN_DIRS.map(|key| config.get_dir(key));
+        let own_dirs = METADATA_DIR_KEYS.map(|key| config.get_dir(key));
         let [id_dir, log_dir] = own_dirs;
         let (id_dir, log_dir) = (id_dir?, log_dir?);
         let host = config.get_str("hdds.datanode.client.address")?.to_owned();
@@ -131,42 +129,44 @@ impl Settings {
             tolerated: config.get_int("hdds.datanode.failed.data.volumes.tolerated")?,
             cache_bytes: usize::try_from(cache).unwrap_or(64 << 20),
             container_size: size("ozone.scm.container.size")?,
-            log_gap: config.get_int("hdds.container.ratis.log.purge.gap")?,
+            max_log_lag: config.get_int("hdds.container.ratis.log.purge.gap")?,
             heartbeat: config.get_duration("hdds.heartbeat.interval")?,
             full_report: config.get_duration("hdds.container.report.interval")?,
-            copies: usize::try_from(config.get_int("hdds.datanode.replication.streams.limit")?)
-                .unwrap_or(1),
+            replication_limit: usize::try_from(
+                config.get_int("hdds.datanode.replication.streams.limit")?,
+            )
+            .unwrap_or(1),
             scan: config
                 .get_bool("hdds.container.scrub.enabled")?
                 .then_some(scan),
         };
-        // Only once nothing else is wrong: who is refused leaves nothing behind.
-        settings.make_dirs(config)?;
+        // Create directories last, so that an invalid configuration leaves nothing behind.
+        settings.create_dirs(config)?;
         Ok(settings)
     }
 
-    fn make_dirs(&self, config: &Config) -> Result<(), StartError> {
+    fn create_dirs(&self, config: &Config) -> Result<(), StartError> {
         let new = [&self.id_dir, &self.log_dir].map(|dir| (dir, !dir.exists()));
-        config.make_dirs(&OWN_DIRS)?;
+        config.create_dirs(&METADATA_DIR_KEYS)?;
         for (dir, _) in new.into_iter().filter(|(_, new)| *new) {
-            make_private(dir).map_err(StartError::io("take the rights of others off", dir))?;
+            make_private(dir).map_err(StartError::io("restrict permissions", dir))?;
         }
         Ok(())
     }
 }
 
-/// The name that is configured; for a listener on all addresses, which is none to reach it under,
-/// that of the machine.
+/// Returns the configured host name. A wildcard listener has no address to advertise, so it defaults to the machine's
+/// name.
 fn host_name(config: &Config, listener: &str) -> Result<String, StartError> {
     let named = config.get_str("hdds.datanode.hostname")?;
-    let everywhere = listener.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-    match named.is_empty() && everywhere {
-        true => Ok(machine_name()),
+    let is_wildcard = listener.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    match named.is_empty() && is_wildcard {
+        true => Ok(local_hostname()),
         false => Ok(named.to_owned()),
     }
 }
 
-/// `dn` among the general metadata; beside the datanode's identity where there is no such place.
+/// Returns `dn` under `ozone.metadata.dirs` or, if that is unset, under the identity directory.
 fn security_dir(config: &Config) -> Result<PathBuf, StartError> {
     let base = match config.is_set("ozone.metadata.dirs") {
         true => config.get_dir("ozone.metadata.dirs")?,
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_on_all_addresses_is_reached_under_the_name_of_the_machine() {
+    fn a_wildcard_listener_advertises_the_machine_name() {
         let name = |pairs: &[(&str, &str)], listener| {
             host_name(
                 &Config::from_pairs(pairs.iter().copied()).unwrap(),
@@ -195,20 +195,20 @@ mod tests {
             )
             .unwrap()
         };
-        assert_eq!(name(&[], "0.0.0.0"), machine_name());
+        assert_eq!(name(&[], "0.0.0.0"), local_hostname());
         assert_eq!(name(&[("hdds.datanode.hostname", "dn1")], "0.0.0.0"), "dn1");
         assert_eq!(name(&[], "127.0.0.1"), "");
     }
 
     #[test]
-    fn a_datanode_without_directories_says_which_key_is_missing() {
+    fn the_error_for_missing_directories_names_the_config_key() {
         let options = DatanodeOptions::new(Config::default());
         let text = Settings::read(&options).unwrap_err().to_string();
         assert!(text.contains("ozone.metadata.dirs"), "{text}");
     }
 
     #[test]
-    fn a_datanode_that_is_refused_makes_no_directory_and_its_own_are_private() {
+    fn directories_are_private_and_created_only_for_a_valid_config() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let meta = dir.path().join("meta");

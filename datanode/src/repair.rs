@@ -1,10 +1,11 @@
-//! Fetching committed bytes that this replica does not have: because it was left out of a write,
-//! because a power cut took what was not fsynced, or because the scanner found them damaged.
+//! Fetches missing committed data from other replicas. Data is missing after a write bypassed this datanode, after a
+//! power cut lost unsynced writes, or when the scanner finds damage.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use tokio_util::sync::CancellationToken;
 
@@ -16,10 +17,9 @@ use crate::node::{Node, on_container};
 
 /// Name of the worker.
 pub(crate) const NAME: &str = "repair";
-/// Pause before blocks that could not be repaired are tried again.
-const RETRY: Duration = Duration::from_secs(2);
+/// Delay before failed repairs are retried.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The background loop.
 pub(crate) struct Repairer {
     pub(crate) node: Arc<Node>,
 }
@@ -30,23 +30,23 @@ impl Worker for Repairer {
         NAME.to_owned()
     }
 
-    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+    async fn work(&mut self, shutdown: &CancellationToken) -> Result<Next, WorkError> {
         let mut left = 0usize;
         for container in self.node.containers.list() {
             let usable =
                 container.state() != State::Deleted && container.volume().failure().is_none();
-            for (local, _) in container.lacking().into_iter().filter(|_| usable) {
-                if gate.is_cancelled() {
+            for (local, _) in container.incomplete_blocks().into_iter().filter(|_| usable) {
+                if shutdown.is_cancelled() {
                     return Ok(Next::Done);
                 }
                 if let Err(error) = repair(&self.node, &container, local).await {
-                    tracing::info!(block = %format!("{}/{local}", container.id()), %error, "not repaired yet");
+                    tracing::info!(block = %format!("{}/{local}", container.id()), %error, "block repair failed, will retry");
                     left += 1;
                 }
             }
         }
         Ok(if left > 0 {
-            Next::After(RETRY)
+            Next::After(RETRY_DELAY)
         } else {
             Next::WhenWoken
         })
@@ -59,7 +59,7 @@ async fn repair(node: &Arc<Node>, container: &Arc<Container>, local: i64) -> OpR
         for chunk in chunks {
             fetch(node, container, local, chunk).await?;
         }
-        if on_container(container, Lane::Sync, move |c| c.repaired(local)).await? {
+        if on_container(container, Lane::Sync, move |c| c.finish_repair(local)).await? {
             break;
         }
     }
@@ -68,9 +68,9 @@ async fn repair(node: &Arc<Node>, container: &Arc<Container>, local: i64) -> OpR
         Ok(())
     })
     .await?;
-    metrics::counter!("datanode_blocks_repaired_total").increment(1);
+    metrics::counter!(metric::DATANODE_BLOCKS_REPAIRED).increment(1);
     tracing::info!(block = %format!("{}/{local}", container.id()), "block repaired from another replica");
-    node.containers.note_change(container.id());
+    node.containers.mark_changed(container.id());
     Ok(())
 }
 

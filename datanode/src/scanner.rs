@@ -1,12 +1,13 @@
-//! Disks lie: all closed data is read and verified again and again, at a bounded rate.
+//! The data scanner (scrubber): periodically verifies all closed containers at a limited rate.
 //!
-//! What turns out damaged is no longer served from here, the replica is reported as unhealthy, and
-//! the damaged chunks are fetched from another replica where there is one.
+//! Damaged chunks are no longer served, and the replica is reported as unhealthy until they have been fetched from
+//! another replica.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use tokio_util::sync::CancellationToken;
 
@@ -16,18 +17,18 @@ use crate::io::Lane;
 use crate::node::{Node, on_container};
 use crate::volume::Volume;
 
-/// Blocks looked up at a time.
-const PAGE: usize = 256;
-/// Pause when nothing is due.
-const IDLE: Duration = Duration::from_secs(60);
+/// Blocks per database scan.
+const PAGE_SIZE: usize = 256;
+/// Maximum delay between checks for containers that are due.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The scanner of one volume.
 pub(crate) struct Scanner {
     pub(crate) node: Arc<Node>,
     pub(crate) volume: Arc<Volume>,
-    /// Most bytes to read in a second.
+    /// Rate limit in bytes per second.
     pub(crate) rate: u64,
-    /// How often everything is verified.
+    /// Time between scans of a container.
     pub(crate) interval: Duration,
 }
 
@@ -37,16 +38,16 @@ impl Worker for Scanner {
         format!("scanner of {}", self.volume.dir().display())
     }
 
-    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+    async fn work(&mut self, shutdown: &CancellationToken) -> Result<Next, WorkError> {
         for container in self.node.containers.list() {
-            if gate.is_cancelled() || self.volume.failure().is_some() {
+            if shutdown.is_cancelled() || self.volume.failure().is_some() {
                 return Ok(Next::Done);
             }
             if self.is_due(&container) {
-                self.scan(&container, gate).await?;
+                self.scan(&container, shutdown).await?;
             }
         }
-        Ok(Next::After(IDLE.min(self.interval)))
+        Ok(Next::After(IDLE_INTERVAL.min(self.interval)))
     }
 }
 
@@ -59,17 +60,18 @@ impl Scanner {
         here && closed && self.node.clock.wall_ms() >= scanned.saturating_add(interval)
     }
 
-    async fn scan(&self, container: &Arc<Container>, gate: &CancellationToken) -> OpResult<()> {
+    async fn scan(&self, container: &Arc<Container>, shutdown: &CancellationToken) -> OpResult<()> {
         let mut start = 0;
         let mut good = true;
         loop {
-            let page = on_container(container, Lane::Read, move |c| c.blocks(start, PAGE)).await?;
+            let page =
+                on_container(container, Lane::Read, move |c| c.blocks(start, PAGE_SIZE)).await?;
             let Some((last, _)) = page.last().copied() else {
                 break;
             };
             for (local, _) in page {
-                good &= self.scan_block(container, local, gate).await?;
-                if gate.is_cancelled() {
+                good &= self.scan_block(container, local, shutdown).await?;
+                if shutdown.is_cancelled() {
                     return Ok(());
                 }
             }
@@ -82,31 +84,31 @@ impl Scanner {
             let now = self.node.clock.wall_ms();
             on_container(container, Lane::Sync, move |c| c.set_scanned(now)).await?;
         } else {
-            self.node.containers.note_change(container.id());
-            self.node.note_lacking();
+            self.node.containers.mark_changed(container.id());
+            self.node.trigger_repair();
         }
         Ok(())
     }
 
-    /// False when the block is damaged.
+    /// Returns false if the block is damaged.
     async fn scan_block(
         &self,
         container: &Arc<Container>,
         local: i64,
-        gate: &CancellationToken,
+        shutdown: &CancellationToken,
     ) -> OpResult<bool> {
         let chunks = on_container(container, Lane::Read, move |c| c.chunks(local)).await?;
         for chunk in chunks {
             let bytes = u64::from(chunk.len);
             let work = move |c: &Container| c.check_chunk(local, &chunk);
             if !on_container(container, Lane::Read, work).await? {
-                metrics::counter!("datanode_scanner_damaged_blocks_total").increment(1);
+                metrics::counter!(metric::DATANODE_SCANNER_CORRUPT_BLOCKS).increment(1);
                 return Ok(false);
             }
-            metrics::counter!("datanode_scanner_bytes_total").increment(bytes);
+            metrics::counter!(metric::DATANODE_SCANNER_BYTES).increment(bytes);
             let pause = Duration::from_secs_f64(bytes as f64 / self.rate.max(1) as f64);
             tokio::select! {
-                () = gate.cancelled() => return Ok(true),
+                () = shutdown.cancelled() => return Ok(true),
                 () = self.node.clock.sleep(pause) => {}
             }
         }

@@ -1,13 +1,12 @@
-//! Who a datanode is to others: its certificate from SCM, without which it answers nobody while
-//! security is on.
+//! Certificate enrolment. With security enabled, a datanode serves no requests until SCM has issued its certificate.
 
 use std::time::Duration;
 
 use ozone_common::config::HostPort;
-use ozone_security::enrol::{EnrolError, Enrolment, Keeper};
+use ozone_security::enrol::{EnrolError, Enrolment, RenewalWorker};
 use ozone_security::identity::Role;
 use ozone_security::settings::host_names;
-use ozone_security::signer::{Signer, Wanted};
+use ozone_security::signer::{CertificateSpec, Signer};
 use ozone_security::tls::Transport;
 use uuid::Uuid;
 
@@ -15,22 +14,22 @@ use crate::error::StartError;
 use crate::identity::record_serial;
 use crate::options::{DatanodeOptions, Settings};
 
-/// Pause after no SCM answered.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Retry delay while no SCM is reachable.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What the datanode's connections show and ask for, and what keeps its certificate. With security
-/// on this waits until an SCM has issued one, as long as that may take.
+/// Returns the TLS configuration and the worker that renews the certificate. With security enabled, waits indefinitely
+/// for an SCM to issue the certificate.
 pub(crate) async fn enrol(
     options: &DatanodeOptions,
     settings: &Settings,
     uuid: Uuid,
-) -> Result<(Transport, Keeper), StartError> {
+) -> Result<(Transport, RenewalWorker), StartError> {
     loop {
         match enrolment(options, settings, uuid).await?.start().await {
             Ok(started) => return Ok(started),
             Err(error) if error.is_transient() => {
                 tracing::warn!(%error, "waiting for an SCM");
-                options.clock.sleep(PAUSE).await;
+                options.clock.sleep(RETRY_DELAY).await;
             }
             Err(error) => return Err(StartError::Certificate(error)),
         }
@@ -43,8 +42,8 @@ async fn enrolment(
     uuid: Uuid,
 ) -> Result<Enrolment, StartError> {
     let listeners = [settings.client_address, settings.peer_address].map(HostPort::from);
-    let looking = ozone_kv::blocking(move || host_names(&listeners)).await;
-    let mut hosts = looking.map_err(|_| StartError::Certificate(EnrolError::ShuttingDown))?;
+    let resolved = ozone_kv::blocking(move || host_names(&listeners)).await;
+    let mut hosts = resolved.map_err(|_| StartError::Certificate(EnrolError::ShuttingDown))?;
     let named = &settings.host_name;
     if !named.is_empty() && !hosts.contains(named) {
         hosts.insert(0, named.clone());
@@ -52,7 +51,7 @@ async fn enrolment(
     let (disk, id_dir) = (options.disk.clone(), settings.id_dir.clone());
     Ok(Enrolment {
         settings: settings.security.clone(),
-        wanted: Wanted {
+        wanted: CertificateSpec {
             role: Role::Datanode,
             id: uuid.to_string(),
             hosts,

@@ -1,45 +1,44 @@
-//! Order among the requests of one stream that write the same block, while everything else runs at
-//! the same time.
+//! Orders the requests of one stream that write the same block. All other requests run concurrently.
 
 use std::collections::HashMap;
 
 use tokio::sync::oneshot;
 
-/// Gives out turns in the order in which requests come in.
+/// Assigns turns in arrival order.
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
-    lanes: HashMap<(i64, i64), Lane>,
+    queues: HashMap<(i64, i64), BlockQueue>,
 }
 
 #[derive(Debug, Default)]
-struct Lane {
+struct BlockQueue {
     last_turn: Option<oneshot::Receiver<()>>,
     unfinished: Vec<oneshot::Receiver<()>>,
 }
 
-/// The place of one request among those of its block. Dropping it lets the next one go on.
+/// A request's position in the queue of its block. Dropping the turn unblocks the next request.
 #[derive(Debug, Default)]
 pub(crate) struct Turn {
     before: Option<oneshot::Receiver<()>>,
     all_before: Vec<oneshot::Receiver<()>>,
     next: Option<oneshot::Sender<()>>,
-    /// Dropped with the turn, which says that the request is over.
+    /// Signals the completion of the request when dropped.
     _finished: Option<oneshot::Sender<()>>,
 }
 
 impl Sequencer {
-    /// The turn of the next request for a block. `barrier`: it waits for all before it.
+    /// Returns the turn of the next request for a block. A `barrier` can wait for all earlier requests to complete.
     pub(crate) fn enter(&mut self, container: i64, local: i64, barrier: bool) -> Turn {
-        let lane = self.lanes.entry((container, local)).or_default();
+        let queue = self.queues.entry((container, local)).or_default();
         let (next, next_waits) = oneshot::channel();
-        let (finished, over) = oneshot::channel();
-        let before = lane.last_turn.replace(next_waits);
+        let (finished, completion) = oneshot::channel();
+        let before = queue.last_turn.replace(next_waits);
         let all_before = match barrier {
-            true => std::mem::take(&mut lane.unfinished),
+            true => std::mem::take(&mut queue.unfinished),
             false => Vec::new(),
         };
-        lane.unfinished.retain_mut(is_open);
-        lane.unfinished.push(over);
+        queue.unfinished.retain_mut(is_pending);
+        queue.unfinished.push(completion);
         Turn {
             before,
             all_before,
@@ -48,38 +47,41 @@ impl Sequencer {
         }
     }
 
-    /// Forgets blocks whose requests are all over.
-    pub(crate) fn tidy(&mut self) {
-        self.lanes.retain(|_, lane| {
-            lane.unfinished.retain_mut(is_open);
-            !lane.unfinished.is_empty()
+    /// Removes the queues of blocks without running requests.
+    pub(crate) fn prune(&mut self) {
+        self.queues.retain(|_, queue| {
+            queue.unfinished.retain_mut(is_pending);
+            !queue.unfinished.is_empty()
         });
     }
 }
 
-fn is_open(over: &mut oneshot::Receiver<()>) -> bool {
-    matches!(over.try_recv(), Err(oneshot::error::TryRecvError::Empty))
+fn is_pending(completion: &mut oneshot::Receiver<()>) -> bool {
+    matches!(
+        completion.try_recv(),
+        Err(oneshot::error::TryRecvError::Empty)
+    )
 }
 
 impl Turn {
-    /// Returns when the request before this one has done what must be done in order.
+    /// Waits until the previous request has finished its ordered section.
     pub(crate) async fn wait(&mut self) {
         if let Some(before) = self.before.take() {
-            // An error says that the turn before was dropped: it is over as well.
+            // The channel signals by closing, so the error is expected.
             let _ = before.await;
         }
     }
 
-    /// Returns when all requests before this one are over.
+    /// Waits until all earlier requests have completed.
     pub(crate) async fn wait_for_all(&mut self) {
         self.wait().await;
-        for over in std::mem::take(&mut self.all_before) {
-            let _ = over.await;
+        for completion in std::mem::take(&mut self.all_before) {
+            let _ = completion.await;
         }
     }
 
-    /// What must be done in order is done.
-    pub(crate) fn pass_on(&mut self) {
+    /// Ends the ordered section and unblocks the next request.
+    pub(crate) fn release(&mut self) {
         self.next.take();
     }
 }
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn turns_come_in_order_and_only_within_a_block() {
+    async fn requests_are_ordered_per_block() {
         let mut sequencer = Sequencer::default();
         let mut first = sequencer.enter(1, 1, false);
         let mut second = sequencer.enter(1, 1, false);
@@ -101,18 +103,18 @@ mod tests {
         assert!(other.wait().now_or_never().is_some());
         let mut waits = Box::pin(second.wait());
         assert!(waits.as_mut().now_or_never().is_none());
-        first.pass_on();
+        first.release();
         waits.await;
     }
 
     #[tokio::test]
-    async fn a_barrier_waits_until_all_before_are_over() {
+    async fn a_barrier_waits_for_all_earlier_requests() {
         let mut sequencer = Sequencer::default();
         let mut first = sequencer.enter(1, 1, false);
         let mut second = sequencer.enter(1, 1, false);
         let mut commit = sequencer.enter(1, 1, true);
-        first.pass_on();
-        second.pass_on();
+        first.release();
+        second.release();
         assert!(commit.wait().now_or_never().is_some());
         let mut waits = Box::pin(commit.wait_for_all());
         drop(second);
@@ -122,11 +124,11 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_are_done_are_forgotten() {
+    fn idle_queues_are_pruned() {
         let mut sequencer = Sequencer::default();
         drop(sequencer.enter(1, 1, false));
         let _open = sequencer.enter(1, 2, false);
-        sequencer.tidy();
-        assert_eq!(sequencer.lanes.len(), 1);
+        sequencer.prune();
+        assert_eq!(sequencer.queues.len(), 1);
     }
 }

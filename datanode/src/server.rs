@@ -24,7 +24,6 @@ use tonic::service::interceptor::InterceptedService;
 use uuid::Uuid;
 
 use crate::container::ContainerSet;
-use crate::door;
 use crate::error::StartError;
 use crate::heartbeat::{Heartbeats, Membership};
 use crate::identity;
@@ -37,36 +36,38 @@ use crate::repair::{self, Repairer};
 use crate::scanner::Scanner;
 use crate::security;
 use crate::service::ClientService;
+use crate::short_circuit;
+use crate::stall::StallLimit;
 use crate::sweep::Sweeper;
 use crate::tokens::Tokens;
 
-/// How long requests under way have at shutdown.
-const GRACE: Duration = Duration::from_secs(2);
+/// How long shutdown waits for running requests.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 /// Name of the port of metrics and health.
 const HTTP_PORT: &str = "HTTP";
 
-/// Where a datanode listens.
+/// The listen addresses of a datanode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Addresses {
-    /// Blocks, for clients and for chunks that datanodes pass on.
+    /// Container commands from clients, and chunks forwarded by datanodes.
     pub client: SocketAddr,
-    /// Raft, and what datanodes ask one another.
+    /// Raft and the peer service.
     pub peer: SocketAddr,
     /// Metrics and health.
     pub http: SocketAddr,
 }
 
-/// A running datanode. Dropping it stops it without ceremony.
+/// A running datanode. Dropping it stops the datanode without a graceful shutdown.
 pub struct DatanodeServer {
     node: Arc<Node>,
     addresses: Addresses,
     membership: watch::Receiver<Membership>,
     workers: Arc<Workers>,
-    serving: Option<Serving>,
+    servers: Option<Servers>,
 }
 
-/// Listeners that answer.
-struct Serving {
+/// The running servers.
+struct Servers {
     client: ServerHandle,
     peer: ServerHandle,
     http: HttpServer,
@@ -74,8 +75,8 @@ struct Serving {
 
 impl Drop for DatanodeServer {
     fn drop(&mut self) {
-        self.node.gate.cancel();
-        self.workers.gate().cancel();
+        self.node.shutdown.cancel();
+        self.workers.shutdown_token().cancel();
     }
 }
 
@@ -85,7 +86,7 @@ struct Listeners {
 }
 
 impl DatanodeServer {
-    /// Starts a datanode. It answers at once; what it needs its cluster for comes with
+    /// Starts a datanode, which serves requests immediately. Requests that depend on the cluster succeed after
     /// [`wait_registered`](Self::wait_registered).
     pub fn start(options: DatanodeOptions) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
@@ -100,10 +101,11 @@ impl DatanodeServer {
             let workers = Arc::new(Workers::new(options.clock.clone()));
             workers.spawn(keeper);
             let cache = BlockCache::new(settings.cache_bytes);
-            let node = make_node(&options, &settings, &cache, &workers, (uuid, &transport)).await?;
-            let join = Arc::new(make_join(&options, &settings, cache, &workers));
-            let (looking, uuid) = (join.clone(), node.uuid.to_string());
-            if let Some(owner) = blocking(move || looking.look(&uuid)).await? {
+            let node =
+                build_node(&options, &settings, &cache, &workers, (uuid, &transport)).await?;
+            let join = Arc::new(build_join(&options, &settings, cache, &workers));
+            let (prober, uuid) = (join.clone(), node.uuid.to_string());
+            if let Some(owner) = blocking(move || prober.probe_dirs(&uuid)).await? {
                 join.join(&node, &owner.cluster_id, owner.c_time).await?;
             }
             workers.spawn(Repairer { node: node.clone() });
@@ -120,7 +122,7 @@ impl DatanodeServer {
                 http: http.address(),
             };
             let (client, peer) = serve(&node, listeners, &transport);
-            tokio::spawn(door::serve(node.clone()));
+            tokio::spawn(short_circuit::serve(node.clone()));
             let seen = membership.subscribe();
             let heartbeats = Heartbeats {
                 details: details(node.uuid, &settings, &addresses),
@@ -129,7 +131,7 @@ impl DatanodeServer {
                 channels: Channels::new(options.net.clone(), transport.client.clone()),
                 interval: settings.heartbeat,
                 full_report_interval: settings.full_report,
-                replication_limit: settings.copies,
+                replication_limit: settings.replication_limit,
                 membership,
                 term: 0.into(),
             };
@@ -138,33 +140,31 @@ impl DatanodeServer {
                 tokio::spawn(heartbeats.clone().run(scm));
             }
             tracing::info!(uuid = %node.uuid, ?addresses, "datanode started");
-            let serving = Some(Serving { client, peer, http });
+            let servers = Some(Servers { client, peer, http });
             Ok(Self {
                 node,
                 addresses,
                 membership: seen,
                 workers,
-                serving,
+                servers,
             })
         })
     }
 
-    /// The datanode's id.
     pub fn uuid(&self) -> Uuid {
         self.node.uuid
     }
 
-    /// Where it listens, with the ports that were picked.
+    /// Returns the bound addresses, with ephemeral ports resolved.
     pub fn addresses(&self) -> Addresses {
         self.addresses
     }
 
-    /// Its containers.
     pub fn containers(&self) -> &Arc<ContainerSet> {
         &self.node.containers
     }
 
-    /// Directories that do not work, and why.
+    /// Returns the failed data directories with their errors.
     pub fn volume_failures(&self) -> Vec<(std::path::PathBuf, String)> {
         self.node
             .volumes
@@ -172,12 +172,12 @@ impl DatanodeServer {
             .map_or_else(Vec::new, |volumes| volumes.failures())
     }
 
-    /// Pipelines that could not be opened at the start, and why.
+    /// Describes the pipelines that could not be reopened or have stopped.
     pub fn pipeline_failures(&self) -> Vec<String> {
         self.node.pipelines.failures()
     }
 
-    /// Returns once an SCM has accepted this datanode, or has refused it.
+    /// Waits until an SCM has accepted or rejected this datanode.
     pub fn wait_registered(&self) -> BoxFuture<'_, Result<(), StartError>> {
         Box::pin(async move {
             let mut membership = self.membership.clone();
@@ -195,15 +195,15 @@ impl DatanodeServer {
         })
     }
 
-    /// Takes no more requests, finishes those under way, makes everything durable and stops.
+    /// Shuts down gracefully: stops accepting requests, drains running requests and makes all state durable.
     pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let node = self.node.clone();
-            node.gate.cancel();
-            if let Some(Serving { client, peer, http }) = self.serving.take() {
+            node.shutdown.cancel();
+            if let Some(Servers { client, peer, http }) = self.servers.take() {
                 tokio::join!(
-                    client.shutdown(GRACE),
-                    peer.shutdown(GRACE),
+                    client.shutdown(SHUTDOWN_GRACE),
+                    peer.shutdown(SHUTDOWN_GRACE),
                     http.shutdown()
                 );
             }
@@ -236,7 +236,7 @@ async fn listen(
     listener.map_err(|error| StartError::Listen(error.hint(key)))
 }
 
-async fn make_node(
+async fn build_node(
     options: &DatanodeOptions,
     settings: &Settings,
     cache: &BlockCache,
@@ -255,7 +255,13 @@ async fn make_node(
         uuid,
         containers: Arc::default(),
         volumes: OnceLock::new(),
-        pipelines: Pipelines::new(host, store, logs, options.disk.clone(), settings.log_gap),
+        pipelines: Pipelines::new(
+            host,
+            store,
+            logs,
+            options.disk.clone(),
+            settings.max_log_lag,
+        ),
         peers: Peers::new(
             Channels::new(options.net.clone(), transport.client.clone()),
             options.clock.clone(),
@@ -266,20 +272,20 @@ async fn make_node(
         container_size: settings.container_size,
         clock: options.clock.clone(),
         rng: options.rng.clone(),
-        news: watch::Sender::default(),
-        lacking: watch::Sender::default(),
-        gate: CancellationToken::clone(workers.gate()).child_token(),
+        heartbeat_trigger: watch::Sender::default(),
+        repair_trigger: watch::Sender::default(),
+        shutdown: CancellationToken::clone(workers.shutdown_token()).child_token(),
     }))
 }
 
-fn make_join(
+fn build_join(
     options: &DatanodeOptions,
     settings: &Settings,
     cache: BlockCache,
     workers: &Arc<Workers>,
 ) -> Join {
     let (scan, workers) = (settings.scan, workers.clone());
-    let joined = move |node: &Arc<Node>| {
+    let on_joined = move |node: &Arc<Node>| {
         let (Some(scan), Some(volumes)) = (scan, node.volumes.get()) else {
             return;
         };
@@ -297,19 +303,23 @@ fn make_join(
         dirs: settings.data_dirs.clone(),
         min_free: settings.min_free,
         tolerated: settings.tolerated,
+        stall: StallLimit {
+            clock: options.clock.clone(),
+            after: options.stall_after,
+        },
         cache,
-        joined: Box::new(joined),
+        on_joined: Box::new(on_joined),
     })
 }
 
 fn wake_repairer(node: &Arc<Node>, workers: &Arc<Workers>) {
-    let (mut lacking, gate) = (node.lacking.subscribe(), node.gate.clone());
+    let (mut repair_trigger, shutdown) = (node.repair_trigger.subscribe(), node.shutdown.clone());
     let workers = Arc::downgrade(workers);
     tokio::spawn(async move {
         loop {
             tokio::select! {
-                () = gate.cancelled() => return,
-                changed = lacking.changed() => if changed.is_err() { return },
+                () = shutdown.cancelled() => return,
+                changed = repair_trigger.changed() => if changed.is_err() { return },
             }
             let Some(workers) = workers.upgrade() else {
                 return;
@@ -319,7 +329,8 @@ fn wake_repairer(node: &Arc<Node>, workers: &Arc<Workers>) {
     });
 }
 
-/// Who may ask for blocks: users, datanodes that pass chunks on, and OMs that fold small files into blocks.
+/// Roles that may send container commands: clients, datanodes that forward chunks, and OMs that pack inline data into
+/// blocks.
 const BLOCK_CALLERS: &[Role] = &[Role::Client, Role::Datanode, Role::Om];
 
 fn serve(
@@ -386,7 +397,9 @@ fn health(node: &Node, membership: &Membership, tolerated: u64) -> Health {
     let failed_pipelines = node.pipelines.failures();
     let failed: Vec<_> = failures
         .iter()
-        .map(|(dir, why)| serde_json::json!({ "dir": dir.display().to_string(), "reason": why }))
+        .map(
+            |(dir, cause)| serde_json::json!({ "dir": dir.display().to_string(), "reason": cause }),
+        )
         .collect();
     Health {
         healthy: registered && failures.len() as u64 <= tolerated && failed_pipelines.is_empty(),
@@ -402,14 +415,14 @@ fn health(node: &Node, membership: &Membership, tolerated: u64) -> Health {
     }
 }
 
-/// How SCM and others find this datanode.
+/// Returns the identity and addresses that this datanode advertises.
 fn details(uuid: Uuid, settings: &Settings, addresses: &Addresses) -> DatanodeDetailsProto {
     let port = |name: &str, address: SocketAddr| Port {
         name: name.to_owned(),
         value: u32::from(address.port()),
     };
     let ip = addresses.client.ip();
-    // A listener on all addresses is reached by its name.
+    // A wildcard listener advertises its host name.
     let reachable = match (ip.is_unspecified(), settings.host_name.is_empty()) {
         (true, false) => settings.host_name.clone(),
         _ => ip.to_string(),

@@ -1,9 +1,7 @@
-//! The door for clients, and for datanodes that pass chunks on: one stream of commands, many in
-//! flight.
+//! The gRPC service for clients and forwarding datanodes: a pipelined stream of container commands.
 //!
-//! Commands of one stream run at the same time, except that those which write one block keep the
-//! order in which they came. Answers carry the call id of their request and may overtake one
-//! another.
+//! The commands of a stream run concurrently, except that writes to the same block keep their arrival order. Responses
+//! carry the call id of their request and may be reordered.
 
 use std::sync::Arc;
 
@@ -18,14 +16,13 @@ use crate::node::Node;
 use crate::ops;
 use crate::sequence::{Sequencer, Turn};
 
-/// Commands of one stream that run at the same time; more wait in the network.
-const IN_FLIGHT: usize = 32;
-/// Answers that wait for a slow reader before work for it stops.
-const ANSWERS: usize = 8;
-/// Commands after which the order of finished blocks is forgotten.
-const TIDY: u64 = 1024;
+/// Concurrency limit per stream. Further commands wait in the network (backpressure).
+const MAX_IN_FLIGHT: usize = 32;
+/// Responses buffered for a slow client before its commands pause.
+const RESPONSE_QUEUE_CAPACITY: usize = 8;
+/// Commands between cleanups of the sequencer.
+const PRUNE_INTERVAL: u64 = 1024;
 
-/// The service on a datanode.
 #[derive(Clone)]
 pub(crate) struct ClientService {
     node: Arc<Node>,
@@ -45,8 +42,8 @@ impl XceiverClientProtocolService for ClientService {
         &self,
         request: tonic::Request<Streaming<ContainerCommandRequestProto>>,
     ) -> Result<Response<Self::sendStream>, Status> {
-        let (answers, stream) = mpsc::channel(ANSWERS);
-        tokio::spawn(serve(self.node.clone(), request.into_inner(), answers));
+        let (responses, stream) = mpsc::channel(RESPONSE_QUEUE_CAPACITY);
+        tokio::spawn(serve(self.node.clone(), request.into_inner(), responses));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }
@@ -54,14 +51,14 @@ impl XceiverClientProtocolService for ClientService {
 async fn serve(
     node: Arc<Node>,
     mut requests: Streaming<ContainerCommandRequestProto>,
-    answers: ops::Answers,
+    responses: ops::ResponseSender,
 ) {
-    let permits = Arc::new(Semaphore::new(IN_FLIGHT));
+    let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let mut sequencer = Sequencer::default();
     let mut count = 0u64;
     loop {
         let next = tokio::select! {
-            () = node.gate.cancelled() => return,
+            () = node.shutdown.cancelled() => return,
             next = requests.message() => next,
         };
         let request = match next {
@@ -74,15 +71,15 @@ async fn serve(
         };
         let turn = enter(&mut sequencer, &request);
         count += 1;
-        if count.is_multiple_of(TIDY) {
-            sequencer.tidy();
+        if count.is_multiple_of(PRUNE_INTERVAL) {
+            sequencer.prune();
         }
         let Ok(permit) = permits.clone().acquire_owned().await else {
             return;
         };
-        let (node, answers) = (node.clone(), answers.clone());
+        let (node, responses) = (node.clone(), responses.clone());
         tokio::spawn(async move {
-            ops::handle(node, request, turn, answers).await;
+            ops::handle(node, request, turn, responses).await;
             drop(permit);
         });
     }

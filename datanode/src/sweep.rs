@@ -1,5 +1,4 @@
-//! Closing the files of blocks that nobody writes any more. A client that died leaves its block
-//! open; whoever comes back to it finds it opened again.
+//! Closes the files of idle blocks, such as those that a crashed client left open. A later write reopens the file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +12,9 @@ use crate::container::{Container, ContainerSet};
 use crate::io::Lane;
 use crate::node::on_container;
 
-/// A block that was not used for this long, or twice that, is closed.
+/// A block is closed after it has been idle for one to two intervals.
 const INTERVAL: Duration = Duration::from_secs(300);
 
-/// The background loop.
 pub(crate) struct Sweeper {
     pub(crate) containers: Arc<ContainerSet>,
 }
@@ -27,7 +25,7 @@ impl Worker for Sweeper {
         "idle blocks".to_owned()
     }
 
-    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+    async fn work(&mut self, shutdown: &CancellationToken) -> Result<Next, WorkError> {
         let close = |container: Arc<Container>| async move {
             let work = |c: &Container| {
                 c.close_idle_blocks();
@@ -37,10 +35,10 @@ impl Worker for Sweeper {
                 tracing::debug!(container = container.id(), %error, "idle blocks stay open");
             }
         };
-        // Side by side: a disk that hangs keeps only its own blocks open.
+        // Run concurrently, so that a stalled disk delays only its own blocks.
         let all = futures::stream::iter(self.containers.list());
         tokio::select! {
-            () = gate.cancelled() => {}
+            () = shutdown.cancelled() => {}
             () = all.for_each_concurrent(None, close) => {}
         }
         Ok(Next::After(INTERVAL))

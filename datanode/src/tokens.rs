@@ -1,10 +1,11 @@
-//! Who may do what: block tokens, checked against the keys that SCM hands out. Datanodes sign tokens for one another
-//! with the same keys.
+//! Authorization with block tokens, verified against the secret keys from SCM. Datanodes sign their peer tokens with
+//! the same keys.
 
 use std::sync::Arc;
 
 use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
+use ozone_common::metric;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
 use ozone_security::token::{AccessMode, BlockTokenSecret, TokenVerifier};
@@ -12,23 +13,23 @@ use uuid::Uuid;
 
 use crate::error::{OpError, OpResult};
 
-/// How long a token of a datanode for another one is good: as long as their clocks may differ, ms.
+/// Lifetime of a peer token in milliseconds; must cover the clock skew between datanodes.
 const PEER_TOKEN_MS: u64 = 10 * 60_000;
 
-/// A block as tokens name it. Local id 0, which no block has, stands for the container as a whole.
+/// Returns the block id used in tokens. The reserved local id 0 stands for the whole container.
 pub(crate) fn block_of(container: i64, local: i64) -> BlockId {
     let id = |id: i64| u64::try_from(id).unwrap_or(u64::MAX);
     BlockId::new(id(container), id(local))
 }
 
-/// What a command does to a block or container.
+/// The access that a command needs to a block or container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Read,
     /// Up to this offset of the block.
     Write(u64),
     Delete,
-    /// What datanodes ask one another; no client's token allows it.
+    /// Calls between datanodes. Client tokens never grant this.
     Copy,
 }
 
@@ -43,7 +44,7 @@ impl Access {
     }
 }
 
-/// The check that every command passes first.
+/// Verifies block tokens and signs peer tokens.
 pub(crate) struct Tokens {
     keys: KeyStore,
     verifier: TokenVerifier,
@@ -51,7 +52,7 @@ pub(crate) struct Tokens {
 }
 
 impl Tokens {
-    /// Knows no keys yet, and so lets nobody in.
+    /// Starts without keys, and so rejects all tokens.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let keys = KeyStore::default();
         let verifier = TokenVerifier::new(keys.clone());
@@ -62,8 +63,8 @@ impl Tokens {
         }
     }
 
-    /// Trusts these keys from now on. None at all means that nothing changed.
-    pub(crate) fn learn(&self, keys: &[ozone_proto::scm::SecretKey]) {
+    /// Replaces the trusted keys. An empty list means no change.
+    pub(crate) fn update_keys(&self, keys: &[ozone_proto::scm::SecretKey]) {
         if keys.is_empty() {
             return;
         }
@@ -78,14 +79,13 @@ impl Tokens {
         self.keys.replace(SecretKeys::new(known));
     }
 
-    /// What this datanode, called `own`, shows another one that it asks about a block. None
-    /// before SCM has given any key.
-    pub(crate) fn for_peer(&self, own: &str, block: BlockId) -> Option<String> {
+    /// Signs a peer token for `block` with `own_id` as its owner. Returns `None` until SCM has sent a key.
+    pub(crate) fn peer_token(&self, own_id: &str, block: BlockId) -> Option<String> {
         let now_ms = self.clock.wall_ms();
         let keys = self.keys.keys();
         let key = keys.current(now_ms)?;
         let secret = BlockTokenSecret {
-            owner: own.to_owned(),
+            owner: own_id.to_owned(),
             block,
             expires_ms: now_ms.saturating_add(PEER_TOKEN_MS),
             modes: vec![AccessMode::Copy],
@@ -94,7 +94,7 @@ impl Tokens {
         Some(secret.sign(key).encode_text())
     }
 
-    /// Refuses unless the token allows this access to the block.
+    /// Fails unless the token grants `access` to the block.
     pub(crate) fn check_block(
         &self,
         token: Option<&str>,
@@ -113,13 +113,12 @@ impl Tokens {
                 Access::Read | Access::Delete | Access::Copy => Ok(()),
             });
         verified.map_err(|error| {
-            metrics::counter!("datanode_token_refusals_total").increment(1);
+            metrics::counter!(metric::DATANODE_TOKEN_REJECTIONS).increment(1);
             OpError::new(Code::BlockTokenVerificationFailed, error.to_string())
         })
     }
 
-    /// Refuses unless the token allows this access to the container as a whole. Such a token is for
-    /// local id 0, which no block has.
+    /// Fails unless the token grants `access` to the whole container (local id 0).
     pub(crate) fn check_container(
         &self,
         token: Option<&str>,

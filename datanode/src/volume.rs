@@ -1,29 +1,29 @@
-//! The data disks of a datanode: which are well, how much room they have, and which one takes the
-//! next container.
+//! The data volumes of a datanode: health, free space and container placement.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ozone_common::disk::{Disk, OpenMode, create_dir_durably};
+use ozone_common::metric;
 use ozone_kv::BlockCache;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::StorageReport;
 use parking_lot::Mutex;
 
 use crate::error::{OpError, OpResult, StartError};
-use crate::io::IoLanes;
+use crate::io::{IoLanes, Lane};
 use crate::layout::{LAYOUT_VERSION, VolumeLayout, VolumeVersion};
 use crate::rows::BlockDb;
+use crate::stall::{StallLimit, Watchdog};
 
-/// Who the volumes belong to.
+/// The cluster and datanode that own the volumes.
 #[derive(Debug, Clone)]
 pub struct Owner {
-    /// The cluster.
     pub cluster_id: String,
-    /// The datanode.
+    /// UUID of the datanode.
     pub datanode: String,
-    /// When the cluster was made; milliseconds since 1970.
+    /// Creation time of the cluster, in milliseconds since the Unix epoch.
     pub c_time: u64,
 }
 
@@ -35,8 +35,9 @@ pub struct Volume {
     disk: Arc<dyn Disk>,
     db: BlockDb,
     io: IoLanes,
+    creations: Watchdog,
     min_free: u64,
-    /// Which filesystem it is on, among those of all machines.
+    /// Identifies the underlying filesystem across all hosts.
     filesystem: String,
     failure: Mutex<Option<String>>,
 }
@@ -47,7 +48,7 @@ impl fmt::Debug for Volume {
     }
 }
 
-/// Proves that a data directory can be written to, before anything else is asked of it. Blocks.
+/// Creates a data directory if needed and checks that it is writable. Blocking.
 pub(crate) fn probe(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
     create_dir_durably(disk, dir).map_err(StartError::io("create data directory", dir))?;
     let path = dir.join(".probe");
@@ -61,14 +62,14 @@ pub(crate) fn probe(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
     ))
 }
 
-/// Refuses containers whose database is gone: without it nobody knows what is in them. Blocks.
+/// Rejects a volume that has containers but no database, because their contents are unknown. Blocking.
 fn check_database(disk: &dyn Disk, layout: &VolumeLayout) -> Result<(), StartError> {
     let (db, current) = (layout.db(), layout.current());
-    let look = |path: &Path| {
-        let there = disk.exists(path);
-        there.map_err(StartError::io("look for", path))
+    let exists = |path: &Path| {
+        let result = disk.exists(path);
+        result.map_err(StartError::io("stat", path))
     };
-    if look(&db)? || !look(&current)? {
+    if exists(&db)? || !exists(&current)? {
         return Ok(());
     }
     let groups = disk.list(&current);
@@ -76,7 +77,7 @@ fn check_database(disk: &dyn Disk, layout: &VolumeLayout) -> Result<(), StartErr
         true => Ok(()),
         false => Err(StartError::Database {
             reason: format!(
-                "it is missing, but {} has containers: bring it back",
+                "the database is missing, but {} has containers: restore the database",
                 current.display()
             ),
             path: db,
@@ -84,9 +85,9 @@ fn check_database(disk: &dyn Disk, layout: &VolumeLayout) -> Result<(), StartErr
     }
 }
 
-/// What tells the filesystem of `dir` from all others; empty where that cannot be told. Blocks.
+/// Returns a globally unique id of the filesystem of `dir`, or an empty string if unknown. Blocking.
 fn filesystem_of(disk: &dyn Disk, dir: &Path) -> String {
-    // The same for all containers of a machine, and for no two machines.
+    // The boot id is unique per host and shared by all OS containers on that host.
     let machine = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
     match (machine, disk.metadata(dir)) {
         (Ok(machine), Ok(info)) => format!("{}/{:x}", machine.trim(), info.device),
@@ -95,7 +96,7 @@ fn filesystem_of(disk: &dyn Disk, dir: &Path) -> String {
 }
 
 impl Volume {
-    /// Opens a data directory, formatting it when it is new. Blocks.
+    /// Opens a data directory, formatting it if it is new. Blocking.
     pub fn open(
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -136,14 +137,14 @@ impl Volume {
             layout,
             disk: disk.clone(),
             db,
-            io: IoLanes::default(),
+            io: IoLanes::new(&settings.stall),
+            creations: Watchdog::new(&settings.stall),
             min_free: settings.min_free,
             filesystem: filesystem_of(&**disk, dir),
             failure: Mutex::new(None),
         })
     }
 
-    /// The data directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -153,45 +154,54 @@ impl Volume {
         &self.storage_id
     }
 
-    /// Where things lie.
     pub fn layout(&self) -> &VolumeLayout {
         &self.layout
     }
 
-    /// The disk below.
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
     }
 
-    /// Block metadata.
     pub fn db(&self) -> &BlockDb {
         &self.db
     }
 
-    /// Threads for work on this volume.
     pub fn io(&self) -> &IoLanes {
         &self.io
     }
 
-    /// Takes the volume out of service until the datanode is started again: after a failed fsync
-    /// nobody knows what is on the disk.
+    /// Watches the creation of containers, which runs in no lane.
+    pub(crate) fn creations(&self) -> &Watchdog {
+        &self.creations
+    }
+
+    /// Whether any kind of I/O on this volume is stalled. Does no I/O itself.
+    pub fn is_stalled(&self) -> bool {
+        let mut lanes = [Lane::Read, Lane::Write, Lane::Sync].into_iter();
+        self.creations.is_stalled() || lanes.any(|lane| self.io.is_stalled(lane))
+    }
+
+    /// Takes the volume out of service until the datanode restarts: after a failed fsync, the on-disk state is unknown.
     pub fn fail(&self, reason: &str) {
         let mut failure = self.failure.lock();
         if failure.is_none() {
             tracing::error!(volume = %self.dir.display(), reason, "data volume failed");
-            metrics::counter!("datanode_volume_failures_total").increment(1);
+            metrics::counter!(metric::DATANODE_VOLUME_FAILURES).increment(1);
             *failure = Some(reason.to_owned());
         }
     }
 
-    /// Why the volume failed, if it did.
+    /// Returns the reason if the volume has failed. A database write failure also fails the volume.
     pub fn failure(&self) -> Option<String> {
+        if let Some(reason) = self.db.write_failure() {
+            self.fail(reason);
+        }
         self.failure.lock().clone()
     }
 
-    /// Refuses work on a volume that failed.
-    pub fn check_alive(&self) -> OpResult<()> {
-        match &*self.failure.lock() {
+    /// Returns an error if the volume has failed.
+    pub fn check_healthy(&self) -> OpResult<()> {
+        match self.failure() {
             None => Ok(()),
             Some(reason) => {
                 let text = format!("volume {} failed: {reason}", self.dir.display());
@@ -200,51 +210,52 @@ impl Volume {
         }
     }
 
-    /// Bytes that may still be written here.
-    pub fn room(&self) -> u64 {
+    /// Returns the free bytes beyond the reserved space.
+    pub fn free_space(&self) -> u64 {
         let space = self.disk.space(&self.dir);
         space.map_or(0, |space| space.available.saturating_sub(self.min_free))
     }
 
-    /// Refuses a write that would take the space that is to stay free.
-    pub fn check_room(&self, bytes: u64) -> OpResult<()> {
-        let room = self.room();
-        if bytes <= room {
+    /// Rejects a write of `bytes` that would use the reserved space.
+    pub fn check_free_space(&self, bytes: u64) -> OpResult<()> {
+        let free_space = self.free_space();
+        if bytes <= free_space {
             return Ok(());
         }
         let text = format!(
-            "volume {} has room for {room} bytes beyond the {} that stay free \
-             (hdds.datanode.volume.min.free.space), {bytes} are asked for",
+            "volume {} has {free_space} bytes free beyond the reserved {} \
+             (hdds.datanode.volume.min.free.space), but {bytes} are needed",
             self.dir.display(),
             self.min_free
         );
         Err(OpError::new(Code::DiskOutOfSpace, text))
     }
 
-    /// What SCM is told; `used` are the bytes of containers here.
+    /// Returns the storage report for SCM. `used` is the total size of the volume's containers in bytes.
     pub fn report(&self, used: u64) -> StorageReport {
-        let failed = self.failure.lock().is_some();
+        let failed = self.failure().is_some();
         let total = self.disk.space(&self.dir).map_or(0, |space| space.total);
         StorageReport {
             storage_uuid: self.storage_id.clone(),
             location: self.dir.display().to_string(),
             capacity: total,
             used,
-            remaining: if failed { 0 } else { self.room() },
+            remaining: if failed { 0 } else { self.free_space() },
             failed,
             filesystem: self.filesystem.clone(),
         }
     }
 }
 
-/// How volumes are opened.
+/// Settings for opening a volume.
 #[derive(Debug, Clone)]
 pub struct VolumeSettings {
-    /// Bytes that stay free on each.
+    /// Reserved free space per volume, in bytes.
     pub min_free: u64,
+    pub stall: StallLimit,
     /// Shared by all databases.
     pub cache: BlockCache,
-    /// Given to the volume when it is new.
+    /// The storage id to assign if the volume is unformatted.
     pub new_storage_id: uuid::Uuid,
 }
 
@@ -256,7 +267,7 @@ pub struct VolumeSet {
 }
 
 impl VolumeSet {
-    /// `broken`: directories that could not be opened, and why.
+    /// `broken` lists the directories that could not be opened, with their errors.
     pub fn new(volumes: Vec<Volume>, broken: Vec<(PathBuf, String)>) -> Self {
         Self {
             volumes: volumes.into_iter().map(Arc::new).collect(),
@@ -264,26 +275,29 @@ impl VolumeSet {
         }
     }
 
-    /// Volumes that were opened, those that failed since among them.
+    /// Iterates over the opened volumes, including volumes that have since failed.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Volume>> {
         self.volumes.iter()
     }
 
-    /// The volume for a new container of about `bytes`: the healthy one with the most room.
+    /// Picks the healthy volume with the most free space, which must be at least `bytes`. A stalled volume is the last
+    /// resort.
     pub fn choose(&self, bytes: u64) -> OpResult<Arc<Volume>> {
         let healthy = self.volumes.iter().filter(|v| v.failure().is_none());
-        let best = healthy.max_by_key(|v| v.room());
+        let (stalled, working): (Vec<_>, Vec<_>) = healthy.partition(|v| v.is_stalled());
+        let best = working.into_iter().max_by_key(|v| v.free_space());
+        let best = best.or(stalled.first().copied());
         let best = best.ok_or_else(|| {
             OpError::new(
                 Code::IoException,
                 "every data volume of this datanode failed",
             )
         })?;
-        best.check_room(bytes)?;
+        best.check_free_space(bytes)?;
         Ok(best.clone())
     }
 
-    /// Directories that do not work, and why.
+    /// Returns the failed data directories with their errors.
     pub fn failures(&self) -> Vec<(PathBuf, String)> {
         let failed = self
             .volumes
@@ -292,7 +306,7 @@ impl VolumeSet {
         self.broken.iter().cloned().chain(failed).collect()
     }
 
-    /// What SCM is told of the directories that could not be opened.
+    /// Returns storage reports for the directories that could not be opened.
     pub fn broken_reports(&self) -> Vec<StorageReport> {
         let report = |(dir, _): &(PathBuf, String)| StorageReport {
             location: dir.display().to_string(),
@@ -318,6 +332,11 @@ pub(crate) mod tests {
         };
         let settings = VolumeSettings {
             min_free: 100,
+            // Every running operation counts as stalled.
+            stall: StallLimit {
+                clock: Arc::new(ozone_common::clock::SystemClock::new()),
+                after: std::time::Duration::ZERO,
+            },
             cache: BlockCache::new(1 << 20),
             new_storage_id: uuid::Uuid::from_u128(7),
         };
@@ -325,19 +344,19 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn room_ends_before_the_space_that_stays_free() {
+    fn free_space_excludes_the_reserve() {
         let dir = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new(Arc::new(RealDisk));
         let volume = open_on(disk.clone(), dir.path()).unwrap();
-        disk.limit_room(Some(600));
-        volume.check_room(500).unwrap();
-        let error = volume.check_room(501).unwrap_err();
+        disk.limit_free_space(Some(600));
+        volume.check_free_space(500).unwrap();
+        let error = volume.check_free_space(501).unwrap_err();
         assert_eq!(error.code, Code::DiskOutOfSpace);
         assert!(error.message.contains("min.free.space"), "{error}");
     }
 
     #[test]
-    fn a_failed_volume_takes_no_containers_and_says_so() {
+    fn a_failed_volume_is_reported_and_never_chosen() {
         let [a, b] = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let disk = Arc::new(RealDisk);
         let volumes = [&a, &b].map(|dir| open_on(disk.clone(), dir.path()).unwrap());
@@ -346,10 +365,26 @@ pub(crate) mod tests {
         first.fail("fsync: EIO");
         assert_ne!(set.choose(1).unwrap().dir(), first.dir());
         assert!(first.report(0).failed);
-        assert!(first.check_alive().unwrap_err().message.contains("EIO"));
+        assert!(first.check_healthy().unwrap_err().message.contains("EIO"));
         set.choose(1).unwrap().fail("gone");
         assert!(set.choose(1).is_err());
         assert_eq!(set.failures().len(), 2);
+    }
+
+    #[test]
+    fn a_stalled_volume_is_chosen_only_as_the_last_resort() {
+        let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let volumes = dirs
+            .iter()
+            .map(|dir| open_on(Arc::new(RealDisk), dir.path()).unwrap());
+        let set = VolumeSet::new(volumes.collect(), vec![]);
+        let while_stalled = |volume: &Volume| volume.creations().watch(|| set.choose(1)).unwrap();
+        for volume in set.iter() {
+            assert_ne!(while_stalled(volume).dir(), volume.dir());
+            assert!(!volume.is_stalled());
+        }
+        set.volumes[0].fail("gone");
+        assert_eq!(while_stalled(&set.volumes[1]).dir(), dirs[1].path());
     }
 
     #[test]
@@ -358,7 +393,7 @@ pub(crate) mod tests {
         let disk = Arc::new(RealDisk);
         let layout = open_on(disk.clone(), dir.path()).unwrap().layout.clone();
         std::fs::remove_dir_all(layout.db()).unwrap();
-        // Nothing is lost yet.
+        // Without containers, a missing database loses nothing.
         drop(open_on(disk.clone(), dir.path()).unwrap());
         std::fs::create_dir_all(layout.container(1)).unwrap();
         std::fs::remove_dir_all(layout.db()).unwrap();
@@ -369,7 +404,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_directory_that_cannot_be_written_is_named() {
+    fn the_probe_error_names_the_unwritable_directory() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let text = probe(&RealDisk, file.path()).unwrap_err().to_string();
         assert!(text.contains(&file.path().display().to_string()), "{text}");

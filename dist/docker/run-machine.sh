@@ -1,13 +1,13 @@
 #!/bin/sh
-# Runs the servers of one machine of a secured cluster, until it is stopped or one of them ends.
+# Runs one machine's servers in a secure cluster, until the script is stopped or a server exits.
 #
-#   OZONE_ROLES      what runs here, some of: scm datanode om s3g mount
+#   OZONE_ROLES      services to run, any of: scm datanode om s3g mount
 #   OZONE_SCM_HOST   host name or address of the machine with the role scm
 #   OZONE_OM_HOST    host name or address of the machine with the role om
 #   OZONE_HOST       host name or address of this machine, where its servers listen (its host name)
-#   OZONE_DATA       directory that keeps everything (/var/lib/ozone)
+#   OZONE_DATA       data directory (/var/lib/ozone)
 #   OZONE_SHARED     directory of certificates, the same on all machines (/var/lib/ozone-shared)
-#   OZONE_CONF_DIR   directory that gets ozone-site.xml (/etc/ozone)
+#   OZONE_CONF_DIR   directory for the generated ozone-site.xml (/etc/ozone)
 #   OZONE_MOUNT      mount point for the role mount (/mnt/ozone)
 #   OZONE_DATANODES  datanodes that SCM waits for after its start (3)
 set -eu
@@ -60,7 +60,7 @@ start() {
   running="$! $running"
 }
 
-# Stops one process after the other: a mount commits its data while the servers below still run.
+# Stops the processes in reverse start order, so that a mount can commit its data while the servers still run.
 stop_all() {
   trap '' INT TERM
   for pid in $running; do
@@ -71,7 +71,7 @@ stop_all() {
 trap stop_all EXIT
 trap 'exit 0' INT TERM
 
-# Waits a second; unlike in a plain sleep, signals are handled at once.
+# Sleeps for a second without delaying signal handlers.
 pause() {
   sleep 1 &
   wait $!
@@ -83,7 +83,7 @@ site >"$OZONE_CONF_DIR/ozone-site.xml"
 if has scm; then
   ozone scm --init
   start scm
-  # The other machines wait for join.pem, so it comes last. Both commands wait until SCM answers.
+  # The other machines wait for join.pem, so it comes last. Both commands wait until SCM is up.
   ozone admin cert client root "$shared/client.pem"
   ozone admin cert join "$shared/join.pem"
 fi
@@ -101,6 +101,6 @@ fi
 
 while pause; do
   for pid in $running; do
-    kill -0 "$pid" 2>/dev/null || { echo "run-machine: a server has ended, stopping the others" >&2; exit 1; }
+    kill -0 "$pid" 2>/dev/null || { echo "run-machine: a server has exited, stopping the others" >&2; exit 1; }
   done
 done

@@ -1,1 +1,1 @@
-//! One choice of features for the libraries that the crates of this workspace share: see `Cargo.toml`.
+//! Unifies the features of the workspace's shared dependencies: see `Cargo.toml`.

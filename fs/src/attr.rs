@@ -1,4 +1,4 @@
-//! What stat(2) says of an inode.
+//! Inode attributes, as stat(2) reports them.
 
 use std::time::Duration;
 
@@ -12,52 +12,65 @@ const SECTOR: u64 = 512;
 pub struct Attr {
     /// Inode number.
     pub ino: u64,
-    /// File, directory, …
+    /// File type.
     pub kind: InodeKind,
     /// Permission bits with suid, sgid and sticky.
     pub mode: u32,
-    /// Names.
+    /// Number of hard links.
     pub nlink: u32,
     /// Owner.
     pub uid: u32,
     /// Group.
     pub gid: u32,
-    /// Device that a device file stands for.
+    /// Device number of a device file.
     pub rdev: u32,
-    /// Bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// Bytes that are stored, in units of 512.
+    /// Allocated space, in units of 512 bytes.
     pub blocks: u64,
     /// Last access.
     pub atime_ns: i64,
     /// Last change of content.
     pub mtime_ns: i64,
-    /// Last change of anything.
+    /// Last change of content or metadata.
     pub ctime_ns: i64,
     /// Creation.
     pub btime_ns: i64,
 }
 
-/// Attributes that the kernel may believe for a while.
+/// Attributes, and how long the kernel may cache them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Known {
+pub struct AttrReply {
     /// The attributes.
     pub attr: Attr,
-    /// How long they, and the name that they were asked for by, may be believed.
+    /// How long the kernel may cache them.
     pub valid: Duration,
+    /// How long the kernel may cache the name that they were requested by.
+    pub entry_valid: Duration,
 }
 
-/// When bytes were written that are not in the row.
+impl AttrReply {
+    /// Uses the same validity for the attributes and the name.
+    pub fn new(attr: Attr, valid: Duration) -> Self {
+        Self {
+            attr,
+            valid,
+            entry_valid: valid,
+        }
+    }
+}
+
+/// Timestamps of uncommitted writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WrittenAt {
-    /// The time that the file shows for it, which a program may have set since.
+    /// The time of the last write, unless an application has set the modification time since.
     pub mtime_ns: u64,
     /// The time of the last write.
     pub ctime_ns: u64,
 }
 
 impl Attr {
-    /// The attributes in a row.
+    /// Returns the attributes stored in `row`.
     pub fn of(ino: u64, row: &InodeRow) -> Self {
         Self {
             ino,
@@ -68,7 +81,7 @@ impl Attr {
             gid: row.gid,
             rdev: row.rdev,
             size: row.size,
-            blocks: row.allocated.div_ceil(SECTOR),
+            blocks: row.allocated.max(row.preallocated).div_ceil(SECTOR),
             atime_ns: signed(row.atime_ns),
             mtime_ns: signed(row.mtime_ns),
             ctime_ns: signed(row.ctime_ns),
@@ -76,8 +89,7 @@ impl Attr {
         }
     }
 
-    /// Adds what was written and is not in the row: the file reaches to `end`, has these times and holds
-    /// up to `bytes` more.
+    /// Accounts for uncommitted writes that end at offset `end` and allocate up to `bytes` more.
     pub fn grow(&mut self, end: u64, times: Option<WrittenAt>, bytes: u64) {
         self.size = self.size.max(end);
         let Some(times) = times else {
@@ -85,8 +97,8 @@ impl Attr {
         };
         self.mtime_ns = signed(times.mtime_ns);
         self.ctime_ns = self.ctime_ns.max(signed(times.ctime_ns));
-        let most = self.size.div_ceil(SECTOR).max(self.blocks);
-        self.blocks = (self.blocks + bytes.div_ceil(SECTOR)).min(most);
+        let max_blocks = self.size.div_ceil(SECTOR).max(self.blocks);
+        self.blocks = (self.blocks + bytes.div_ceil(SECTOR)).min(max_blocks);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Failures of the mount, and the one place where they become the errno that a program sees.
+//! Errors of the mount, and their mapping to errno values.
 
 use nix::errno::Errno;
 use ozone_client::ClientError;
@@ -7,19 +7,19 @@ use ozone_client::wire::om::Status;
 /// Result of a filesystem operation.
 pub(crate) type Result<T, E = FsError> = std::result::Result<T, E>;
 
-/// Why an operation was not done.
+/// The error of a filesystem operation.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FsError {
-    /// The cluster refused or could not be asked.
+    /// The cluster refused the request or is unreachable.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The mount itself refuses, as POSIX says.
+    /// The mount itself refused the operation.
     #[error("{}", .0.desc())]
     Posix(#[from] Errno),
 }
 
 impl FsError {
-    /// The errno of this failure; never 0.
+    /// Returns the errno; never 0.
     pub fn errno(&self) -> i32 {
         match self {
             Self::Client(error) => error.errno(),
@@ -27,8 +27,8 @@ impl FsError {
         }
     }
 
-    /// Whether the same may succeed later, without a change of anything but the state of servers and networks.
-    pub(crate) fn may_pass(&self) -> bool {
+    /// Whether a retry may succeed once servers or the network recover.
+    pub(crate) fn is_transient(&self) -> bool {
         let Self::Client(error) = self else {
             return false;
         };
@@ -36,7 +36,7 @@ impl FsError {
             ClientError::Unavailable { .. }
             | ClientError::NoOm { .. }
             | ClientError::Timeout { .. }
-            | ClientError::Behind { .. }
+            | ClientError::ReplicasLagging { .. }
             | ClientError::SessionExpired => true,
             ClientError::Datanode { .. } => self.is(Errno::EIO),
             ClientError::Om { status, .. } => matches!(
@@ -53,7 +53,12 @@ impl FsError {
         }
     }
 
-    /// Whether a program sees this failure as `errno`.
+    /// Whether the OM refused a buffered change because another client came first.
+    pub(crate) fn is_fenced(&self) -> bool {
+        matches!(self, Self::Client(error) if error.om_status() == Some(Status::Fenced))
+    }
+
+    /// Whether this error maps to `errno`.
     pub fn is(&self, errno: Errno) -> bool {
         self.errno() == errno as i32
     }

@@ -1,43 +1,48 @@
-//! Changes that a program took for made and that were lost: fsync and close tell of them, once to each
-//! handle that was open then, and to the next that is opened if nobody has been told yet.
+//! Write-back errors: changes that were lost after their system call succeeded.
+//!
+//! fsync and close report an error once to each handle that was open at the time. Handles opened later see the error
+//! only if it has not been reported yet.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::errno::{FsError, Result};
 
-/// Failures of one inode; see the module.
+/// The write-back errors of one inode.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     count: u64,
-    /// How many of them somebody has been told of.
-    told: u64,
+    /// The value of `count` at the last report.
+    reported: u64,
     last: Option<FsError>,
 }
 
 impl Failures {
-    /// One more.
     pub(crate) fn add(&mut self, error: FsError) {
         self.count += 1;
         self.last = Some(error);
     }
 
-    /// How many of them a handle that is opened now need not tell of.
-    pub(crate) fn told(&self) -> u64 {
-        self.told
+    pub(crate) fn count(&self) -> u64 {
+        self.count
     }
 
-    /// The last failure, if a handle that has told of `seen` has not told of it.
-    pub(crate) fn untold(&self, seen: &AtomicU64) -> Option<FsError> {
-        let untold = seen.load(Ordering::Acquire) < self.count;
-        untold.then(|| self.last.clone()).flatten()
+    /// Returns the number of errors that a newly opened handle skips.
+    pub(crate) fn reported(&self) -> u64 {
+        self.reported
     }
 
-    /// The last failure, if a handle that has told of `seen` has not told of it; from now on it has.
-    pub(crate) fn tell(&mut self, seen: &AtomicU64) -> Result<()> {
+    /// Returns the last error if the handle's counter `seen` is behind, without marking the error as reported.
+    pub(crate) fn unreported(&self, seen: &AtomicU64) -> Option<FsError> {
+        let unreported = seen.load(Ordering::Acquire) < self.count;
+        unreported.then(|| self.last.clone()).flatten()
+    }
+
+    /// Fails with the last error if the handle's counter `seen` is behind, and advances the counter.
+    pub(crate) fn report(&mut self, seen: &AtomicU64) -> Result<()> {
         if seen.swap(self.count, Ordering::AcqRel) >= self.count {
             return Ok(());
         }
-        self.told = self.count;
+        self.reported = self.count;
         self.last.clone().map_or(Ok(()), Err)
     }
 }
@@ -50,29 +55,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_is_told_once_to_each_handle() {
+    fn a_failure_is_reported_once_to_each_handle() {
         let mut failures = Failures::default();
-        let handles = [failures.told(), failures.told()].map(AtomicU64::new);
+        let handles = [failures.reported(), failures.reported()].map(AtomicU64::new);
         failures.add(Errno::EIO.into());
         failures.add(Errno::EEXIST.into());
         for seen in &handles {
-            assert!(failures.tell(seen).unwrap_err().is(Errno::EEXIST));
-            assert!(failures.tell(seen).is_ok());
+            assert!(failures.report(seen).unwrap_err().is(Errno::EEXIST));
+            assert!(failures.report(seen).is_ok());
         }
         failures.add(Errno::EIO.into());
-        assert!(failures.tell(&handles[0]).unwrap_err().is(Errno::EIO));
+        assert!(failures.report(&handles[0]).unwrap_err().is(Errno::EIO));
     }
 
     #[test]
-    fn whoever_opens_later_is_told_of_what_nobody_was() {
+    fn a_new_handle_sees_only_unreported_failures() {
         let mut failures = Failures::default();
         failures.add(Errno::EIO.into());
-        let later = AtomicU64::new(failures.told());
-        // Looking tells nobody.
-        assert!(failures.untold(&later).is_some_and(|e| e.is(Errno::EIO)));
-        assert!(failures.tell(&later).unwrap_err().is(Errno::EIO));
-        assert!(failures.untold(&later).is_none());
-        let latest = AtomicU64::new(failures.told());
-        assert!(failures.tell(&latest).is_ok());
+        let later = AtomicU64::new(failures.reported());
+        // Peeking does not count as a report.
+        assert!(
+            failures
+                .unreported(&later)
+                .is_some_and(|e| e.is(Errno::EIO))
+        );
+        assert!(failures.report(&later).unwrap_err().is(Errno::EIO));
+        assert!(failures.unreported(&later).is_none());
+        let latest = AtomicU64::new(failures.reported());
+        assert!(failures.report(&latest).is_ok());
     }
 }

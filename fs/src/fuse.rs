@@ -1,54 +1,46 @@
-//! The kernel's requests: each is decoded, handed to a task that calls [`Vfs`], and answered from
-//! there. Nothing is decided here.
+//! The FUSE adapter: decodes each kernel request, calls [`Vfs`] and replies. It contains no filesystem logic.
 
-pub(crate) mod apart;
 mod convert;
+mod dir;
+mod init;
+mod interrupts;
 pub(crate) mod kernel;
-mod passing;
+mod locks;
+pub(crate) mod notify_threads;
+mod passthrough;
 mod reply;
 mod start;
+mod write;
 
 use std::ffi::OsStr;
-use std::future::Future;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use fuser::{
-    BsdFileFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, InitFlags, IoctlFlags,
-    KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen,
+    BsdFileFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags, KernelConfig,
+    LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
     ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
 use tokio::runtime::Handle;
 
-use crate::errno::Result;
-use crate::fuse::convert::{file_type, node_of, time, who};
-use crate::fuse::passing::Passing;
-use crate::fuse::reply::{Refuse, xattr};
+use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
+use crate::fuse::passthrough::ReplyRegistry;
+use crate::fuse::reply::{done, xattr};
 use crate::vfs::attr::Changes;
 use crate::vfs::create::NewNode;
-use crate::vfs::open::Opened;
-use crate::vfs::space::Stretch;
-use crate::vfs::statfs::BLOCK;
-use crate::vfs::write::Write;
-use crate::vfs::{Name, Target, Vfs};
+use crate::vfs::fallocate::FileRange;
+use crate::vfs::{Name, Vfs};
 use crate::wire::{InodeKind, XAttr};
 
-/// Most bytes of one write request.
-const MAX_WRITE: u32 = 1 << 20;
-/// Requests in the background (read-ahead, releases) that the kernel may have open.
-const BACKGROUND: u16 = 64;
-/// Longest name, as statfs(2) says it.
-const NAME_MAX: u32 = 255;
-
-/// A [`Vfs`] under the kernel.
+/// Serves a [`Vfs`] to the kernel.
 pub(crate) struct Fuse {
     vfs: Arc<Vfs>,
     runtime: Handle,
+    interrupts: interrupts::Interrupts,
 }
 
 impl Fuse {
@@ -57,107 +49,44 @@ impl Fuse {
         Self {
             vfs,
             runtime: Handle::current(),
+            interrupts: interrupts::Interrupts::default(),
         }
     }
-
-    /// Does `work` and answers with what it gives.
-    fn run<R, T, W>(
-        &self,
-        op: &'static str,
-        reply: R,
-        work: W,
-        answer: impl FnOnce(R, T) + Send + 'static,
-    ) where
-        R: Refuse + Send + 'static,
-        T: Send + 'static,
-        W: Future<Output = Result<T>> + Send + 'static,
-    {
-        let started = Instant::now();
-        // What a request may need to wait for takes kilobytes, which are not to be moved about.
-        let work = Box::pin(work);
-        let whole = async move {
-            match work.await {
-                Ok(done) => answer(reply, done),
-                Err(error) => reply::refuse(op, reply, &error),
-            }
-            metrics::histogram!("ozone_fs_request_seconds", "op" => op).record(started.elapsed());
-        };
-        self.start(op, whole);
-    }
-
-    fn start(&self, op: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-        start::start(&self.runtime, op, work);
-    }
-}
-
-fn owned(name: &OsStr) -> Bytes {
-    Bytes::copy_from_slice(name.as_bytes())
-}
-
-fn fopen(opened: &Opened) -> FopenFlags {
-    let mut flags = FopenFlags::empty();
-    flags.set(FopenFlags::FOPEN_KEEP_CACHE, opened.keep_cache);
-    flags.set(FopenFlags::FOPEN_DIRECT_IO, opened.direct);
-    flags
-}
-
-fn done(reply: ReplyEmpty, (): ()) {
-    reply.ok();
 }
 
 impl Filesystem for Fuse {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        let wanted = [
-            InitFlags::FUSE_PARALLEL_DIROPS,
-            InitFlags::FUSE_ASYNC_DIO,
-            InitFlags::FUSE_HANDLE_KILLPRIV_V2,
-            InitFlags::FUSE_DO_READDIRPLUS,
-            InitFlags::FUSE_READDIRPLUS_AUTO,
-            InitFlags::FUSE_CACHE_SYMLINKS,
-        ];
-        for flag in wanted {
-            if config.add_capabilities(flag).is_err() {
-                tracing::info!(?flag, "the kernel does without");
-            }
-        }
-        let maps = config.add_capabilities(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP);
-        self.vfs.map_direct(maps.is_ok());
-        if !self.vfs.passes_through()
-            || config
-                .add_capabilities(InitFlags::FUSE_PASSTHROUGH)
-                .is_err()
-            || config.set_max_stack_depth(1).is_err()
-        {
-            self.vfs.pass_nothing();
-        }
-        let sizes = [
-            config.set_max_write(MAX_WRITE).is_ok(),
-            config.set_max_background(BACKGROUND).is_ok(),
-        ];
-        if sizes.contains(&false) {
-            return Err(io::Error::from_raw_os_error(nix::libc::EINVAL));
-        }
-        Ok(())
+        init::negotiate(&self.vfs, config)
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (vfs, who, name) = (self.vfs.clone(), who(req), owned(name));
-        let work = async move { vfs.lookup(&who, parent.0, &name).await };
-        self.run("lookup", reply, work, reply::looked);
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move { vfs.lookup_node(&caller, parent.0, &name).await };
+        self.run("lookup", reply, work, reply::lookup);
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
-        self.vfs.forget(ino.0, nlookup);
+        self.vfs.forget(crate::alias::inode_of(ino.0), nlookup);
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let vfs = self.vfs.clone();
-        self.run(
-            "getattr",
-            reply,
-            async move { vfs.get_attr(ino.0).await },
-            reply::attr,
-        );
+        let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
+        self.run("getattr", reply, work, reply::attr);
+    }
+
+    fn statx(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        _: Option<FileHandle>,
+        _: u32,
+        _: fuser::StatxMask,
+        reply: fuser::ReplyStatx,
+    ) {
+        let vfs = self.vfs.clone();
+        let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
+        self.run("statx", reply, work, reply::statx);
     }
 
     fn setattr(
@@ -176,9 +105,10 @@ impl Filesystem for Fuse {
         _: Option<SystemTime>,
         _: Option<SystemTime>,
         _: Option<BsdFileFlags>,
+        kill_privileges: bool,
         reply: ReplyAttr,
     ) {
-        let (vfs, who) = (self.vfs.clone(), who(req));
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let mode = mode.map(|mode| mode & 0o7777);
         let changes = Changes {
             mode,
@@ -187,19 +117,19 @@ impl Filesystem for Fuse {
             size,
             atime: atime.map(time),
             mtime: mtime.map(time),
+            kill_privileges,
         };
-        let work = async move { vfs.set_attr(&who, ino.0, changes).await };
+        let work = async move {
+            vfs.attributes_of(ino.0, |ino| vfs.set_attr(&caller, ino, changes))
+                .await
+        };
         self.run("setattr", reply, work, reply::attr);
     }
 
     fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
         let vfs = self.vfs.clone();
-        self.run(
-            "readlink",
-            reply,
-            async move { vfs.read_link(ino.0).await },
-            |reply, target| reply.data(&target),
-        );
+        let work = async move { vfs.read_link(vfs.ino(ino.0)).await };
+        self.run("readlink", reply, work, |reply, target| reply.data(&target));
     }
 
     fn mknod(
@@ -208,12 +138,16 @@ impl Filesystem for Fuse {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         rdev: u32,
+        _: Owner,
         reply: ReplyEntry,
     ) {
-        let (vfs, who, name) = (self.vfs.clone(), who(req), owned(name));
-        let work = async move { vfs.make(&who, parent.0, &name, node_of(mode, rdev)?).await };
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move {
+            let node = node_of(mode, rdev)?.with_umask(umask);
+            vfs.create_node(&caller, parent.0, &name, node).await
+        };
         self.run("mknod", reply, work, reply::entry);
     }
 
@@ -223,33 +157,26 @@ impl Filesystem for Fuse {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
+        _: Owner,
         reply: ReplyEntry,
     ) {
-        let (vfs, who, name) = (self.vfs.clone(), who(req), owned(name));
-        let node = NewNode::of(InodeKind::Directory, mode & 0o7777);
-        let work = async move { vfs.make(&who, parent.0, &name, node).await };
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let node = NewNode::of(InodeKind::Directory, mode & 0o7777).with_umask(umask);
+        let work = async move { vfs.create_node(&caller, parent.0, &name, node).await };
         self.run("mkdir", reply, work, reply::entry);
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (vfs, who, name) = (self.vfs.clone(), who(req), owned(name));
-        self.run(
-            "unlink",
-            reply,
-            async move { vfs.unlink(&who, parent.0, &name).await },
-            done,
-        );
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move { vfs.unlink(&caller, parent.0, &name).await };
+        self.run("unlink", reply, work, done);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (vfs, who, name) = (self.vfs.clone(), who(req), owned(name));
-        self.run(
-            "rmdir",
-            reply,
-            async move { vfs.rmdir(&who, parent.0, &name).await },
-            done,
-        );
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move { vfs.rmdir(&caller, parent.0, &name).await };
+        self.run("rmdir", reply, work, done);
     }
 
     fn symlink(
@@ -258,14 +185,15 @@ impl Filesystem for Fuse {
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
+        _: Owner,
         reply: ReplyEntry,
     ) {
-        let (vfs, who, name) = (self.vfs.clone(), who(req), owned(name));
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let node = NewNode {
             target: owned(target.as_os_str()),
             ..NewNode::of(InodeKind::Symlink, 0o777)
         };
-        let work = async move { vfs.make(&who, parent.0, &name, node).await };
+        let work = async move { vfs.create_node(&caller, parent.0, &name, node).await };
         self.run("symlink", reply, work, reply::entry);
     }
 
@@ -277,15 +205,19 @@ impl Filesystem for Fuse {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let target = match flags {
-            f if f.is_empty() => Target::Replace,
-            RenameFlags::RENAME_NOREPLACE => Target::Keep,
-            RenameFlags::RENAME_EXCHANGE => Target::Exchange,
-            _ => return reply.error(Errno::EINVAL),
+        let whiteout = flags.contains(RenameFlags::RENAME_WHITEOUT);
+        let Some(target) = rename_target(flags) else {
+            return reply.error(Errno::EINVAL);
         };
-        let (vfs, who, name, newname) = (self.vfs.clone(), who(req), owned(name), owned(newname));
+        let (vfs, caller, name, newname) = (
+            self.vfs.clone(),
+            caller_of(req),
+            owned(name),
+            owned(newname),
+        );
         let work = async move {
             let from = Name {
                 parent: parent.0,
@@ -295,7 +227,7 @@ impl Filesystem for Fuse {
                 parent: newparent.0,
                 name: &newname,
             };
-            vfs.rename(&who, from, to, target).await
+            vfs.rename(&caller, from, to, target, whiteout).await
         };
         self.run("rename", reply, work, done);
     }
@@ -308,15 +240,17 @@ impl Filesystem for Fuse {
         newname: &OsStr,
         reply: ReplyEntry,
     ) {
-        let (vfs, who, name) = (self.vfs.clone(), who(req), owned(newname));
-        let work = async move { vfs.link(&who, ino.0, newparent.0, &name).await };
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(newname));
+        let work = async move { vfs.link(&caller, vfs.ino(ino.0), newparent.0, &name).await };
         self.run("link", reply, work, reply::entry);
     }
 
-    fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let (vfs, who) = (self.vfs.clone(), who(req));
+    fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let work = async move {
-            let opened = vfs.open(&who, ino.0, flags.0, Some(&Passing(&reply))).await;
+            let opened = vfs
+                .open_node(&caller, ino.0, flags.0, &ReplyRegistry(&reply))
+                .await;
             match opened {
                 Ok(opened) => reply::opened(reply, &opened),
                 Err(error) => reply::refuse("open", reply, &error),
@@ -331,16 +265,33 @@ impl Filesystem for Fuse {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         flags: i32,
+        _: bool,
+        _: Owner,
         reply: ReplyCreate,
     ) {
-        let (vfs, who, name) = (self.vfs.clone(), who(req), owned(name));
-        let work = async move {
-            vfs.create(&who, parent.0, &name, mode & 0o7777, flags)
-                .await
-        };
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
+        let work = async move { vfs.create(&caller, parent.0, &name, node, flags).await };
         self.run("create", reply, work, reply::created);
+    }
+
+    fn tmpfile(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _: bool,
+        _: Owner,
+        reply: ReplyCreate,
+    ) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
+        let work = async move { vfs.create_tmpfile(&caller, parent.0, node, flags).await };
+        self.run("tmpfile", reply, work, reply::created);
     }
 
     fn read(
@@ -351,11 +302,17 @@ impl Filesystem for Fuse {
         offset: u64,
         size: u32,
         _: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
         let vfs = self.vfs.clone();
-        let work = async move { vfs.read(fh.0, offset, size as usize).await };
+        let work = async move {
+            // Only direct reads name a lock owner.
+            match owner {
+                Some(_) => vfs.read(fh.0, offset, size as usize).await,
+                None => vfs.read_pages(fh.0, offset, size as usize).await,
+            }
+        };
         self.run("read", reply, work, |reply, data| reply.data(&data));
     }
 
@@ -371,47 +328,87 @@ impl Filesystem for Fuse {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let size = u32::try_from(data.len()).unwrap_or(u32::MAX);
-        let write = Write {
-            handle: fh.0,
-            offset,
-            length: data.len(),
-            kill_privileges: write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
-            durable: flags.0 & nix::libc::O_DSYNC != 0,
-            unbuffered: flags.0 & nix::libc::O_DIRECT != 0,
-        };
-        match self.vfs.ready_for(write) {
-            Ok(Some(file)) => return self.vfs.take_in(file, data, move || reply.written(size)),
-            Ok(None) => {}
-            Err(error) => return reply::refuse("write", reply, &error),
-        }
-        let (vfs, who, data) = (self.vfs.clone(), who(req), Bytes::copy_from_slice(data));
-        let work = async move { vfs.write(&who, write, data).await };
-        self.run("write", reply, work, move |reply, ()| reply.written(size));
+        let write = write::decode(fh, offset, data, write_flags, flags);
+        self.write_file(req, write, data, reply);
     }
 
-    fn flush(&self, _: &Request, _: INodeNo, fh: FileHandle, _: LockOwner, reply: ReplyEmpty) {
-        let vfs = self.vfs.clone();
-        self.run("flush", reply, async move { vfs.flush(fh.0).await }, done);
+    fn flush(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
+        self.flush_file(caller_of(req), locks::open_file(ino, fh), owner, reply);
     }
 
     fn release(
         &self,
         _: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         fh: FileHandle,
         _: OpenFlags,
         _: Option<LockOwner>,
         _: bool,
         reply: ReplyEmpty,
     ) {
-        let vfs = self.vfs.clone();
-        self.run(
-            "release",
-            reply,
-            async move { vfs.release(fh.0).await },
-            done,
-        );
+        self.release_file(locks::open_file(ino, fh), reply);
+    }
+
+    fn getlk(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        kind: i32,
+        pid: u32,
+        reply: ReplyLock,
+    ) {
+        let open = locks::open_file(ino, fh);
+        let arguments = locks::Arguments::new(open, owner, (start, end), kind, pid);
+        self.get_lock(req, arguments, reply);
+    }
+
+    fn setlk(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        kind: i32,
+        pid: u32,
+        blocking: bool,
+        reply: ReplyEmpty,
+    ) {
+        let open = locks::open_file(ino, fh);
+        let arguments = locks::Arguments::new(open, owner, (start, end), kind, pid);
+        self.set_lock(req, arguments, blocking, reply);
+    }
+
+    fn flock(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        kind: i32,
+        pid: u32,
+        blocking: bool,
+        reply: ReplyEmpty,
+    ) {
+        let arguments = locks::Arguments::flock(locks::open_file(ino, fh), owner, kind, pid);
+        self.set_lock(req, arguments, blocking, reply);
+    }
+
+    fn interrupt(&self, _: &Request, request: fuser::RequestId) -> Result<(), Errno> {
+        self.interrupts.interrupt(request);
+        Ok(())
     }
 
     fn fsync(&self, _: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
@@ -434,24 +431,7 @@ impl Filesystem for Fuse {
         offset: u64,
         reply: ReplyDirectory,
     ) {
-        let (vfs, who) = (self.vfs.clone(), who(req));
-        let work = async move {
-            let mut reply = reply;
-            let mut sink = |entry: crate::vfs::dir::DirEntry<'_>| {
-                let kind = file_type(entry.attr.kind);
-                reply.add(
-                    INodeNo(entry.attr.ino),
-                    entry.next,
-                    kind,
-                    OsStr::from_bytes(entry.name),
-                )
-            };
-            match vfs.read_dir(&who, fh.0, offset, false, &mut sink).await {
-                Ok(()) => reply.ok(),
-                Err(error) => reply::refuse("readdir", reply, &error),
-            }
-        };
-        self.start("readdir", work);
+        self.list(req, fh, offset, reply);
     }
 
     fn readdirplus(
@@ -462,16 +442,7 @@ impl Filesystem for Fuse {
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        let (vfs, who) = (self.vfs.clone(), who(req));
-        let work = async move {
-            let mut reply = reply;
-            let mut sink = |found: crate::vfs::dir::DirEntry<'_>| reply::add(&mut reply, &found);
-            match vfs.read_dir(&who, fh.0, offset, true, &mut sink).await {
-                Ok(()) => reply.ok(),
-                Err(error) => reply::refuse("readdirplus", reply, &error),
-            }
-        };
-        self.start("readdirplus", work);
+        self.list_plus(req, fh, offset, reply);
     }
 
     fn releasedir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
@@ -481,33 +452,14 @@ impl Filesystem for Fuse {
 
     fn fsyncdir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
         let vfs = self.vfs.clone();
-        self.run(
-            "fsyncdir",
-            reply,
-            async move { vfs.fsync_dir(fh.0).await },
-            done,
-        );
+        let work = async move { vfs.fsync_dir(fh.0).await };
+        self.run("fsyncdir", reply, work, done);
     }
 
     fn statfs(&self, _: &Request, ino: INodeNo, reply: ReplyStatfs) {
         let vfs = self.vfs.clone();
-        self.run(
-            "statfs",
-            reply,
-            async move { vfs.stat_fs(ino.0).await },
-            |reply, s| {
-                reply.statfs(
-                    s.blocks,
-                    s.free,
-                    s.available,
-                    s.files,
-                    s.files_free,
-                    BLOCK,
-                    NAME_MAX,
-                    BLOCK,
-                );
-            },
-        );
+        let work = async move { vfs.stat_fs(vfs.ino(ino.0)).await };
+        self.run("statfs", reply, work, reply::statfs);
     }
 
     fn setxattr(
@@ -520,47 +472,34 @@ impl Filesystem for Fuse {
         _: u32,
         reply: ReplyEmpty,
     ) {
-        let (vfs, who) = (self.vfs.clone(), who(req));
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let attribute = XAttr {
             name: owned(name),
             value: Bytes::copy_from_slice(value),
         };
-        self.run(
-            "setxattr",
-            reply,
-            async move { vfs.set_xattr(&who, ino.0, attribute, flags).await },
-            done,
-        );
+        let work = async move {
+            vfs.set_xattr(&caller, vfs.ino(ino.0), attribute, flags)
+                .await
+        };
+        self.run("setxattr", reply, work, done);
     }
 
     fn getxattr(&self, _: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let (vfs, name) = (self.vfs.clone(), owned(name));
-        self.run(
-            "getxattr",
-            reply,
-            async move { vfs.get_xattr(ino.0, &name).await },
-            xattr(size),
-        );
+        let work = async move { vfs.get_xattr(vfs.ino(ino.0), &name).await };
+        self.run("getxattr", reply, work, xattr(size));
     }
 
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
-        let (vfs, who) = (self.vfs.clone(), who(req));
-        self.run(
-            "listxattr",
-            reply,
-            async move { vfs.list_xattrs(&who, ino.0).await },
-            xattr(size),
-        );
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let work = async move { vfs.list_xattrs(&caller, vfs.ino(ino.0)).await };
+        self.run("listxattr", reply, work, xattr(size));
     }
 
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (vfs, who, name) = (self.vfs.clone(), who(req), owned(name));
-        self.run(
-            "removexattr",
-            reply,
-            async move { vfs.remove_xattr(&who, ino.0, name).await },
-            done,
-        );
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move { vfs.remove_xattr(&caller, vfs.ino(ino.0), name).await };
+        self.run("removexattr", reply, work, done);
     }
 
     fn fallocate(
@@ -573,18 +512,14 @@ impl Filesystem for Fuse {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        let (vfs, who) = (self.vfs.clone(), who(req));
-        let stretch = Stretch {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let range = FileRange {
             handle: fh.0,
             offset,
             length,
         };
-        self.run(
-            "fallocate",
-            reply,
-            async move { vfs.fallocate(&who, stretch, mode).await },
-            done,
-        );
+        let work = async move { vfs.fallocate(&caller, range, mode).await };
+        self.run("fallocate", reply, work, done);
     }
 
     fn lseek(

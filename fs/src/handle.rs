@@ -1,4 +1,4 @@
-//! What open(2) and opendir(3) give out: handles by number.
+//! The table of open files and directories.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -6,27 +6,36 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use dashmap::DashMap;
 use nix::errno::Errno;
 
-use crate::behind::Behind;
+use crate::drop_behind::DropBehind;
 use crate::errno::Result;
 use crate::inode::Inode;
 use crate::vfs::dir::DirHandle;
 
 /// An open file.
 pub(crate) struct FileHandle {
-    /// The file.
     pub(crate) inode: Arc<Inode>,
-    /// Whether it was opened for writing.
     pub(crate) writable: bool,
-    /// Whether what is written through it goes past the kernel's pages.
+    /// Whether writes bypass the page cache.
     pub(crate) direct: bool,
     /// Whether it keeps the inode in passthrough mode.
-    pub(crate) passed: bool,
-    /// How far it has read what the kernel will read by itself.
-    pub(crate) behind: Option<Behind>,
-    /// Whether a descriptor of it was closed: most likely its release follows.
+    pub(crate) passthrough: bool,
+    /// Set if the file becomes eligible for passthrough once it has been read.
+    pub(crate) drop_behind: Option<DropBehind>,
+    /// Whether a descriptor was closed, so that the handle's release probably follows.
     pub(crate) closing: AtomicBool,
-    /// Failures of the file that this handle has told of.
+    /// The file's count of write-back errors when this handle last reported one.
     pub(crate) failures_seen: AtomicU64,
+    /// The same for close, which reports each failure once by itself.
+    pub(crate) failures_closed: AtomicU64,
+}
+
+impl FileHandle {
+    /// Fails from a loss of written data until fsync has reported it: further writes would leave a gap in the file.
+    pub(crate) fn check_no_loss(&self) -> Result<()> {
+        self.inode
+            .unreported_failure(&self.failures_seen)
+            .map_or(Ok(()), Err)
+    }
 }
 
 #[derive(Clone)]
@@ -56,17 +65,17 @@ impl HandleTable {
             .ok_or_else(|| Errno::EBADF.into())
     }
 
-    /// Gives out a number for an open file.
+    /// Returns the number of the new handle.
     pub(crate) fn add_file(&self, handle: FileHandle) -> u64 {
         self.add(Handle::File(Arc::new(handle)))
     }
 
-    /// Gives out a number for an open directory.
+    /// Returns the number of the new handle.
     pub(crate) fn add_dir(&self, handle: DirHandle) -> u64 {
         self.add(Handle::Dir(Arc::new(handle)))
     }
 
-    /// The open file with that number; EBADF when there is none.
+    /// Fails with EBADF unless `number` is an open file.
     pub(crate) fn file(&self, number: u64) -> Result<Arc<FileHandle>> {
         match self.get(number)? {
             Handle::File(file) => Ok(file),
@@ -74,7 +83,7 @@ impl HandleTable {
         }
     }
 
-    /// The open directory with that number; EBADF when there is none.
+    /// Fails with EBADF unless `number` is an open directory.
     pub(crate) fn dir(&self, number: u64) -> Result<Arc<DirHandle>> {
         match self.get(number)? {
             Handle::Dir(dir) => Ok(dir),
@@ -82,14 +91,13 @@ impl HandleTable {
         }
     }
 
-    /// Takes an open file out of the table.
+    /// Fails with EBADF unless `number` is an open file.
     pub(crate) fn remove_file(&self, number: u64) -> Result<Arc<FileHandle>> {
         let file = self.file(number)?;
         self.handles.remove(&number);
         Ok(file)
     }
 
-    /// Takes an open directory out of the table.
     pub(crate) fn remove_dir(&self, number: u64) {
         self.handles.remove(&number);
     }

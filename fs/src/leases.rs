@@ -1,5 +1,5 @@
-//! What this mount may believe without asking: answers of the namespace that it marked as leased, while
-//! the leases are renewed and until a change is heard of.
+//! The validity of the mount's leases (docs/leases.md). The mount may cache a reply that the OM marks as leased, until
+//! it is invalidated or renewals stop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use ozone_common::clock::Clock;
 
-/// When a question was put to the namespace. An answer that meets a newer change is not believed.
+/// The logical time at which a request was sent. Its reply is not cached if a later change affects it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked {
-    /// Changes, by this mount or heard of, before the question.
+pub(crate) struct RequestEpoch {
+    /// Number of own changes and invalidations before the request.
     pub(crate) epoch: u64,
-    /// Generation of the leases that the answer may grant.
+    /// Generation of the leases that the reply may grant.
     pub(crate) generation: u64,
 }
 
@@ -21,60 +21,80 @@ pub(crate) struct Asked {
 pub(crate) struct Leases {
     clock: Arc<dyn Clock>,
     epoch: AtomicU64,
-    /// Leases of earlier generations are void. Zero is never one.
+    /// Leases of earlier generations are void. Starts at 1, so that 0 can mean no lease.
     generation: AtomicU64,
-    /// Monotonic nanoseconds until which leases hold.
+    /// Expiry time, in monotonic nanoseconds.
     until: AtomicU64,
+    /// Number of changes by this mount whose outcome is unknown.
+    suspended: AtomicU64,
 }
 
 impl Leases {
-    /// None yet.
+    /// The leases count as expired until the first renewal.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
             epoch: AtomicU64::new(0),
             generation: AtomicU64::new(1),
             until: AtomicU64::new(0),
+            suspended: AtomicU64::new(0),
         }
     }
 
-    /// Now, before a question.
-    pub(crate) fn asked(&self) -> Asked {
-        Asked {
+    /// Returns the epoch for a request that is about to be sent.
+    pub(crate) fn request_epoch(&self) -> RequestEpoch {
+        RequestEpoch {
             epoch: self.epoch.load(Ordering::Acquire),
             generation: self.generation.load(Ordering::Acquire),
         }
     }
 
-    /// Counts a change.
+    /// Counts a change and returns its epoch.
     pub(crate) fn next_epoch(&self) -> u64 {
         self.epoch.fetch_add(1, Ordering::AcqRel) + 1
     }
 
-    /// How long leases hold from now, unless they are renewed.
-    pub(crate) fn left(&self) -> Duration {
+    /// Returns the time until the leases expire.
+    pub(crate) fn remaining(&self) -> Duration {
         let until = Duration::from_nanos(self.until.load(Ordering::Acquire));
         until.saturating_sub(self.clock.monotonic())
     }
 
-    /// Whether leases hold at all.
     pub(crate) fn alive(&self) -> bool {
-        !self.left().is_zero()
+        !self.remaining().is_zero()
     }
 
-    /// Whether what was leased in `generation` may be believed.
-    pub(crate) fn hold(&self, generation: u64) -> bool {
-        generation == self.generation.load(Ordering::Acquire) && self.alive()
+    /// Whether a lease granted in `generation` is still valid.
+    pub(crate) fn is_valid(&self, generation: u64) -> bool {
+        self.suspended.load(Ordering::Acquire) == 0
+            && generation == self.generation.load(Ordering::Acquire)
+            && self.alive()
     }
 
-    /// Leases hold until then, or for as long as a later renewal has said.
+    /// Treats all leases as invalid until [`resume`](Self::resume).
+    pub(crate) fn suspend(&self) {
+        self.suspended.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Ends one suspension. Only leases requested from now on are valid.
+    pub(crate) fn resume(&self) {
+        self.invalidate_all();
+        self.suspended.fetch_sub(1, Ordering::AcqRel);
+    }
+
+    /// The time on the clock of leases.
+    pub(crate) fn now(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    /// Extends the leases to `until`. Never shortens them.
     pub(crate) fn renewed(&self, until: Duration) {
         let until = u64::try_from(until.as_nanos()).unwrap_or(u64::MAX);
         self.until.fetch_max(until, Ordering::AcqRel);
     }
 
-    /// Nothing that was leased so far is believed any more.
-    pub(crate) fn forget_everything(&self) {
+    /// Voids all leases granted or requested so far.
+    pub(crate) fn invalidate_all(&self) {
         self.generation.fetch_add(1, Ordering::AcqRel);
         self.next_epoch();
     }

@@ -1,5 +1,4 @@
-//! Mounting and unmounting: from a client and an empty directory to a filesystem, and back without
-//! losing what was written.
+//! Mounts the filesystem, and unmounts it without losing buffered data.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -19,28 +18,28 @@ use tokio::sync::watch;
 
 use crate::errno::FsError;
 use crate::fuse::Fuse;
-use crate::fuse::apart::Apart;
 use crate::fuse::kernel::Kernel;
+use crate::fuse::notify_threads::NotifyThreads;
 use crate::guard::Guard;
 use crate::mountpoint;
 use crate::options::MountOptions;
 use crate::vfs::{Vfs, VfsOptions};
 
-/// Why a mount or an unmount was not done.
+/// The error of a mount or an unmount.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
-    /// There is nothing at the path.
+    /// The mount point does not exist.
     #[error("mount point {} does not exist: create the directory first", .0.display())]
     Missing(PathBuf),
-    /// There is something else than a directory.
+    /// The mount point is not a directory.
     #[error("mount point {} is not a directory", .0.display())]
     NotADirectory(PathBuf),
     /// The directory holds files, which the mount would hide.
-    #[error("mount point {} is not empty (it holds {name:?}): use an empty directory, or -o nonempty to hide what is there", path.display())]
+    #[error("mount point {} is not empty (it holds {name:?}): use an empty directory, or -o nonempty to hide its content", path.display())]
     NotEmpty {
         /// The mount point.
         path: PathBuf,
-        /// Something in it.
+        /// One of its entries.
         name: String,
     },
     /// A filesystem is mounted there already.
@@ -51,20 +50,19 @@ pub enum MountError {
         /// Type of the filesystem.
         kind: String,
     },
-    /// The process behind a mount there has died.
+    /// The process that served a mount at the path has died.
     #[error("a dead mount is left at {}: remove it with 'umount -l {}'", .0.display(), .0.display())]
     Dead(PathBuf),
-    /// Whoever serves what is mounted there is stuck, or what is left of it is.
+    /// The filesystem at the mount point does not respond.
     #[error(
-        "mount point {} does not answer: if the process behind what is mounted there is stuck, 'umount -f {}' ends it, \
-         with what was not committed",
+        "mount point {} does not respond: if its mount is stuck, run 'umount -f {}' (discards uncommitted data)",
         .0.display(), .0.display()
     )]
-    Silent(PathBuf),
-    /// The mount is gone, and not everything was committed before.
-    #[error("{} is unmounted, and something that was written there could not be committed: it is lost", .0.display())]
+    Unresponsive(PathBuf),
+    /// The filesystem is unmounted, but some buffered changes were lost.
+    #[error("{} is unmounted, but uncommitted changes were lost", .0.display())]
     Lost(PathBuf),
-    /// The path cannot be looked at.
+    /// The path cannot be accessed.
     #[error("mount point {}: {error}", path.display())]
     Unreadable {
         /// The mount point.
@@ -77,9 +75,9 @@ pub enum MountError {
         "/dev/fuse does not exist: load the kernel's fuse module (modprobe fuse), or pass the device into the container (--device /dev/fuse)"
     )]
     NoFuse,
-    /// This process may not open the kernel's FUSE.
+    /// This process may not open `/dev/fuse`.
     #[error(
-        "/dev/fuse may not be opened: {0}: allow it to this user (chmod 666 /dev/fuse, as is usual), or \
+        "/dev/fuse may not be opened: {0}: grant this user access (chmod 666 /dev/fuse), or \
          run the container with --device /dev/fuse --cap-add SYS_ADMIN"
     )]
     FuseForbidden(io::Error),
@@ -88,7 +86,7 @@ pub enum MountError {
     Permission {
         /// The mount point.
         path: PathBuf,
-        /// What is missing.
+        /// The missing permission or tool.
         reason: String,
     },
     /// The kernel refused.
@@ -102,44 +100,44 @@ pub enum MountError {
     /// An option of `-o` that does not exist or has a bad value.
     #[error("mount option {option:?} is not understood: expected {expected}")]
     Option {
-        /// As given.
+        /// The option as given.
         option: String,
-        /// What would be right.
+        /// The accepted values.
         expected: &'static str,
     },
-    /// Programs have files open or a working directory on the mount.
-    #[error("{} is in use: end the programs that use it ('fuser -vm {}' lists them)", .0.display(), .0.display())]
+    /// Applications have files open or a working directory on the mount.
+    #[error("{} is in use: stop the processes that use it ('fuser -vm {}' lists them)", .0.display(), .0.display())]
     InUse(PathBuf),
-    /// The cluster could not be asked.
+    /// The cluster is unreachable or refused the session.
     #[error("cannot open a session with the cluster: {0}")]
     Cluster(#[from] FsError),
 }
 
-/// A mounted filesystem. Dropping it leaves the mount as it is.
+/// A mounted filesystem. Dropping this value does not unmount it.
 pub struct MountedFs {
     path: PathBuf,
     vfs: Arc<Vfs>,
-    /// Set when the mount is gone: whether everything was committed.
+    /// Set after the unmount: whether all changes were committed.
     ended: watch::Receiver<Option<bool>>,
 }
 
-/// How long the kernel may take to say what a mount point is.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Checking a mount point can hang if a stuck filesystem is mounted there.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether `mountpoint` can be mounted on, before there is anything to mount.
+/// Checks that `mountpoint` and `/dev/fuse` are usable, and returns the absolute path. Needs no cluster.
 pub fn check<'a>(
     mountpoint: &'a Path,
     options: &'a MountOptions,
 ) -> BoxFuture<'a, Result<PathBuf, MountError>> {
     Box::pin(async move {
         let (path, nonempty) = (mountpoint.to_owned(), options.nonempty);
-        let looked = blocking(move || {
+        let checked = blocking(move || {
             let path = mountpoint::check(&path, nonempty)?;
             check_fuse()?;
             Ok(path)
         });
-        let looked = tokio::time::timeout(PATIENCE, looked).await;
-        looked.unwrap_or_else(|_| Err(MountError::Silent(mountpoint.to_owned())))
+        let checked = tokio::time::timeout(CHECK_TIMEOUT, checked).await;
+        checked.unwrap_or_else(|_| Err(MountError::Unresponsive(mountpoint.to_owned())))
     })
 }
 
@@ -154,16 +152,17 @@ pub fn mount(
         let vfs = Vfs::start(client, vfs_options(&path, &options)).await?;
         let fuse = Fuse::new(vfs.clone());
         let guard = options.guard.clone();
-        let (session, apart) = match start(path.clone(), options, fuse).await {
+        let (session, notify_threads) = match start(path.clone(), options, fuse).await {
             Ok(started) => started,
             Err(error) => {
                 vfs.shutdown().await;
                 return Err(error);
             }
         };
-        let device = apart.device();
-        let notifier = session.notifier();
-        vfs.set_kernel(Arc::new(Kernel { notifier, apart }));
+        let device = notify_threads.device();
+        let (notifier, at) = (session.notifier(), path.clone());
+        let kernel = blocking(move || Ok(Kernel::new(notifier, notify_threads, &at))).await?;
+        vfs.set_kernel(Arc::new(kernel));
         let guard = match guard {
             Some(program) => start_guard(program, device).await,
             None => None,
@@ -175,12 +174,12 @@ pub fn mount(
     })
 }
 
-/// Without a guard a mount does all that it does, until it is killed.
+/// A failure is only logged: the guard matters only if the mount is killed.
 async fn start_guard(program: PathBuf, device: io::Result<OwnedFd>) -> Option<Guard> {
     let started = move || {
         let guard = device.and_then(|device| Guard::start(&program, device));
         let warn = |error: &io::Error| {
-            tracing::warn!(%error, program = %program.display(), "nobody guards the mount: a kill may leave it");
+            tracing::warn!(%error, program = %program.display(), "mount guard not started: kill -9 may leave a stale mount");
         };
         guard.inspect_err(warn).ok()
     };
@@ -201,11 +200,12 @@ fn vfs_options(path: &Path, options: &MountOptions) -> VfsOptions {
         ttl: options.ttl,
         soft: options.soft,
         sync: options.sync,
-        pass_through: !options.verify_always,
+        relatime: options.relatime && !options.read_only,
+        passthrough: !options.verify_always,
     }
 }
 
-/// Looks whether this process gets at the kernel's FUSE.
+/// Checks that this process can open `/dev/fuse`.
 fn check_fuse() -> Result<(), MountError> {
     let path = || PathBuf::from("/dev/fuse");
     match OpenOptions::new().read(true).write(true).open(path()) {
@@ -221,20 +221,20 @@ fn check_fuse() -> Result<(), MountError> {
     }
 }
 
-/// Mounts and starts to take requests.
+/// Mounts the filesystem and starts to serve requests.
 async fn start(
     path: PathBuf,
     options: MountOptions,
     fuse: Fuse,
-) -> Result<(BackgroundSession, Apart), MountError> {
+) -> Result<(BackgroundSession, NotifyThreads), MountError> {
     blocking(move || {
         let session = Session::new(fuse, &path, &config(&options)).and_then(|session| {
-            let apart = Apart::start(&session)?;
-            Ok((session.spawn()?, apart))
+            let notify_threads = NotifyThreads::start(&session)?;
+            Ok((session.spawn()?, notify_threads))
         });
         let session = session.map_err(|error| refused(&path, error))?;
         if let Err(error) = mountpoint::set_read_ahead(&path, options.read_ahead) {
-            tracing::warn!(%error, "the kernel reads ahead as it does by default: sequential reads are slower");
+            tracing::warn!(%error, "cannot set the kernel's read-ahead window: sequential reads are slower");
         }
         Ok(session)
     })
@@ -246,11 +246,10 @@ fn config(options: &MountOptions) -> Config {
     let mut config = Config::default();
     config.mount_options = vec![
         MountOption::FSName(options.source.clone()),
-        // The type shows as fuse.ozone. (`Subtype` of fuser 0.18 does not reach the kernel.)
+        // The type shows as fuse.ozone. (`Subtype` of fuser does not reach the kernel.)
         MountOption::CUSTOM("subtype=ozone".to_owned()),
         MountOption::DefaultPermissions,
-        // Reading leaves the time of access as it is.
-        MountOption::NoAtime,
+        pick(options.relatime, MountOption::Atime, MountOption::NoAtime),
         pick(options.read_only, MountOption::RO, MountOption::RW),
         pick(options.sync, MountOption::Sync, MountOption::Async),
         pick(options.noexec, MountOption::NoExec, MountOption::Exec),
@@ -282,7 +281,7 @@ fn refused(path: &Path, error: io::Error) -> MountError {
     }
 }
 
-/// Waits for the end of the mount, however it comes, and commits what is left.
+/// Waits for the FUSE session to end, then commits the remaining changes.
 async fn supervise(
     (session, guard): (BackgroundSession, Option<Guard>),
     vfs: Arc<Vfs>,
@@ -297,10 +296,10 @@ async fn supervise(
     match joined {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::error!(%error, "the mount ended with an error"),
-        Err(error) => tracing::error!(%error, "the thread of the mount ended with a panic"),
+        Err(error) => tracing::error!(%error, "the FUSE session thread panicked"),
     }
-    let whole = vfs.shutdown().await;
-    ended.send_replace(Some(whole));
+    let committed = vfs.shutdown().await;
+    ended.send_replace(Some(committed));
 }
 
 impl MountedFs {
@@ -309,35 +308,34 @@ impl MountedFs {
         &self.path
     }
 
-    /// Commits everything and unmounts. Fails with [`MountError::InUse`], and stays mounted, while
-    /// programs use the mount; and as [`MountedFs::wait`].
+    /// Commits all changes and unmounts. Fails with [`MountError::InUse`], and stays mounted, while processes use the
+    /// mount. Otherwise fails like [`MountedFs::wait`].
     pub fn unmount(&self) -> BoxFuture<'_, Result<(), MountError>> {
         Box::pin(async move {
             if self.ended.borrow().is_none() {
                 self.sync().await;
             }
-            self.leave_tree(MntFlags::empty()).await
+            self.unmount_with(MntFlags::empty()).await
         })
     }
 
-    /// Takes the mount out of the tree, even while programs use it: files that they have open go on working until
-    /// they are closed. Returns when the last is, as [`MountedFs::wait`].
+    /// Unmounts lazily: open files keep working until they are closed. Then returns like [`MountedFs::wait`].
     pub fn detach(&self) -> BoxFuture<'_, Result<(), MountError>> {
-        Box::pin(async move { self.leave_tree(MntFlags::MNT_DETACH).await })
+        Box::pin(async move { self.unmount_with(MntFlags::MNT_DETACH).await })
     }
 
-    /// Commits everything; false if something could not be. It goes on when nobody waits for it any more: of what is
-    /// committed in part, the next who commits would believe that it was committed whole.
+    /// Commits all changes; returns false if any could not be committed. The work continues if the future is dropped,
+    /// so that a later flush cannot mistake a partial commit for a complete one.
     pub fn sync(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let vfs = self.vfs.clone();
-            // Without an outcome it ends with the runtime only.
+            // The task is cancelled only when the runtime shuts down.
             let synced = tokio::spawn(async move { vfs.sync().await }).await;
             synced.unwrap_or(false)
         })
     }
 
-    async fn leave_tree(&self, flags: MntFlags) -> Result<(), MountError> {
+    async fn unmount_with(&self, flags: MntFlags) -> Result<(), MountError> {
         if self.ended.borrow().is_none() {
             let path = self.path.clone();
             blocking(move || umount(&path, flags)).await?;
@@ -345,14 +343,14 @@ impl MountedFs {
         self.wait().await
     }
 
-    /// Waits until the mount is gone, by [`MountedFs::unmount`] or by umount(8), and everything is
-    /// committed. Fails with [`MountError::Lost`] if something could not be, since the mount was told to end.
+    /// Waits until the filesystem is unmounted, by [`MountedFs::unmount`] or umount(8), and all changes are committed.
+    /// Fails with [`MountError::Lost`] if a change was lost since the shutdown began.
     pub fn wait(&self) -> BoxFuture<'_, Result<(), MountError>> {
         Box::pin(async move {
             let mut ended = self.ended.clone();
-            // An error means that the task behind it is gone, and so is the mount.
-            let whole = ended.wait_for(Option::is_some).await.map(|ended| *ended);
-            match whole {
+            // An error means that the supervising task, and so the mount, has ended.
+            let committed = ended.wait_for(Option::is_some).await.map(|ended| *ended);
+            match committed {
                 Ok(Some(true)) => Ok(()),
                 _ => Err(MountError::Lost(self.path.clone())),
             }
@@ -362,7 +360,7 @@ impl MountedFs {
 
 fn umount(path: &Path, flags: MntFlags) -> Result<(), MountError> {
     match umount2(path, flags) {
-        // Somebody was faster.
+        // EINVAL and ENOENT: already unmounted.
         Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),
         Err(Errno::EBUSY) => Err(MountError::InUse(path.to_owned())),
         Err(Errno::EPERM) => umount_as_user(path, flags),
@@ -373,7 +371,7 @@ fn umount(path: &Path, flags: MntFlags) -> Result<(), MountError> {
     }
 }
 
-/// Users other than root unmount with the program that mounted for them.
+/// Unmounts with `fusermount3`, as users other than root must.
 fn umount_as_user(path: &Path, flags: MntFlags) -> Result<(), MountError> {
     let mut command = std::process::Command::new("fusermount3");
     command.arg("-u");
@@ -389,7 +387,7 @@ fn umount_as_user(path: &Path, flags: MntFlags) -> Result<(), MountError> {
     let gone = || matches!(mountpoint::mounted_at(path), Ok(None));
     match output.status.success() {
         true => Ok(()),
-        // Somebody was faster.
+        // Already unmounted.
         false if gone() => Ok(()),
         false if text.contains("busy") => Err(MountError::InUse(path.to_owned())),
         false => Err(MountError::Permission {
@@ -399,7 +397,7 @@ fn umount_as_user(path: &Path, flags: MntFlags) -> Result<(), MountError> {
     }
 }
 
-/// Runs what may block on a thread that may.
+/// Runs `work` on the blocking thread pool.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, MountError> + Send + 'static,
 ) -> Result<T, MountError> {

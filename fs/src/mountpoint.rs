@@ -1,4 +1,4 @@
-//! The directory that is mounted on: what must be true of it, and what the kernel says of the mount.
+//! Validates mount points and reads the kernel's mount table.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -18,13 +18,12 @@ use crate::mount::MountError;
 pub(crate) struct Mounted {
     /// `major:minor` of the filesystem.
     pub(crate) device: String,
-    /// Where it is mounted.
     pub(crate) path: PathBuf,
-    /// Type, as `fuse.ozone` or `ext4`.
+    /// Filesystem type, such as `fuse.ozone` or `ext4`.
     pub(crate) kind: String,
 }
 
-/// The mount on top at `path`, if there is one.
+/// Returns the topmost mount at `path`, if any.
 pub(crate) fn mounted_at(path: &Path) -> io::Result<Option<Mounted>> {
     let table = fs::read("/proc/self/mountinfo")?;
     Ok(table
@@ -48,7 +47,7 @@ fn parse(line: &[u8]) -> Option<Mounted> {
     })
 }
 
-/// Undoes `\040` and its like.
+/// Decodes octal escapes such as `\040`.
 fn unescape(field: &[u8]) -> PathBuf {
     let mut out = Vec::with_capacity(field.len());
     let mut rest = field;
@@ -65,7 +64,7 @@ fn unescape(field: &[u8]) -> PathBuf {
     PathBuf::from(std::ffi::OsString::from_vec(out))
 }
 
-/// The absolute path of a mount point, if it can be mounted on.
+/// Validates a mount point and returns its absolute path.
 pub(crate) fn check(path: &Path, nonempty: bool) -> Result<PathBuf, MountError> {
     let at = |reason: fn(PathBuf) -> MountError| reason(path.to_owned());
     let absolute = path
@@ -90,7 +89,7 @@ pub(crate) fn check(path: &Path, nonempty: bool) -> Result<PathBuf, MountError> 
                 kind: mount.kind,
             });
         }
-        // Nobody is behind it: what a killed mount left goes away, as if it had been unmounted.
+        // Removes the stale mount that a killed process has left.
         umount2(&absolute, MntFlags::MNT_DETACH).map_err(|_| at(MountError::Dead))?;
         return check(&absolute, nonempty);
     }
@@ -98,7 +97,7 @@ pub(crate) fn check(path: &Path, nonempty: bool) -> Result<PathBuf, MountError> 
         return Err(at(MountError::NotADirectory));
     }
     let mut entries = fs::read_dir(&absolute).map_err(unreadable)?;
-    // What mkfs leaves in an empty filesystem is nothing to lose.
+    // A directory that holds only `lost+found` counts as empty.
     let found = entries.find_map(|entry| {
         entry
             .ok()
@@ -114,14 +113,18 @@ pub(crate) fn check(path: &Path, nonempty: bool) -> Result<PathBuf, MountError> 
     Ok(absolute)
 }
 
-/// Whether the process behind a mount of this filesystem has died.
+/// Whether this is an Ozone mount whose process has died.
 fn is_dead(path: &Path, mount: &Mounted) -> bool {
-    // Attributes may come from the kernel's cache; this question never does.
-    let died = |errno| matches!(errno, Errno::ENOTCONN | Errno::ECONNABORTED);
-    mount.kind == "fuse.ozone" && statvfs(path).is_err_and(died)
+    if mount.kind != "fuse.ozone" {
+        return false;
+    }
+    // statfs never comes from the kernel's cache. A request that a process takes while it exits fails with another
+    // error.
+    let mut errors = (0..3).map_while(|_| statvfs(path).err());
+    errors.any(|errno| matches!(errno, Errno::ENOTCONN | Errno::ECONNABORTED))
 }
 
-/// Tells the kernel how far to read ahead on a mount.
+/// Sets the kernel's read-ahead window for the mount at `path`.
 pub(crate) fn set_read_ahead(path: &Path, bytes: usize) -> io::Result<()> {
     let mount = mounted_at(path)?.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
     fs::write(
@@ -136,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_mountinfo_are_understood() {
+    fn mountinfo_lines_are_parsed() {
         let line = br"36 35 98:0 /mnt1 /mnt/my\040files\134x rw,noatime shared:1 master:2 - ext3 /dev/root rw";
         let mount = parse(line).unwrap();
         assert_eq!(mount.path, Path::new("/mnt/my files\\x"));
@@ -148,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_not_to_mount_has_its_own_words() {
+    fn each_invalid_mount_point_has_its_own_error() {
         let dir = std::env::temp_dir().join(format!("ozone-mountpoint-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         assert!(matches!(

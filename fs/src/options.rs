@@ -1,4 +1,4 @@
-//! What `-o` says, in the words that mount(8) users know.
+//! Mount options (`-o`), named as in mount(8).
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,40 +10,42 @@ use crate::mount::MountError;
 /// How a namespace is mounted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountOptions {
-    /// What `/proc/mounts` shows as the source.
+    /// The source shown in `/proc/mounts`.
     pub source: String,
     /// `ro`: nothing can be changed through the mount.
     pub read_only: bool,
-    /// `sync`: what is written, made or changed is durable before the program goes on.
+    /// `sync`: every change is durable before its system call returns.
     pub sync: bool,
+    /// `relatime`: reading updates the access time once after each change, and once a day. Default: `noatime`.
+    pub relatime: bool,
     /// `noexec`.
     pub noexec: bool,
-    /// `nosuid` (default): suid and sgid bits give nothing.
+    /// `nosuid` (default): suid and sgid bits have no effect.
     pub nosuid: bool,
     /// `nodev` (default): device files cannot be opened.
     pub nodev: bool,
-    /// `allow_other`: users other than the one who mounts get in. Modes and owners are checked
-    /// either way. Default for root.
+    /// `allow_other`: all users may access the mount, not only its owner. Permissions are checked either way. Default
+    /// for root.
     pub allow_other: bool,
     /// `nonempty`: the mount point may hold files, which the mount hides.
     pub nonempty: bool,
-    /// `ttl_ms=N`: how long the kernel may believe names and attributes that no lease covers. With 0
-    /// (default) every change by other clients is seen at once.
+    /// `ttl_ms=N`: how long the kernel may cache names and attributes that no lease covers. With 0 (default), changes
+    /// by other clients are visible at once.
     pub ttl: Duration,
-    /// `soft=SECONDS`: programs get errors, and what they wrote is lost, when the cluster has not answered for so long. By
-    /// default (`hard`) they wait until it does, as on NFS.
+    /// `soft=SECONDS`: after the cluster has been unavailable for this long, calls fail and buffered data is lost. By
+    /// default (`hard`) they wait indefinitely, as on NFS.
     pub soft: Option<Duration>,
-    /// `threads=N`: threads that take requests from the kernel.
+    /// `threads=N`: number of threads that read requests from the kernel.
     pub threads: usize,
-    /// `dirty_mb=N`: most MiB of written data that are not committed; writers wait beyond it.
+    /// `dirty_mb=N`: limit of uncommitted data, here in bytes. Above it, writers wait.
     pub dirty_limit: usize,
-    /// `read_ahead_mb=N`: how far the kernel reads ahead, MiB.
+    /// `read_ahead_mb=N`: the kernel's read-ahead window, here in bytes.
     pub read_ahead: usize,
-    /// `verify=always`: every read is verified. Otherwise (`verify=once`, the default) a file that its datanode,
-    /// on this machine, has verified as a whole is read by the kernel alone.
+    /// `verify=always`: verifies checksums on every read. With `verify=once` (default), a fully verified file on a
+    /// local datanode is read by passthrough.
     pub verify_always: bool,
-    /// The program that guards the mount ([`crate::guard`]); without one, a kill of this process at the wrong moment
-    /// leaves it.
+    /// The executable that runs the [guard](crate::guard). Without a guard, killing this process can leave a hung
+    /// mount.
     pub guard: Option<PathBuf>,
 }
 
@@ -54,6 +56,7 @@ impl Default for MountOptions {
             source: "ozone".to_owned(),
             read_only: false,
             sync: false,
+            relatime: false,
             noexec: false,
             nosuid: true,
             nodev: true,
@@ -71,13 +74,12 @@ impl Default for MountOptions {
 }
 
 impl MountOptions {
-    /// How long a call to the OM is repeated.
+    /// Returns how long a call to the OM is retried.
     pub fn om_deadline(&self) -> Duration {
         self.soft.unwrap_or(FOREVER)
     }
 
-    /// Takes a list of options as `-o` has it, separated by commas. What only mount(8), fstab(5) or
-    /// systemd act on is passed over.
+    /// Applies a comma-separated list of options. Ignores those meant for mount(8), fstab(5) or systemd.
     pub fn apply(&mut self, list: &str) -> Result<(), MountError> {
         list.split(',')
             .map(str::trim)
@@ -94,6 +96,8 @@ impl MountOptions {
             ("rw", None) => self.read_only = false,
             ("sync", None) => self.sync = true,
             ("async", None) => self.sync = false,
+            ("relatime" | "atime", None) => self.relatime = true,
+            ("noatime" | "norelatime", None) => self.relatime = false,
             ("exec", None) => self.noexec = false,
             ("noexec", None) => self.noexec = true,
             ("suid", None) => self.nosuid = false,
@@ -115,11 +119,11 @@ impl MountOptions {
             ("read_ahead_mb", Some(value)) => self.read_ahead = mebibytes(option, value)?,
             ("verify", Some("always")) => self.verify_always = true,
             ("verify", Some("once")) => self.verify_always = false,
-            (name, _) if passed_over(name) => {}
+            (name, _) if is_ignored(name) => {}
             _ => {
                 return Err(MountError::Option {
                     option: option.to_owned(),
-                    expected: KNOWN,
+                    expected: SUPPORTED_OPTIONS,
                 });
             }
         }
@@ -127,15 +131,16 @@ impl MountOptions {
     }
 }
 
-/// Longer than any mount lives, and short enough to be added to any time.
+/// Effectively infinite, but small enough to add to a time without overflow.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-const KNOWN: &str = "ro, rw, sync, async, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
+/// The mount options, as listed in errors and help texts.
+pub const SUPPORTED_OPTIONS: &str = "ro, rw, sync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
                      hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, dirty_mb=N, read_ahead_mb=N, verify=always or verify=once";
 
-/// Options for others than the filesystem, and those that every mount of this kind has.
-fn passed_over(name: &str) -> bool {
-    const NAMES: [&str; 16] = [
+/// Whether the option is meant for another tool, or is always in effect.
+fn is_ignored(name: &str) -> bool {
+    const NAMES: [&str; 12] = [
         "defaults",
         "auto",
         "noauto",
@@ -145,10 +150,6 @@ fn passed_over(name: &str) -> bool {
         "owner",
         "_netdev",
         "nofail",
-        "atime",
-        "noatime",
-        "relatime",
-        "norelatime",
         "nodiratime",
         "default_permissions",
         "comment",
@@ -159,7 +160,7 @@ fn passed_over(name: &str) -> bool {
 fn number<T: std::str::FromStr>(option: &str, value: &str) -> Result<T, MountError> {
     value.parse().map_err(|_| MountError::Option {
         option: option.to_owned(),
-        expected: "a whole number behind '='",
+        expected: "a whole number after '='",
     })
 }
 
@@ -167,7 +168,7 @@ fn at_least_one(option: &str, value: &str) -> Result<usize, MountError> {
     match number(option, value)? {
         0 => Err(MountError::Option {
             option: option.to_owned(),
-            expected: "1 or more behind '='",
+            expected: "1 or more after '='",
         }),
         number => Ok(number),
     }
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_of_mount_are_understood() {
+    fn mount_options_are_parsed() {
         let options = parsed("ro,noexec,nosuid,nodev,nonempty,allow_other");
         assert!(options.read_only && options.noexec && options.nosuid && options.nodev);
         assert!(options.nonempty && options.allow_other);
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_and_devices_of_the_mount_give_no_rights_unless_that_is_wanted() {
+    fn nosuid_and_nodev_are_the_default() {
         for list in ["", "defaults", "suid,dev,nosuid,nodev"] {
             let options = parsed(list);
             assert!(options.nosuid && options.nodev, "{list}");
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_others_is_passed_over() {
+    fn options_for_other_tools_are_ignored() {
         assert_eq!(
             parsed("defaults,_netdev,nofail,x-systemd.automount,noatime"),
             MountOptions::default()

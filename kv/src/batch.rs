@@ -1,38 +1,27 @@
-//! Changes that take effect together.
+//! Atomic write batches.
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
     /// Sets a row.
     Put {
-        /// The table.
         table: &'static str,
-        /// The key.
         key: Vec<u8>,
-        /// Its new value.
         value: Vec<u8>,
     },
-    /// Removes a row, if it is there.
-    Delete {
-        /// The table.
-        table: &'static str,
-        /// The key.
-        key: Vec<u8>,
-    },
-    /// Removes all rows from `low` on and before `high`.
+    /// Removes a row if it exists.
+    Delete { table: &'static str, key: Vec<u8> },
+    /// Removes the rows in `[low, high)`.
     DeleteRange {
-        /// The table.
         table: &'static str,
-        /// First key removed.
         low: Vec<u8>,
-        /// First key kept.
         high: Vec<u8>,
     },
 }
 
-/// Something that takes changes.
+/// A receiver of changes: a batch or an overlay.
 pub trait WriteTarget {
-    /// Takes one change; later ones win.
+    /// Records a change. Later changes override earlier ones.
     fn change(&mut self, op: Op);
 
     /// Sets a row.
@@ -40,41 +29,38 @@ pub trait WriteTarget {
         self.change(Op::Put { table, key, value });
     }
 
-    /// Removes a row, if it is there.
+    /// Removes a row if it exists.
     fn delete(&mut self, table: &'static str, key: Vec<u8>) {
         self.change(Op::Delete { table, key });
     }
 
-    /// Removes all rows from `low` on and before `high`. Cheap to write however many there are; many
-    /// overlapping ranges make reads slow.
+    /// Removes the rows in `[low, high)`. The write is cheap for any number of rows, but many overlapping range
+    /// tombstones slow down reads.
     fn delete_range(&mut self, table: &'static str, low: Vec<u8>, high: Vec<u8>) {
         self.change(Op::DeleteRange { table, low, high });
     }
 }
 
-/// Changes in order, written as a whole or not at all.
+/// An ordered list of changes that is written atomically.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
     ops: Vec<Op>,
 }
 
 impl Batch {
-    /// No changes yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The changes, in order.
     pub fn ops(&self) -> &[Op] {
         &self.ops
     }
 
-    /// Whether nothing changes.
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
 
-    /// Adds the changes of `other` after its own.
+    /// Appends the changes of `other`.
     pub fn append(&mut self, other: Batch) {
         self.ops.extend(other.ops);
     }

@@ -1,12 +1,12 @@
-//! The door from async code to code that blocks.
+//! Runs blocking code from async code.
 
-/// Blocking work that gave no answer.
+/// A blocking task did not complete.
 #[derive(Debug, thiserror::Error)]
 pub enum BlockingError {
-    /// It panicked; the message is in the log.
+    /// The task panicked; the message is in the log.
     #[error("blocking work panicked")]
     Panicked,
-    /// The runtime shut down before it ran.
+    /// The runtime shut down before the task ran.
     #[error("blocking work was cancelled: the process is shutting down")]
     Cancelled,
 }
@@ -18,7 +18,7 @@ where
     T: Send + 'static,
 {
     match tokio::task::spawn_blocking(work).await {
-        Ok(answer) => Ok(answer),
+        Ok(output) => Ok(output),
         Err(error) if error.is_panic() => Err(BlockingError::Panicked),
         Err(_) => Err(BlockingError::Cancelled),
     }
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn answers_come_back_and_panics_are_errors() {
+    async fn results_are_returned_and_panics_are_errors() {
         assert_eq!(blocking(|| 7).await.unwrap(), 7);
         let panicked = blocking(|| assert_eq!(1, 2, "on purpose")).await;
         assert!(matches!(panicked, Err(BlockingError::Panicked)));

@@ -1,24 +1,22 @@
-//! How keys and values are laid out in bytes.
+//! Encoding of keys and values.
 //!
-//! Keys keep their order: numbers are big-endian, text is UTF-8. Values are protobuf messages, so
-//! that fields can be added without rewriting rows; [`Raw`] is for values that are bytes.
+//! Key encodings preserve order: numbers are big-endian, text is UTF-8. Values are protobuf messages, so that fields
+//! can be added without rewriting rows; [`Raw`] stores plain bytes.
 
 use ozone_common::ids::{
     ContainerId, DatanodeId, LocalId, ObjectId, PipelineId, SessionId, TransactionIndex,
 };
 
-/// Bytes that are no key or value of their table.
+/// A key or value that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: {reason}")]
 pub struct CodecError {
     /// `key` or `value`.
     pub what: &'static str,
-    /// What is wrong.
     pub reason: String,
 }
 
 impl CodecError {
-    /// A bad key.
     pub fn key(reason: impl ToString) -> Self {
         Self {
             what: "key",
@@ -26,7 +24,6 @@ impl CodecError {
         }
     }
 
-    /// A bad value.
     pub fn value(reason: impl ToString) -> Self {
         Self {
             what: "value",
@@ -35,12 +32,11 @@ impl CodecError {
     }
 }
 
-/// Something that can be looked up: a key type, or a borrowed form of one.
+/// A key type or its borrowed form.
 pub trait EncodeKey {
     /// Appends the key's bytes.
     fn encode_to(&self, out: &mut Vec<u8>);
 
-    /// The key's bytes.
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(32);
         self.encode_to(&mut out);
@@ -48,18 +44,15 @@ pub trait EncodeKey {
     }
 }
 
-/// A key type. Order of bytes is order of keys.
+/// A key type. Encoded keys must sort in the same order as the keys.
 pub trait KeyCodec: EncodeKey + Sized {
-    /// The key that `bytes` stand for.
     fn decode(bytes: &[u8]) -> Result<Self, CodecError>;
 }
 
 /// A value type.
 pub trait ValueCodec: Sized {
-    /// The value's bytes.
     fn encode(&self) -> Vec<u8>;
 
-    /// The value that `bytes` stand for.
     fn decode(bytes: &[u8]) -> Result<Self, CodecError>;
 }
 
@@ -73,7 +66,7 @@ impl<M: prost::Message + Default> ValueCodec for M {
     }
 }
 
-/// Bytes as they are.
+/// A value stored without encoding.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Raw(pub Vec<u8>);
 

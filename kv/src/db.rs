@@ -26,7 +26,7 @@ pub struct Db {
     rocks: Rocks,
     path: PathBuf,
     tables: Vec<&'static str>,
-    /// Tables asked for that a read-only database does not have: they read as empty.
+    /// Requested tables that a read-only database lacks. They read as empty.
     absent: BTreeSet<&'static str>,
     options: DbOptions,
     cut: Option<String>,
@@ -39,11 +39,11 @@ impl fmt::Debug for Db {
 }
 
 impl Db {
-    /// Opens the database in `path` for reading and writing; makes it, and tables that it lacks.
+    /// Opens the database in `path` for reading and writing. Creates the database and any missing tables.
     pub fn open(path: &Path, tables: &[TableSpec], options: DbOptions) -> Result<Self, KvError> {
         let created = std::fs::create_dir_all(path);
         created.map_err(|source| KvError::Io {
-            doing: "create directory",
+            action: "create directory",
             path: path.to_owned(),
             source,
         })?;
@@ -73,14 +73,14 @@ impl Db {
         })
     }
 
-    /// What was wrong with its write-ahead log, of which nothing was read from there on. A power cut leaves such an end,
-    /// of writes that were not synced; damage may have taken others.
-    pub fn cut(&self) -> Option<&str> {
+    /// Returns the error at which WAL recovery stopped, if any. All later records were dropped. After a power cut these
+    /// are only unsynced writes; after corruption they may include synced ones.
+    pub fn wal_recovery_error(&self) -> Option<&str> {
         self.cut.as_deref()
     }
 
-    /// Opens a checkpoint, or a database that nobody writes, for reading alone. Tables that it
-    /// lacks, because it is older than they are, read as empty.
+    /// Opens a checkpoint, or a database without a writer, read-only. Tables introduced after its creation read as
+    /// empty.
     pub fn open_read_only(
         path: &Path,
         tables: &[TableSpec],
@@ -103,19 +103,16 @@ impl Db {
         })
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Names of its tables.
     pub fn tables(&self) -> impl Iterator<Item = &'static str> + '_ {
         self.tables.iter().copied()
     }
 
-    /// Applies all of `batch` at once. With `sync` it is durable when this returns; without, once a
-    /// later sync or flush returns. A database without WAL has to flush for a sync: leave that to
-    /// whoever flushes.
+    /// Applies `batch` atomically. With `sync` it is durable on return; otherwise after a later sync or flush. Without
+    /// a WAL, `sync` forces a flush, so prefer periodic calls to [`flush`](Self::flush).
     pub fn write(&self, batch: &Batch, sync: bool) -> Result<(), KvError> {
         let mut rocks_batch = WriteBatch::default();
         for op in batch.ops() {
@@ -132,7 +129,7 @@ impl Db {
         Ok(())
     }
 
-    /// Makes everything written so far durable, all tables at one moment.
+    /// Flushes all tables, which makes all earlier writes durable.
     pub fn flush(&self) -> Result<(), KvError> {
         let mut families = vec![self.family("default")?];
         for table in &self.tables {
@@ -145,8 +142,7 @@ impl Db {
         flushed.map_err(|source| self.fail("flush", source))
     }
 
-    /// The value of `key` as a crash right now would leave it in a database without WAL: what was
-    /// flushed, whatever has been written since.
+    /// Returns the flushed value of `key`, which a database without a WAL would have after a crash.
     #[cfg(test)]
     pub(crate) fn get_flushed(
         &self,
@@ -159,21 +155,21 @@ impl Db {
         found.map_err(|source| self.fail("read", source))
     }
 
-    /// Makes a copy in `dir` (which must not exist) of everything written so far, durable, by hard
-    /// links to files that never change: cheap, whatever the size, when little has to be flushed.
+    /// Creates a durable checkpoint of all earlier writes in `dir`, which must not exist. It hard-links immutable
+    /// files, so the cost depends on the amount of unflushed data, not on the database size.
     pub fn checkpoint(&self, dir: &Path) -> Result<(), KvError> {
-        let made = Checkpoint::new(&self.rocks).and_then(|c| c.create_checkpoint(dir));
-        made.map_err(|source| engine("make checkpoint", dir, source))?;
+        let created = Checkpoint::new(&self.rocks).and_then(|c| c.create_checkpoint(dir));
+        created.map_err(|source| engine("create checkpoint", dir, source))?;
         let parent = dir.parent().unwrap_or(Path::new("."));
         let synced = File::open(parent).and_then(|parent| parent.sync_all());
         synced.map_err(|source| KvError::Io {
-            doing: "sync directory",
+            action: "sync directory",
             path: parent.to_owned(),
             source,
         })
     }
 
-    /// A view that stays as the database is now. Cheap, but not free: one serves many reads.
+    /// Returns a point-in-time view. Cheap but not free: reuse it for many reads.
     pub fn snapshot(&self) -> Snapshot<'_> {
         Snapshot {
             db: self,
@@ -182,8 +178,7 @@ impl Db {
         }
     }
 
-    /// As [`snapshot`](Self::snapshot), of what is in memory alone: no read waits for the disk, and what is not there
-    /// is [`KvError::NotInMemory`].
+    /// Like [`snapshot`](Self::snapshot), but never reads from disk. A cache miss fails with [`KvError::NotInMemory`].
     pub fn snapshot_in_memory(&self) -> Snapshot<'_> {
         Snapshot {
             in_memory: true,
@@ -191,7 +186,7 @@ impl Db {
         }
     }
 
-    /// Bytes that a flush would write, roughly.
+    /// Returns the approximate size of all memtables in bytes.
     pub fn unflushed(&self) -> Result<u64, KvError> {
         let bytes = |table| self.property(table, rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES);
         self.tables().map(bytes).sum()
@@ -227,8 +222,8 @@ impl Db {
         })
     }
 
-    fn fail(&self, doing: &'static str, source: rocksdb::Error) -> KvError {
-        engine(doing, &self.path, source)
+    fn fail(&self, action: &'static str, source: rocksdb::Error) -> KvError {
+        engine(action, &self.path, source)
     }
 
     fn scan_with(
@@ -267,7 +262,6 @@ impl Db {
     }
 }
 
-/// Which way a scan goes, and how far.
 struct Direction {
     reverse: bool,
     limit: usize,
@@ -314,7 +308,7 @@ impl ReadView for Db {
     }
 }
 
-/// A view of a database at one moment.
+/// A point-in-time view of a database.
 pub struct Snapshot<'a> {
     db: &'a Db,
     rocks: SnapshotWithThreadMode<'a, Rocks>,
@@ -322,6 +316,29 @@ pub struct Snapshot<'a> {
 }
 
 impl Snapshot<'_> {
+    /// Calls `visit` with every key and value of `table`, in key order. Copies no row, and does not fill the block cache.
+    pub fn for_each(
+        &self,
+        table: &'static str,
+        mut visit: impl FnMut(&[u8], &[u8]),
+    ) -> Result<(), KvError> {
+        if self.db.absent.contains(table) {
+            return Ok(());
+        }
+        let mut options = self.options();
+        options.fill_cache(false);
+        let family = self.db.family(table)?;
+        let mut iterator = self.db.rocks.raw_iterator_cf_opt(family, options);
+        iterator.seek_to_first();
+        while let Some((key, value)) = iterator.item() {
+            visit(key, value);
+            iterator.next();
+        }
+        iterator
+            .status()
+            .map_err(|source| self.db.fail("scan", source))
+    }
+
     fn options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
         options.set_snapshot(&self.rocks);
@@ -367,12 +384,12 @@ fn descriptors(tables: &[TableSpec], options: &DbOptions) -> Vec<ColumnFamilyDes
         .collect()
 }
 
-fn engine(doing: &'static str, path: &Path, source: rocksdb::Error) -> KvError {
+fn engine(action: &'static str, path: &Path, source: rocksdb::Error) -> KvError {
     if source.kind() == rocksdb::ErrorKind::Incomplete {
         return KvError::NotInMemory;
     }
     KvError::Engine {
-        doing,
+        action,
         path: path.to_owned(),
         source,
     }

@@ -1,4 +1,4 @@
-//! What can go wrong with a database.
+//! Database errors.
 
 use std::path::PathBuf;
 
@@ -7,54 +7,40 @@ use crate::codec::CodecError;
 /// A failed database operation.
 #[derive(Debug, thiserror::Error)]
 pub enum KvError {
-    /// RocksDB refused or failed.
-    #[error("cannot {doing} {}: {source}", path.display())]
+    /// RocksDB returned an error.
+    #[error("cannot {action} {}: {source}", path.display())]
     Engine {
-        /// What was tried.
-        doing: &'static str,
-        /// The database.
+        action: &'static str,
         path: PathBuf,
-        /// RocksDB's words.
         source: rocksdb::Error,
     },
-    /// Another process has the database open, or this one a second time.
+    /// The database is already open, in this process or another.
     #[error(
-        "{} is in use by {}: stop that one, or configure another directory for this one",
+        "{} is in use by {}: stop that process or configure another directory",
         path.display(), holder.map_or("this process".to_owned(), |id| format!("process {id}"))
     )]
     InUse {
-        /// The database.
         path: PathBuf,
-        /// The process; none if it is this one.
+        /// Pid of the lock holder; `None` for this process.
         holder: Option<i32>,
     },
-    /// A file operation beside RocksDB failed.
-    #[error("cannot {doing} {}: {source}", path.display())]
+    /// A file operation outside RocksDB failed.
+    #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried.
-        doing: &'static str,
-        /// The path.
+        action: &'static str,
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
     /// A table that the database was not opened with.
     #[error("no table {table} in {}", path.display())]
-    UnknownTable {
-        /// The table.
-        table: String,
-        /// The database.
-        path: PathBuf,
-    },
-    /// The row is not in memory, where alone it was looked for.
+    UnknownTable { table: String, path: PathBuf },
+    /// A memory-only read missed the cache.
     #[error("not in memory")]
     NotInMemory,
-    /// A row that is not what its table holds.
+    /// A row cannot be decoded.
     #[error("table {table} has a bad row: {source}")]
     Codec {
-        /// The table.
         table: &'static str,
-        /// What is wrong with the row.
         source: CodecError,
     },
 }

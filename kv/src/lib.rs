@@ -1,9 +1,8 @@
-//! Ordered tables on disk: the only crate that knows RocksDB.
+//! Ordered tables on disk. Only this crate depends on RocksDB.
 //!
-//! A [`Db`] is a set of named tables (column families). Rows are read through a [`ReadView`]: the
-//! live database, a [`Snapshot`] of it, a checkpoint opened read-only, or an [`Overlay`] that shows
-//! changes before they are written. They are changed by a [`Batch`], which takes effect as a whole
-//! or not at all. [`Table`] puts types on keys and values.
+//! A [`Db`] is a set of named tables (column families). Rows are read through a [`ReadView`]: the live database, a
+//! [`Snapshot`] of it, a checkpoint opened read-only, or an [`Overlay`] that shows changes before they are written. A
+//! [`Batch`] changes rows atomically. [`Table`] adds key and value types.
 //!
 //! All functions block; async code goes through [`blocking`].
 

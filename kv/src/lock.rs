@@ -1,4 +1,4 @@
-//! Who holds a database that cannot be opened for its lock.
+//! Identifies the process that holds a database's lock.
 
 use std::fs::File;
 use std::path::Path;
@@ -8,16 +8,16 @@ use nix::libc;
 
 use crate::error::KvError;
 
-/// RocksDB has no code for a lock that is taken, only these words.
-const TAKEN: &str = "lock file";
-/// And these when it was this process that took it.
-const OURS: &str = "lock hold by current process";
+/// RocksDB has no error code for a lock conflict, only this message text.
+const LOCK_CONFLICT: &str = "lock file";
+/// The message text if this process holds the lock.
+const LOCKED_BY_SELF: &str = "lock hold by current process";
 
-/// The refusal that names the holder, where `error` says that the lock is taken.
+/// Returns [`KvError::InUse`] if `error` is a lock conflict.
 pub(crate) fn holder(path: &Path, error: &rocksdb::Error) -> Option<KvError> {
     let text = error.as_ref();
-    // To open and close the file would give up this process's own lock.
-    let holder = match (text.contains(OURS), text.contains(TAKEN)) {
+    // If this process holds the POSIX lock, opening and closing the file would release it.
+    let holder = match (text.contains(LOCKED_BY_SELF), text.contains(LOCK_CONFLICT)) {
         (true, _) => None,
         (false, true) => Some(owner(&path.join("LOCK"))?),
         (false, false) => return None,
@@ -28,7 +28,7 @@ pub(crate) fn holder(path: &Path, error: &rocksdb::Error) -> Option<KvError> {
     })
 }
 
-/// The process that has a file locked against writers.
+/// Returns the pid of a process that holds a lock on `file`.
 fn owner(file: &Path) -> Option<i32> {
     let file = File::options().write(true).open(file).ok()?;
     let mut lock = libc::flock {

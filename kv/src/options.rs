@@ -1,35 +1,33 @@
-//! How databases are laid out in memory and on disk.
+//! RocksDB options and tuning.
 
 use std::fmt;
 
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Options};
 
-/// Smallest piece of memory that a table takes: many tables share a small budget.
+/// Memtable allocation unit in bytes. Small, because many tables share a small budget.
 const ARENA_BLOCK: usize = 64 << 10;
 /// Write-ahead log size at which memtables are flushed.
 const MAX_WAL: u64 = 128 << 20;
-/// Bytes of one piece of an index or a filter.
+/// Size of an index or filter partition in bytes.
 const METADATA_BLOCK: usize = 4 << 10;
 /// Bits per key of a bloom filter: one false positive in a hundred.
 const BLOOM_BITS: f64 = 10.0;
 
-/// How a table is used.
+/// The access pattern of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TableKind {
     /// Point lookups and ordered scans.
     #[default]
     Lookup,
-    /// Rows that are written, read in order and deleted: what was deleted is compacted away soon,
-    /// so that scans do not wade through it.
+    /// Rows are written, read in order and deleted. Tombstones trigger compaction early, which keeps scans fast.
     Queue,
 }
 
 /// One table of a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TableSpec {
-    /// Its name on disk.
+    /// Name of the column family.
     pub name: &'static str,
-    /// How it is used.
     pub kind: TableKind,
 }
 
@@ -56,7 +54,7 @@ impl TableSpec {
 pub struct BlockCache(Cache);
 
 impl BlockCache {
-    /// A cache of this many bytes.
+    /// Creates an LRU cache with a capacity of `bytes`.
     pub fn new(bytes: usize) -> Self {
         Self(Cache::new_lru_cache(bytes))
     }
@@ -76,14 +74,12 @@ impl fmt::Debug for BlockCache {
 /// Options of a database.
 #[derive(Debug, Clone)]
 pub struct DbOptions {
-    /// Whether writes go to RocksDB's own log. Without it they survive a crash only once flushed,
-    /// and flushes are atomic over all tables: for state whose log is elsewhere.
+    /// Whether to use RocksDB's write-ahead log. Without it, only flushed writes survive a crash, and flushes are
+    /// atomic across tables. Disable it for state that has its own log.
     pub wal: bool,
-    /// Bytes that unflushed writes of all tables may take together.
+    /// Memtable budget of all tables together, in bytes.
     pub memtable_total: usize,
-    /// The block cache.
     pub cache: BlockCache,
-    /// Most files open at a time.
     pub max_open_files: i32,
     /// Threads for flushes and compactions.
     pub background_jobs: i32,
@@ -102,7 +98,7 @@ impl Default for DbOptions {
 }
 
 impl DbOptions {
-    /// For a state machine, whose log is the Raft log.
+    /// Returns options for a state machine, which uses the Raft log as its WAL.
     pub fn without_wal() -> Self {
         Self {
             wal: false,
@@ -133,7 +129,7 @@ impl DbOptions {
         blocks.set_block_size(16 << 10);
         blocks.set_cache_index_and_filter_blocks(true);
         blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-        // A lookup reads the pieces of index and filter that it needs, not those of a whole file.
+        // With partitioned indexes and filters, a lookup reads only the partitions that it needs.
         blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         blocks.set_partition_filters(true);
         blocks.set_metadata_block_size(METADATA_BLOCK);
@@ -152,7 +148,7 @@ impl DbOptions {
     }
 }
 
-/// New data is not compressed: it is rewritten soon.
+/// Levels 0 and 1 are uncompressed, because compaction rewrites them soon.
 fn compression() -> [DBCompressionType; 7] {
     let mut levels = [DBCompressionType::Lz4; 7];
     levels[..2].fill(DBCompressionType::None);

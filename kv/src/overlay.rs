@@ -1,8 +1,7 @@
-//! Changes seen before they are written.
+//! Read-your-writes for uncommitted changes.
 //!
-//! Operations that are applied together must see one another's effects, yet reach the database as
-//! one batch. An [`Overlay`] collects their changes over a view and answers reads, scans included,
-//! as if they were written.
+//! Operations that are applied together must see each other's effects, but reach the database as one batch. An
+//! [`Overlay`] buffers their changes on top of a view, and merges them into reads and scans.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,25 +11,24 @@ use crate::error::KvError;
 use crate::range::{KeyRange, key_after};
 use crate::view::{ReadView, Row};
 
-/// Changes over a view. Overlays stack: one over another can be thrown away, or its batch given
-/// to the one below.
+/// Buffered changes on top of a view. Overlays nest: an upper overlay can be discarded, or applied to the lower one as
+/// a batch.
 #[derive(Debug)]
 pub struct Overlay<V> {
     base: V,
-    tables: BTreeMap<&'static str, Pending>,
+    tables: BTreeMap<&'static str, TableChanges>,
 }
 
 /// Changes of one table.
 #[derive(Debug, Default)]
-struct Pending {
-    /// New values; none for deleted rows.
+struct TableChanges {
+    /// New values; `None` is a tombstone.
     rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// Ranges of the base that are gone, by their first key; they do not overlap.
-    gone: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Deleted ranges of the base, as a map from start to end. They neither overlap nor touch.
+    deleted: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl<V: ReadView> Overlay<V> {
-    /// No changes yet over `base`.
     pub fn new(base: V) -> Self {
         Self {
             base,
@@ -38,26 +36,28 @@ impl<V: ReadView> Overlay<V> {
         }
     }
 
-    /// What lies below.
     pub fn base(&self) -> &V {
         &self.base
     }
 
-    /// Whether nothing changes.
     pub fn is_empty(&self) -> bool {
         self.tables.is_empty()
     }
 
-    /// Takes all changes of a batch.
+    /// Adds all changes of `batch`.
     pub fn apply(&mut self, batch: Batch) {
         batch.into_iter().for_each(|op| self.change(op));
     }
 
-    /// All changes as one batch: each row at most once, after the ranges that are gone.
+    /// Converts the changes to a batch. For each table, range deletions come first, then each changed row once.
     pub fn into_batch(self) -> Batch {
         let mut batch = Batch::new();
         for (table, pending) in self.tables {
-            for (low, high) in pending.gone {
+            debug_assert!(
+                pending.deleted.iter().is_sorted_by(|a, b| a.1 < b.0),
+                "deleted ranges must not overlap or touch"
+            );
+            for (low, high) in pending.deleted {
                 batch.delete_range(table, low, high);
             }
             for (key, value) in pending.rows {
@@ -98,7 +98,7 @@ impl<V: ReadView> ReadView for Overlay<V> {
         };
         match pending.rows.get(key) {
             Some(value) => Ok(value.clone()),
-            None if pending.gap_around(key).is_some() => Ok(None),
+            None if pending.deleted_range_at(key).is_some() => Ok(None),
             None => self.base.get(table, key),
         }
     }
@@ -116,25 +116,29 @@ impl<V: ReadView> ReadView for Overlay<V> {
         let mut rows = Vec::new();
         let mut rest = range.clone();
         while rows.len() < limit && !rest.is_empty() {
-            // One page of the base, without what is gone; then the changes of the same stretch.
+            // Read a page of the base, then merge in the changes for the key range that the page covers.
             let wanted = limit - rows.len();
-            let seen = pending.skip_gone(&rest, reverse);
+            let seen = pending.skip_deleted(&rest, reverse);
             let page = self.base.scan_range(table, &seen, reverse, wanted)?;
-            let (stretch, after) = match page.last() {
-                Some((last, _)) if page.len() == wanted => cut(&rest, last, reverse),
+            let (covered, after) = match page.last() {
+                Some((last, _)) if page.len() == wanted => split_after(&rest, last, reverse),
                 _ => (rest, None),
             };
-            pending.merge(page, &stretch, reverse, &mut rows);
+            pending.merge(page, &covered, (reverse, wanted), &mut rows);
             let Some(after) = after else { break };
             rest = after;
         }
+        debug_assert!(
+            rows.is_sorted_by(|a, b| if reverse { a.0 > b.0 } else { a.0 < b.0 }),
+            "a scan must return each key once, in order"
+        );
         rows.truncate(limit);
         Ok(rows)
     }
 }
 
-/// Splits a range after `last`: what a page that ended there covers, and what is left.
-fn cut(range: &KeyRange, last: &[u8], reverse: bool) -> (KeyRange, Option<KeyRange>) {
+/// Splits `range` into the part covered by a page that ends at `last`, and the remainder.
+fn split_after(range: &KeyRange, last: &[u8], reverse: bool) -> (KeyRange, Option<KeyRange>) {
     let after = key_after(last);
     let covered = range.clone();
     let left = range.clone();
@@ -144,8 +148,8 @@ fn cut(range: &KeyRange, last: &[u8], reverse: bool) -> (KeyRange, Option<KeyRan
     }
 }
 
-impl Pending {
-    /// Forgets changes from `low` on and before `high`, and hides the base there.
+impl TableChanges {
+    /// Drops the changes in `[low, high)` and hides the base's rows in that range.
     fn remove(&mut self, mut low: Vec<u8>, mut high: Vec<u8>) {
         if low >= high {
             return;
@@ -156,29 +160,29 @@ impl Pending {
             self.rows.remove(&key);
         }
         // Join ranges that touch or overlap this one.
-        while let Some((first, end)) = self.gone.range(..=high.clone()).next_back() {
+        while let Some((first, end)) = self.deleted.range(..=high.clone()).next_back() {
             if *end < low {
                 break;
             }
             let (first, end) = (first.clone(), end.clone());
-            self.gone.remove(&first);
+            self.deleted.remove(&first);
             low = low.min(first);
             high = high.max(end);
         }
-        self.gone.insert(low, high);
+        self.deleted.insert(low, high);
     }
 
-    /// The range that is gone and holds `key`.
-    fn gap_around(&self, key: &[u8]) -> Option<(&[u8], &[u8])> {
+    /// Returns the deleted range that contains `key`.
+    fn deleted_range_at(&self, key: &[u8]) -> Option<(&[u8], &[u8])> {
         let upto = (Bound::Unbounded, Bound::Included(key));
-        let (low, high) = self.gone.range::<[u8], _>(upto).next_back()?;
+        let (low, high) = self.deleted.range::<[u8], _>(upto).next_back()?;
         (key < high.as_slice()).then_some((low.as_slice(), high.as_slice()))
     }
 
-    /// `range` without what is gone at the end where a scan starts.
-    fn skip_gone(&self, range: &KeyRange, reverse: bool) -> KeyRange {
+    /// Shrinks `range` to skip a deleted range at the point where the scan starts.
+    fn skip_deleted(&self, range: &KeyRange, reverse: bool) -> KeyRange {
         if !reverse {
-            return match self.gap_around(&range.low) {
+            return match self.deleted_range_at(&range.low) {
                 Some((_, high)) => range.clone().from(high),
                 None => range.clone(),
             };
@@ -188,7 +192,7 @@ impl Pending {
             None => Bound::Unbounded,
         };
         let last = self
-            .gone
+            .deleted
             .range::<[u8], _>((Bound::Unbounded, upto))
             .next_back();
         match (last, &range.high) {
@@ -197,20 +201,33 @@ impl Pending {
         }
     }
 
-    /// Appends the rows of `page` that still stand and the new rows of `stretch`, in order.
-    fn merge(&self, page: Vec<Row>, stretch: &KeyRange, reverse: bool, out: &mut Vec<Row>) {
-        let stands =
-            |row: &Row| !self.rows.contains_key(&row.0) && self.gap_around(&row.0).is_none();
+    /// Appends the unchanged rows of `page` and the new rows of `covered`, in order. Copies at most `wanted` new rows,
+    /// so that a short scan does not pay for all changes to the table.
+    fn merge(
+        &self,
+        page: Vec<Row>,
+        covered: &KeyRange,
+        (reverse, wanted): (bool, usize),
+        out: &mut Vec<Row>,
+    ) {
+        let unchanged =
+            |row: &Row| !self.rows.contains_key(&row.0) && self.deleted_range_at(&row.0).is_none();
         let start = out.len();
-        out.extend(page.into_iter().filter(stands));
-        if !stretch.is_empty() {
-            let low = Bound::Included(stretch.low.as_slice());
-            let high = stretch
+        out.extend(page.into_iter().filter(unchanged));
+        if !covered.is_empty() {
+            let low = Bound::Included(covered.low.as_slice());
+            let high = covered
                 .high
                 .as_deref()
                 .map_or(Bound::Unbounded, Bound::Excluded);
             let changed = self.rows.range::<[u8], _>((low, high));
-            out.extend(changed.filter_map(|(key, value)| Some((key.clone(), value.clone()?))));
+            let new = changed.filter_map(|(key, value)| {
+                value.as_ref().map(|value| (key.clone(), value.clone()))
+            });
+            match reverse {
+                true => out.extend(new.rev().take(wanted)),
+                false => out.extend(new.take(wanted)),
+            }
         }
         out[start..].sort_unstable_by(|a, b| a.0.cmp(&b.0));
         if reverse {
@@ -228,7 +245,7 @@ mod tests {
 
     const T: &str = "t";
 
-    /// Rows in memory: what every view must agree with.
+    /// An in-memory reference model.
     #[derive(Clone, Default)]
     struct Model(BTreeMap<Vec<u8>, Vec<u8>>);
 
@@ -342,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thrown_away_overlay_changes_nothing() {
+    fn a_discarded_overlay_changes_nothing() {
         let base = Model::default();
         let mut overlay = Overlay::new(&base);
         let mut attempt = Overlay::new(&overlay);

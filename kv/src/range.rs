@@ -1,11 +1,10 @@
 //! Ranges of keys.
 
-/// Keys from `low` on and before `high`.
+/// The half-open key range `[low, high)`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyRange {
-    /// First key that belongs to the range.
     pub low: Vec<u8>,
-    /// First key that no longer does; none for the end of the table.
+    /// `None` for the end of the table.
     pub high: Option<Vec<u8>>,
 }
 
@@ -15,7 +14,7 @@ impl KeyRange {
         Self::default()
     }
 
-    /// Keys from `low` on and before `high`.
+    /// The range `[low, high)`.
     pub fn between(low: impl Into<Vec<u8>>, high: impl Into<Vec<u8>>) -> Self {
         Self {
             low: low.into(),
@@ -31,7 +30,7 @@ impl KeyRange {
         }
     }
 
-    /// Without the keys before `key`.
+    /// Restricts the range to keys at or after `key`.
     pub fn from(mut self, key: &[u8]) -> Self {
         if key > self.low.as_slice() {
             self.low = key.to_vec();
@@ -39,7 +38,7 @@ impl KeyRange {
         self
     }
 
-    /// Without `key` and those after it.
+    /// Restricts the range to keys before `key`.
     pub fn before(mut self, key: &[u8]) -> Self {
         if self.high.as_deref().is_none_or(|high| key < high) {
             self.high = Some(key.to_vec());
@@ -47,18 +46,16 @@ impl KeyRange {
         self
     }
 
-    /// Whether no key can be in the range.
     pub fn is_empty(&self) -> bool {
         self.high.as_ref().is_some_and(|high| *high <= self.low)
     }
 
-    /// Whether `key` is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= self.low.as_slice() && self.high.as_deref().is_none_or(|high| key < high)
     }
 }
 
-/// The first key after all that start with `prefix`; none if there can be no such key.
+/// Returns the smallest key greater than all keys with `prefix`, or `None` if there is no such key.
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != 0xff)?;
     let mut end = prefix[..=last].to_vec();
@@ -66,7 +63,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-/// The first key after `key`.
+/// Returns the immediate successor of `key`.
 pub fn key_after(key: &[u8]) -> Vec<u8> {
     let mut after = Vec::with_capacity(key.len() + 1);
     after.extend_from_slice(key);

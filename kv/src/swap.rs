@@ -1,9 +1,7 @@
-//! Putting another database in the place of one: what a replica does that was sent a copy of the
-//! state.
+//! Crash-safe replacement of a database, used to install a Raft snapshot.
 //!
-//! Whatever moment a crash chooses, [`finish_swap`] leaves one database under the name, the old or
-//! the new one, whole. The old database is closed before a swap, and the name is opened only after
-//! `finish_swap`.
+//! After a crash at any point, [`finish_swap`] leaves either the complete old or the complete new database at the path.
+//! Close the old database before a swap, and call `finish_swap` before opening the path.
 
 use std::ffi::OsString;
 use std::io;
@@ -13,31 +11,29 @@ use ozone_common::disk::Disk;
 
 use crate::error::KvError;
 
-/// Ending of the name that the old database has until the new one is in its place.
+/// Suffix of the old database's directory during a swap.
 const OLD_SUFFIX: &str = ".replaced";
 
-/// Gives the database `copy`, which is durable and on the same disk, the name `path`, and removes the
-/// one that had it.
+/// Moves the database `copy` to `path` and removes the old one. `copy` must be durable and on the same filesystem.
 pub fn swap_in(disk: &dyn Disk, path: &Path, copy: &Path) -> Result<(), KvError> {
     let old = old_name(path);
-    // Each is durable before the next: a disk may keep the later of two changes and lose the first.
+    // Each rename is fsynced before the next step, because a disk may persist changes out of order.
     rename(disk, path, &old)?;
     rename(disk, copy, path)?;
     remove(disk, &old)
 }
 
-/// Brings a swap that a crash cut short to an end: the old database counts until the new one has its
-/// name.
+/// Recovers from an interrupted swap: rolls back unless the new database is already at `path`.
 pub fn finish_swap(disk: &dyn Disk, path: &Path) -> Result<(), KvError> {
     let old = old_name(path);
-    let exists = |path: &Path| disk.exists(path).map_err(failed("look for", path));
+    let exists = |path: &Path| disk.exists(path).map_err(failed("stat", path));
     if !exists(&old)? {
         return Ok(());
     }
     if !exists(path)? {
         return rename(disk, &old, path);
     }
-    // A process that was killed may have left the new name to the system's memory alone.
+    // A killed process may not have fsynced the rename.
     sync_parent(disk, path)?;
     remove(disk, &old)
 }
@@ -62,10 +58,10 @@ fn sync_parent(disk: &dyn Disk, path: &Path) -> Result<(), KvError> {
     disk.sync_dir(parent).map_err(failed("fsync", parent))
 }
 
-fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KvError {
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KvError {
     let path = path.to_owned();
     move |source| KvError::Io {
-        doing,
+        action,
         path,
         source,
     }
@@ -78,7 +74,7 @@ mod tests {
     use std::fs;
     use std::sync::Arc;
 
-    use ozone_common::disk::{Cut, FaultyDisk, RealDisk};
+    use ozone_common::disk::{FaultyDisk, PowerCut, RealDisk};
 
     use super::*;
 
@@ -89,7 +85,7 @@ mod tests {
         }
     }
 
-    /// The database under the name, which has to be whole and the only one.
+    /// Returns the database's content, and asserts that it is complete and has no leftovers beside it.
     fn content(dir: &Path) -> String {
         let names: Vec<_> = fs::read_dir(dir)
             .unwrap()
@@ -105,9 +101,9 @@ mod tests {
         one
     }
 
-    /// Swaps until the power goes off or the process is killed after some changes; what is there after
-    /// the next start, and whether the swap had come to its end.
-    fn cut_short(changes: u64, end: impl Fn(&FaultyDisk)) -> (String, bool) {
+    /// Interrupts a swap after `changes` disk operations. Returns the content after recovery, and whether the swap had
+    /// completed.
+    fn interrupted_swap(changes: u64, end: impl Fn(&FaultyDisk)) -> (String, bool) {
         let dir = tempfile::tempdir().unwrap();
         let (path, copy) = (dir.path().join("a.db"), dir.path().join("received/a.db"));
         make(&path, "old");
@@ -116,29 +112,31 @@ mod tests {
         disk.power_off_after(changes);
         let done = swap_in(&*disk, &path, &copy).is_ok();
         end(&disk);
-        // The next start may be cut short as well.
+        // Recovery may be interrupted too.
         disk.power_off_after(changes % 3);
         let _ = finish_swap(&*disk, &path);
         end(&disk);
         finish_swap(&*disk, &path).unwrap();
-        // What a start has found stays found.
+        // The recovered state must be durable.
         let found = content(dir.path());
-        disk.crash(Cut::Clean).unwrap();
+        disk.crash(PowerCut::Clean).unwrap();
         finish_swap(&*disk, &path).unwrap();
         assert_eq!(content(dir.path()), found);
         (found, done)
     }
 
     #[test]
-    fn a_swap_cut_short_anywhere_leaves_the_old_or_the_new_database() {
+    fn an_interrupted_swap_leaves_the_old_or_the_new_database() {
         let mut seen = Vec::new();
         for changes in 0..8 {
             for seed in 0..20 {
-                let crash = |disk: &FaultyDisk| disk.crash(Cut::Random(seed)).unwrap();
-                seen.push(cut_short(changes, crash));
+                let crash = |disk: &FaultyDisk| disk.crash(PowerCut::Random(seed)).unwrap();
+                seen.push(interrupted_swap(changes, crash));
             }
-            seen.push(cut_short(changes, |disk| disk.crash(Cut::Clean).unwrap()));
-            seen.push(cut_short(changes, FaultyDisk::kill));
+            seen.push(interrupted_swap(changes, |disk| {
+                disk.crash(PowerCut::Clean).unwrap()
+            }));
+            seen.push(interrupted_swap(changes, FaultyDisk::kill));
         }
         let expected = |(found, done): &(String, bool)| found == "new" || !done && found == "old";
         assert!(seen.iter().all(expected), "{seen:?}");

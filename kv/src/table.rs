@@ -1,4 +1,4 @@
-//! Tables with types.
+//! Typed tables.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -11,7 +11,7 @@ use crate::options::TableSpec;
 use crate::range::KeyRange;
 use crate::view::{ReadView, Row};
 
-/// A table by name, with the types of its keys and values. Costs nothing to hold or copy.
+/// A table's name with its key and value types. Cheap to copy.
 pub struct Table<K, V> {
     spec: TableSpec,
     types: PhantomData<fn() -> (K, V)>,
@@ -49,19 +49,17 @@ impl<K, V> Table<K, V> {
         }
     }
 
-    /// Its name.
     pub const fn name(&self) -> &'static str {
         self.spec.name
     }
 
-    /// What [`crate::Db::open`] has to know of it.
+    /// Returns the specification to pass to [`crate::Db::open`].
     pub const fn spec(&self) -> TableSpec {
         self.spec
     }
 }
 
 impl<K: KeyCodec, V: ValueCodec> Table<K, V> {
-    /// The value of `key`.
     pub fn get<Q>(&self, view: &(impl ReadView + ?Sized), key: &Q) -> Result<Option<V>, KvError>
     where
         K: Borrow<Q>,
@@ -71,7 +69,6 @@ impl<K: KeyCodec, V: ValueCodec> Table<K, V> {
         value.map(|bytes| self.decode_value(&bytes)).transpose()
     }
 
-    /// Whether `key` is there.
     pub fn contains<Q>(&self, view: &(impl ReadView + ?Sized), key: &Q) -> Result<bool, KvError>
     where
         K: Borrow<Q>,
@@ -80,7 +77,7 @@ impl<K: KeyCodec, V: ValueCodec> Table<K, V> {
         Ok(view.get(self.name(), &key.encode())?.is_some())
     }
 
-    /// The values of several keys, in their order.
+    /// Returns the values of `keys`, in the same order.
     pub fn multi_get(
         &self,
         view: &(impl ReadView + ?Sized),
@@ -95,7 +92,7 @@ impl<K: KeyCodec, V: ValueCodec> Table<K, V> {
             .collect()
     }
 
-    /// Up to `limit` rows whose encoded keys start with `prefix`, from the encoded key `from` on.
+    /// Returns up to `limit` rows whose encoded keys start with `prefix`, beginning at the encoded key `from`.
     pub fn scan(
         &self,
         view: &(impl ReadView + ?Sized),
@@ -106,7 +103,7 @@ impl<K: KeyCodec, V: ValueCodec> Table<K, V> {
         self.decode_rows(view.scan(self.name(), prefix, from, limit)?)
     }
 
-    /// Up to `limit` rows of `range`, from the last down when `reverse`.
+    /// Returns up to `limit` rows of `range`, in descending order if `reverse`.
     pub fn scan_range(
         &self,
         view: &(impl ReadView + ?Sized),
@@ -126,7 +123,7 @@ impl<K: KeyCodec, V: ValueCodec> Table<K, V> {
         target.put(self.name(), key.encode(), value.encode());
     }
 
-    /// Removes a row, if it is there.
+    /// Removes a row if it exists.
     pub fn delete<Q>(&self, target: &mut (impl WriteTarget + ?Sized), key: &Q)
     where
         K: Borrow<Q>,

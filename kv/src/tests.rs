@@ -1,4 +1,4 @@
-//! What a database promises, on a real disk.
+//! Tests of the database's guarantees on a real disk.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -25,8 +25,8 @@ fn set(db: &Db, key: &str, value: &str, sync: bool) {
     db.write(&batch, sync).unwrap();
 }
 
-/// What a killed process leaves of a database: its files as they are at one moment. Copying takes
-/// longer than a moment, so it is done again until no flush or compaction came in between.
+/// Copies the files of an open database as a kill would leave them. Retries until no flush or compaction ran during the
+/// copy.
 fn kill_and_copy(from: &Path, to: &Path) {
     loop {
         let before = listing(from);
@@ -43,7 +43,7 @@ fn kill_and_copy(from: &Path, to: &Path) {
     }
 }
 
-/// Names and lengths of the files in a directory, but for RocksDB's own log.
+/// Returns the names and sizes of the files in `dir`, except RocksDB's info log.
 fn listing(dir: &Path) -> BTreeMap<String, u64> {
     let entries = fs::read_dir(dir).unwrap().filter_map(Result::ok);
     let files = entries.filter_map(|entry| {
@@ -55,7 +55,7 @@ fn listing(dir: &Path) -> BTreeMap<String, u64> {
 }
 
 #[test]
-fn what_was_written_is_there_after_reopening() {
+fn writes_survive_reopening() {
     let dir = tempfile::tempdir().unwrap();
     for options in [DbOptions::default(), DbOptions::without_wal()] {
         let path = dir.path().join(options.wal.to_string());
@@ -70,7 +70,7 @@ fn what_was_written_is_there_after_reopening() {
 }
 
 #[test]
-fn a_batch_takes_effect_as_a_whole_in_order() {
+fn a_batch_applies_all_changes_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path(), DbOptions::default());
     for key in ["a", "b", "c", "d"] {
@@ -98,32 +98,35 @@ fn a_database_that_was_never_closed_opens_with_all_its_writes() {
 }
 
 #[test]
-fn damage_in_its_own_log_ends_that_there_and_is_told() {
+fn wal_corruption_ends_recovery_and_is_reported() {
     let dir = tempfile::tempdir().unwrap();
-    let (live, damaged) = (dir.path().join("live"), dir.path().join("damaged"));
+    let (live, corrupted) = (dir.path().join("live"), dir.path().join("damaged"));
     let db = open(&live, DbOptions::default());
-    assert_eq!(db.cut(), None);
+    assert_eq!(db.wal_recovery_error(), None);
     set(&db, "a", "before", true);
     set(&db, "b", &"at".repeat(5000), true);
     set(&db, "c", "behind", true);
-    kill_and_copy(&live, &damaged);
-    let (log, length) = listing(&damaged)
+    kill_and_copy(&live, &corrupted);
+    let (log, length) = listing(&corrupted)
         .into_iter()
         .find(|(name, _)| name.ends_with(".log"))
         .unwrap();
-    let mut bytes = fs::read(damaged.join(&log)).unwrap();
+    let mut bytes = fs::read(corrupted.join(&log)).unwrap();
     bytes[usize::try_from(length).unwrap() / 2] ^= 1;
-    fs::write(damaged.join(&log), bytes).unwrap();
-    let after = open(&damaged, DbOptions::default());
-    assert!(after.cut().is_some());
+    fs::write(corrupted.join(&log), bytes).unwrap();
+    let after = open(&corrupted, DbOptions::default());
+    assert!(after.wal_recovery_error().is_some());
     assert_eq!(NAMES.get(&after, "a").unwrap().as_deref(), Some("before"));
     assert!(!NAMES.contains(&after, "c").unwrap());
     drop(after);
-    assert_eq!(open(&damaged, DbOptions::default()).cut(), None);
+    assert_eq!(
+        open(&corrupted, DbOptions::default()).wal_recovery_error(),
+        None
+    );
 }
 
 #[test]
-fn without_wal_a_kill_takes_what_came_after_the_last_flush_and_nothing_else() {
+fn without_wal_a_kill_loses_only_unflushed_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (live, cut) = (dir.path().join("live"), dir.path().join("cut"));
     let db = open(&live, DbOptions::without_wal());
@@ -146,7 +149,7 @@ fn without_wal_a_kill_takes_what_came_after_the_last_flush_and_nothing_else() {
 }
 
 #[test]
-fn without_wal_memtables_that_fill_up_are_flushed_for_all_tables_at_one_moment() {
+fn without_wal_automatic_flushes_are_atomic_across_tables() {
     let dir = tempfile::tempdir().unwrap();
     let (live, cut) = (dir.path().join("live"), dir.path().join("cut"));
     let options = DbOptions {
@@ -189,7 +192,7 @@ fn a_synced_write_without_wal_is_durable_too() {
 }
 
 #[test]
-fn a_checkpoint_holds_everything_shares_files_and_stays_as_it_is() {
+fn a_checkpoint_is_complete_hard_linked_and_immutable() {
     let dir = tempfile::tempdir().unwrap();
     let (live, copy) = (dir.path().join("live"), dir.path().join("copy"));
     let db = open(&live, DbOptions::without_wal());
@@ -280,7 +283,7 @@ fn an_overlay_over_a_database_becomes_one_batch() {
 }
 
 #[test]
-fn a_snapshot_does_not_move() {
+fn a_snapshot_ignores_later_writes() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path(), DbOptions::default());
     set(&db, "a", "before", false);
@@ -295,7 +298,7 @@ fn a_snapshot_does_not_move() {
 }
 
 #[test]
-fn a_read_of_what_is_in_memory_alone_never_goes_to_the_disk() {
+fn memory_only_reads_never_touch_the_disk() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path(), DbOptions::default());
     set(&db, "a", "1", true);
@@ -320,7 +323,7 @@ fn a_read_of_what_is_in_memory_alone_never_goes_to_the_disk() {
 }
 
 #[test]
-fn many_values_come_in_the_order_of_their_keys() {
+fn multi_get_preserves_the_order_of_keys() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path(), DbOptions::default());
     set_name(&db, "a");
@@ -331,7 +334,7 @@ fn many_values_come_in_the_order_of_their_keys() {
 }
 
 #[test]
-fn one_process_writes_and_mistakes_are_named() {
+fn lock_conflicts_unknown_tables_and_bad_rows_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path(), DbOptions::default());
     let second = Db::open(dir.path(), &[NAMES.spec()], DbOptions::default());

@@ -1,4 +1,4 @@
-//! Reading rows, wherever they are.
+//! The read interface of databases, snapshots and overlays.
 
 use std::sync::Arc;
 
@@ -8,13 +8,12 @@ use crate::range::{KeyRange, key_after};
 /// Key and value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// Something that rows can be read from, all of one moment or of the present.
+/// A source of rows: the live database or a point-in-time view.
 pub trait ReadView: Send + Sync {
-    /// The value of `key`.
     fn get(&self, table: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, KvError>;
 
-    /// Up to `limit` rows of `range` in order of key, or from the last down when `reverse`. Fewer
-    /// than `limit` mean that there are no more.
+    /// Returns up to `limit` rows of `range` in key order, descending if `reverse`. Fewer than `limit` rows means that
+    /// the range is exhausted.
     fn scan_range(
         &self,
         table: &'static str,
@@ -23,7 +22,7 @@ pub trait ReadView: Send + Sync {
         limit: usize,
     ) -> Result<Vec<Row>, KvError>;
 
-    /// The values of several keys, in their order.
+    /// Returns the values of `keys`, in the same order.
     fn multi_get(
         &self,
         table: &'static str,
@@ -32,8 +31,8 @@ pub trait ReadView: Send + Sync {
         keys.iter().map(|key| self.get(table, key)).collect()
     }
 
-    /// Up to `limit` rows whose keys start with `prefix`, from the key `from` on (an empty `from`
-    /// starts at the first), in order.
+    /// Returns up to `limit` rows with `prefix` in key order, beginning at `from`. An empty `from` begins at the first
+    /// row.
     fn scan(
         &self,
         table: &'static str,
@@ -44,7 +43,7 @@ pub trait ReadView: Send + Sync {
         self.scan_range(table, &KeyRange::prefix(prefix).from(from), false, limit)
     }
 
-    /// The row with the greatest key that starts with `prefix` and is not above `at`.
+    /// Returns the row with the greatest key that starts with `prefix` and is at most `at`.
     fn last_at_or_below(
         &self,
         table: &'static str,

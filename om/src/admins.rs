@@ -1,21 +1,21 @@
-//! Who may act for others where it matters while everybody may do everything else: secrets of S3, and snapshots of
-//! buckets.
+//! Authorization of requests. The OM has no ACLs yet: only S3 secrets, bucket snapshots and administrative requests are
+//! restricted.
 
 use ozone_common::caller::Caller;
 use ozone_common::config::Config;
-use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
 
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::namespace;
+use crate::operation::Access;
 
-/// The key that lists administrators of everything.
-const OZONE: &str = "ozone.administrators";
-/// The key that lists those of S3 alone.
-const S3: &str = "ozone.s3.administrators";
+/// Config key that lists the cluster administrators.
+const ADMINS_KEY: &str = "ozone.administrators";
+/// Config key that lists the S3 administrators.
+const S3_ADMINS_KEY: &str = "ozone.s3.administrators";
 
-/// The administrators: root, the user of the OM's process, and whom the configuration names.
+/// The administrators: root, the user of the OM process, and the configured users.
 #[derive(Debug, Default)]
 pub struct Admins {
     ozone: Vec<String>,
@@ -23,49 +23,42 @@ pub struct Admins {
 }
 
 impl Admins {
-    /// As the configuration says.
     pub fn from_config(config: &Config) -> Self {
         let listed = |key| -> Vec<String> {
             let names = config.get(key).into_iter().flat_map(|list| list.split(','));
             let names = names.map(|name| name.trim().to_owned());
             names.filter(|name| !name.is_empty()).collect()
         };
-        let mut ozone = listed(OZONE);
+        let mut ozone = listed(ADMINS_KEY);
         ozone.push("root".to_owned());
         ozone.push(Caller::of_process().user);
-        let s3 = listed(S3);
+        let s3 = listed(S3_ADMINS_KEY);
         Self { ozone, s3 }
     }
 
-    /// Whether the user may do everything.
-    pub(crate) fn has(&self, user: &str) -> bool {
+    /// Returns whether the user is a cluster administrator.
+    pub(crate) fn is_admin(&self, user: &str) -> bool {
         self.ozone.iter().any(|name| name == user)
     }
 
-    /// Whether the user may manage the secrets of others.
-    fn has_for_s3(&self, user: &str) -> bool {
-        self.has(user) || self.s3.iter().any(|name| name == user)
+    /// Returns whether the user may manage the S3 secrets of other users.
+    fn is_s3_admin(&self, user: &str) -> bool {
+        self.is_admin(user) || self.s3.iter().any(|name| name == user)
     }
 
-    /// Refuses who asks for a secret that is another's.
-    pub fn check(&self, request: &OmRequest, body: &Body) -> Result<()> {
-        let whose = match body {
-            Body::GetS3SecretRequest(r) => Some(&r.kerberos_id),
-            Body::SetS3SecretRequest(r) => Some(&r.access_id),
-            Body::RevokeS3SecretRequest(r) => Some(&r.kerberos_id),
-            Body::LookupS3Secret(_) => None,
-            _ => return Ok(()),
-        };
-        let user = user_of(request);
-        if whose.is_some_and(|whose| whose == user) || self.has_for_s3(user) {
+    /// Refuses access to another user's secret. `owner` is `None` for the secrets of all users.
+    fn check_secret(&self, user: &str, owner: Option<&str>) -> Result<()> {
+        if owner.is_some_and(|owner| owner == user) || self.is_s3_admin(user) {
             return Ok(());
         }
-        let message = match whose {
-            Some(whose) => format!(
-                "Requested accessId '{whose}' doesn't belong to current user '{user}', nor does current user \
+        let message = match owner {
+            Some(owner) => format!(
+                "Requested accessId '{owner}' doesn't belong to current user '{user}', nor does current user \
                  have Ozone or S3 administrator privilege"
             ),
-            None => format!("User '{user}' is not an S3 administrator ({OZONE}, {S3})"),
+            None => {
+                format!("User '{user}' is not an S3 administrator ({ADMINS_KEY}, {S3_ADMINS_KEY})")
+            }
         };
         Err(OmError::refused(Status::PermissionDenied, message))
     }
@@ -76,28 +69,63 @@ fn user_of(request: &OmRequest) -> &str {
     user.map_or("", |user| user.user_name())
 }
 
-/// Refuses who changes the snapshots of a bucket that is another's.
-pub async fn check_snapshots(request: &OmRequest, body: &Body, leader: &Leader) -> Result<()> {
-    let (verb, volume, bucket) = match body {
-        Body::CreateSnapshotRequest(r) => ("create", r.volume_name(), r.bucket_name()),
-        Body::DeleteSnapshotRequest(r) => ("delete", r.volume_name(), r.bucket_name()),
-        Body::RenameSnapshotRequest(r) => ("rename", r.volume_name(), r.bucket_name()),
-        _ => return Ok(()),
-    };
+/// Refuses with `PERMISSION_DENIED` unless the request's user has the right `access`.
+pub(crate) async fn authorize(
+    request: &OmRequest,
+    access: Access<'_>,
+    leader: &Leader,
+) -> Result<()> {
     let user = user_of(request);
-    if leader.admins.has(user) {
+    match access {
+        Access::Authenticated
+        | Access::Read
+        | Access::List
+        | Access::Create
+        | Access::Write
+        | Access::Delete => Ok(()),
+        Access::BucketOwner {
+            volume,
+            bucket,
+            action,
+        } => check_bucket_owner(user, (volume, bucket), action, leader).await,
+        Access::SecretOwner(owner) => leader.admins.check_secret(user, Some(owner)),
+        Access::S3Admin => leader.admins.check_secret(user, None),
+        Access::Admin if leader.admins.is_admin(user) => Ok(()),
+        Access::Admin => {
+            let message = format!("user '{user}' is not an administrator: see {ADMINS_KEY}");
+            Err(OmError::refused(Status::PermissionDenied, message))
+        }
+        Access::Internal => Err(internal_only()),
+    }
+}
+
+/// The refusal of a client's request for [`Access::Internal`].
+pub(crate) fn internal_only() -> OmError {
+    OmError::refused(
+        Status::PermissionDenied,
+        "this request type is internal to the OM",
+    )
+}
+
+async fn check_bucket_owner(
+    user: &str,
+    (volume, bucket): (&str, &str),
+    action: &str,
+    leader: &Leader,
+) -> Result<()> {
+    if leader.admins.is_admin(user) {
         return Ok(());
     }
-    let place = (volume.to_owned(), bucket.to_owned());
+    let names = (volume.to_owned(), bucket.to_owned());
     let row = leader
-        .read(move |rows| namespace::bucket(rows, &place.0, &place.1))
+        .read(move |rows| namespace::bucket(rows, &names.0, &names.1))
         .await?;
     if row.owner == user {
         return Ok(());
     }
     let message = format!(
-        "Only bucket owners and Ozone admins can {verb} snapshots: {volume}/{bucket} is of user '{}', and \
-         '{user}' is not in {OZONE}",
+        "Only bucket owners and Ozone admins can {action}: {volume}/{bucket} is owned by user '{}', and \
+         '{user}' is not in {ADMINS_KEY}",
         row.owner
     );
     Err(OmError::refused(Status::PermissionDenied, message))
@@ -106,34 +134,29 @@ pub async fn check_snapshots(request: &OmRequest, body: &Body, leader: &Leader) 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use ozone_proto::om::om_request::Body;
     use ozone_proto::om::*;
 
     use super::*;
+    use crate::operation::Operation;
 
     #[test]
-    fn a_secret_is_for_its_owner_and_for_administrators() {
+    fn only_the_owner_and_administrators_access_a_secret() {
         let config = Config::from_pairs([("ozone.s3.administrators", "gandalf, elrond")]).unwrap();
         let admins = Admins::from_config(&config);
         let get = Body::GetS3SecretRequest(GetS3SecretRequest {
             kerberos_id: "bilbo".to_owned(),
             ..Default::default()
         });
-        let look = Body::LookupS3Secret(LookupS3SecretRequest {
+        let lookup = Body::LookupS3Secret(LookupS3SecretRequest {
             access_id: "bilbo".to_owned(),
         });
-        let check = |user: &str, body| {
-            let user_info = Some(UserInfo {
-                user_name: Some(user.to_owned()),
-                ..Default::default()
-            });
-            let request = OmRequest {
-                user_info,
-                ..Default::default()
-            };
-            admins.check(&request, body).is_ok()
-        };
-        assert!(check("bilbo", &get) && check("elrond", &get) && check("root", &get));
-        assert!(!check("frodo", &get) && !check("", &get));
-        assert!(check("gandalf", &look) && !check("bilbo", &look));
+        assert_eq!(get.access(), Access::SecretOwner("bilbo"));
+        assert_eq!(lookup.access(), Access::S3Admin);
+        let (own, any) = (Some("bilbo"), None);
+        let check = |user: &str, owner| admins.check_secret(user, owner).is_ok();
+        assert!(check("bilbo", own) && check("elrond", own) && check("root", own));
+        assert!(!check("frodo", own) && !check("", own));
+        assert!(check("gandalf", any) && !check("bilbo", any));
     }
 }

@@ -1,8 +1,9 @@
-//! What an operation works with while it is applied.
+//! The context in which an operation is applied.
 //!
-//! Apply is pure: it sees the rows, the command's index, and what the leader decided before the
-//! command entered the log. It has no clock, no randomness and no network to reach for.
+//! Apply is deterministic. Its only inputs are the rows, the log index and the values that the leader stored in the
+//! command. It has no access to a clock, random numbers or the network.
 
+use std::cell::Cell;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -15,97 +16,102 @@ use ozone_proto::om::Status;
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
-use crate::namespace::{self, Found, Level, ROW_VERSION, Slot, layout};
+use crate::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, layout};
+use crate::retry_cache::ClientId;
 use crate::rows::{Row, Rows};
-use crate::snapshots::change_log::{self, Changed};
+use crate::snapshots::change_log::{self, ChangeLogEntry};
 use crate::tables::{self, Table};
 
-/// Who asks, as far as rules of apply need it.
+/// The index of a trial apply, above that of every real command.
+pub(crate) const TRIAL_INDEX: u64 = 1 << 62;
+
+/// The identity of the caller, as recorded in the command.
 #[derive(Debug, Clone, Default)]
-pub struct Asker {
-    /// User name.
+pub struct Caller {
     pub user: String,
-    /// POSIX user id.
     pub uid: u32,
-    /// POSIX group id.
     pub gid: u32,
-    /// POSIX supplementary group ids.
     pub gids: Vec<u32>,
-    /// Whether the caller speaks for itself alone: see [`crate::rights`].
+    /// Whether the caller is unprivileged and may not act for other users; see [`crate::rights`].
     pub ordinary: bool,
 }
 
 /// The rows that a batch of commands has changed so far.
-pub type Batched = Overlay<Arc<Db>>;
+pub type BatchOverlay = Overlay<Arc<Db>>;
 
-/// What a command of the log gives to the operations in it.
+/// The inputs that all operations of one log command share.
 #[derive(Debug, Clone, Default)]
-pub struct Given {
+pub struct CommandContext {
     /// Log index.
     pub index: u64,
     /// The leader's clock when it accepted the command, ns since the epoch.
     pub time_ns: u64,
-    /// The leader's default for data of which neither request nor bucket say how it is kept.
+    /// The leader's default, used if neither the request nor the bucket sets a replication.
     pub default_replication: Option<Replication>,
-    /// Who asks.
-    pub asker: Asker,
-    /// The session in whose name it is asked, 0 for none.
+    /// Rows of file maps that the operations of the command have scanned so far.
+    pub scanned_rows: Cell<usize>,
+    pub caller: Caller,
+    /// The calling client; `None` for the OM's own commands.
+    pub client: Option<ClientId>,
+    /// The caller's session, or 0.
     pub session: u64,
+    /// Skips hole punching, so that the cost of a trial apply does not depend on the size of the holes.
+    pub skip_holes: bool,
 }
 
-impl Given {
+impl CommandContext {
     /// Log time, milliseconds since the epoch.
     pub fn time_ms(&self) -> i64 {
         i64::try_from(self.time_ns / 1_000_000).unwrap_or(i64::MAX)
     }
 
-    /// Applies one operation: its effects enter `rows`, or none of them when it fails. Returns with its
-    /// answer what sessions may have cached and is no longer so.
+    /// Applies one operation atomically: `rows` is unchanged if it fails. Returns the reply and the cache
+    /// invalidations.
     pub fn apply<T>(
         &self,
-        rows: &mut Batched,
+        rows: &mut BatchOverlay,
         operation: impl FnOnce(&mut Apply<'_>) -> Result<T>,
     ) -> Result<(T, Vec<Change>)> {
         let mut apply = Apply {
             rows: Overlay::new(&*rows),
             index: self.index,
             time_ns: self.time_ns,
-            given: self,
+            command: self,
             inline_values: 0,
-            kept: HashSet::new(),
-            removed: self.index,
+            reachable_dirs: HashSet::new(),
+            removal_index: self.index,
             changes: Vec::new(),
             changed: Vec::new(),
         };
-        let answer = operation(&mut apply)?;
+        let response = operation(&mut apply)?;
         change_log::write(&mut apply)?;
         let changes = apply.changes;
         rows.apply(apply.rows.into_batch());
-        Ok((answer, changes))
+        Ok((response, changes))
     }
 }
 
-/// The world of one operation that is being applied.
+/// The state of one operation during apply.
 pub struct Apply<'a> {
-    /// Rows as of this operation, over the effects of those before it. Thrown away if it fails.
-    pub rows: Overlay<&'a Batched>,
+    /// The operation's writes, layered over those of earlier operations. Discarded on failure.
+    pub rows: Overlay<&'a BatchOverlay>,
     /// Log index: the update id of every row that the operation writes.
     pub index: u64,
-    /// When the operation was made, ns since the epoch: what inodes are stamped with.
+    /// Timestamp for inodes, in ns since the epoch. A part of a batch carries its own.
     pub time_ns: u64,
-    /// The command that the operation is in, with time as the log has it.
-    pub given: &'a Given,
-    /// Inline values filed under the command's index so far: the number of the next.
+    /// The enclosing command, which holds the log time.
+    pub command: &'a CommandContext,
+    /// Number of inline values that the command has stored so far, and thus the number of the next value.
     pub inline_values: u64,
-    /// Directories that the command has found to be in the tree.
-    pub kept: HashSet<u64>,
-    /// Snapshots made after this command do not show what is removed: the command itself, or an earlier
-    /// one that removed the directory around it.
-    pub removed: u64,
-    /// What sessions may have cached and is no longer so.
+    /// Directories that the command has verified to be reachable from the bucket's root.
+    pub reachable_dirs: HashSet<u64>,
+    /// Log index at which removed inodes left the tree; later snapshots do not contain them. This is the command's own
+    /// index, except while it purges a directory that was deleted earlier.
+    pub removal_index: u64,
+    /// Invalidations for the caches of sessions.
     pub changes: Vec<Change>,
-    /// What snapshots may show otherwise, by bucket.
-    pub changed: Vec<(u64, Changed)>,
+    /// Entries for the snapshot change log, each with its bucket id.
+    pub changed: Vec<(u64, ChangeLogEntry)>,
 }
 
 impl Rows for Apply<'_> {
@@ -129,51 +135,64 @@ impl Rows for Apply<'_> {
 }
 
 impl Apply<'_> {
-    /// Log time, milliseconds since the epoch: what the OM's own deadlines count from.
+    /// Returns the log time in ms since the epoch. The OM's own deadlines count from it.
     pub fn time_ms(&self) -> i64 {
-        self.given.time_ms()
+        self.command.time_ms()
     }
 
-    /// Refuses what is [below a deleted directory](namespace::check_kept).
-    pub fn check_kept(&mut self, dir: &DirRef) -> Result<()> {
-        let mut kept = std::mem::take(&mut self.kept);
-        let checked = namespace::check_kept(self, dir, &mut kept);
-        self.kept = kept;
+    /// Returns whether this is a trial apply. A trial reads the database while commands change it, so invariants
+    /// that span several rows need not hold in its view.
+    pub fn is_trial(&self) -> bool {
+        self.index == TRIAL_INDEX
+    }
+
+    /// Returns `count + delta` for the counter `name`, and asserts that it does not go below zero.
+    pub fn adjust(&self, name: &str, count: u64, delta: i64) -> u64 {
+        debug_assert!(
+            self.is_trial() || delta >= 0 || count >= delta.unsigned_abs(),
+            "{name} underflows: {count} {delta:+}"
+        );
+        count.saturating_add_signed(delta)
+    }
+
+    /// Adds `delta` to the link count of an inode; see [`adjust`](Self::adjust).
+    pub fn adjust_nlink(&self, row: &mut InodeRow, delta: i32) {
+        let nlink = self.adjust("nlink", row.nlink.into(), delta.into());
+        row.nlink = u32::try_from(nlink).unwrap_or(u32::MAX);
+    }
+
+    /// Refuses a directory [below a deleted directory](namespace::check_reachable).
+    pub fn check_reachable(&mut self, dir: &DirRef) -> Result<()> {
+        let mut reachable_dirs = std::mem::take(&mut self.reachable_dirs);
+        let checked = namespace::check_reachable(self, dir, &mut reachable_dirs);
+        self.reachable_dirs = reachable_dirs;
         checked
     }
 
-    /// Writes a row.
     pub fn put(&mut self, table: Table, key: &[u8], row: &impl Message) {
         self.put_raw(table, key, row.encode_to_vec());
     }
 
-    /// Writes a value.
     pub fn put_raw(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
         self.rows.put(table.0, key.to_vec(), value);
     }
 
-    /// Deletes a row.
     pub fn delete(&mut self, table: Table, key: &[u8]) {
         self.rows.delete(table.0, key.to_vec());
     }
 
-    /// A new object id: from 2, never reused, below what marks object-store buckets.
+    /// Allocates an object id. Ids start at 2, are never reused, and stay below the `OBJECT_STORE` flag bit.
     pub fn next_id(&mut self) -> Result<u64> {
         self.next_ids(1)
     }
 
-    /// `count` new object ids; the first of them.
+    /// Allocates `count` consecutive object ids and returns the first. Fails with `NO_SPACE` if the ids are exhausted.
     pub fn next_ids(&mut self, count: u64) -> Result<u64> {
-        let next = match self.get_raw(tables::META, tables::NEXT_ID_KEY)? {
-            None => 2,
-            Some(bytes) => u64::from_be_bytes(
-                bytes
-                    .try_into()
-                    .map_err(|_| OmError::Storage("metaTable: bad id counter".into()))?,
-            ),
-        };
+        let next = first_unused_id(self)?;
         if next.saturating_add(count) > OBJECT_STORE {
-            let message = format!("{count} object ids: {next} and all below are used up");
+            let message = format!(
+                "cannot allocate {count} object ids from {next}: the id space is exhausted"
+            );
             return Err(OmError::refused(Status::NoSpace, message));
         }
         self.put_raw(
@@ -184,7 +203,7 @@ impl Apply<'_> {
         Ok(next)
     }
 
-    /// Notes that an inode's attributes or content have changed.
+    /// Records that an inode's attributes or content have changed.
     pub fn inode_changed(&mut self, object_id: u64) {
         self.changes.push(Change {
             object_id,
@@ -192,19 +211,19 @@ impl Apply<'_> {
         });
     }
 
-    /// Notes that an inode has lost its last name and is kept for sessions.
+    /// Records that an inode has lost its last name and become an orphan.
     pub fn inode_gone(&mut self, object_id: u64) {
         self.changes.push(Change {
             object_id,
-            gone: true,
+            unlinked: true,
             ..Default::default()
         });
     }
 
-    /// Notes that another inode, or none, is now under a name of `dir`.
+    /// Records that an entry of `dir` was added, replaced or removed.
     pub fn name_changed(&mut self, dir: &DirRef, name: &[u8]) {
         if let Level::Bucket { bucket, parent, .. } = namespace::level(dir) {
-            self.place_changed(bucket, parent, name);
+            self.log_entry_change(bucket, parent, name);
         }
         self.changes.push(Change {
             object_id: namespace::id_of(dir),
@@ -213,45 +232,45 @@ impl Apply<'_> {
         });
     }
 
-    /// Notes for snapshots that what is at a place of the bucket has changed. What is in a directory that
-    /// is gone is nowhere.
-    pub fn place_changed(&mut self, bucket: u64, directory: u64, name: &[u8]) {
-        if self.removed == self.index {
+    /// Records a changed entry for snapshot diffs. Ignores the entries of a directory that was deleted earlier.
+    pub fn log_entry_change(&mut self, bucket: u64, directory: u64, name: &[u8]) {
+        if self.removal_index == self.index {
             let name = name.to_vec();
             self.changed
-                .push((bucket, Changed::Name { directory, name }));
+                .push((bucket, ChangeLogEntry::Name { directory, name }));
         }
     }
 
-    /// Writes an inode's row back to where it was found, as a change of the inode.
+    /// Writes an inode's row to its slot, and records the change for leases and snapshot diffs.
     pub fn store(&mut self, slot: &Slot, row: &InodeRow) -> Result<()> {
         self.inode_changed(row.object_id);
         if let Slot::Key { dir, name } = slot {
-            self.place_changed(dir.bucket_id, dir.parent_id, name);
+            self.log_entry_change(dir.bucket_id, dir.parent_id, name);
         }
         if let Slot::Row { table, key } = slot {
             match *table {
                 tables::INODE => {
                     if let Some(bucket) = tables::bucket_of_id_key(key) {
-                        self.changed.push((bucket, Changed::Inode(row.object_id)));
+                        self.changed
+                            .push((bucket, ChangeLogEntry::Inode(row.object_id)));
                     }
                 }
                 _ => {
-                    if let Some(place) = tables::parse_child_key(key) {
-                        self.place_changed(place.bucket, place.parent, place.name);
+                    if let Some(location) = tables::parse_child_key(key) {
+                        self.log_entry_change(location.bucket, location.parent, location.name);
                     }
                 }
             }
         }
         let row = InodeRow {
             version: ROW_VERSION,
-            update_id: row.update_id.max(self.removed),
+            update_id: row.update_id.max(self.removal_index),
             ..row.clone()
         };
         self.store_unchanged(slot, row)
     }
 
-    /// As [`store`](Self::store), for what nobody can see to be a change.
+    /// Like [`store`](Self::store), but records no change.
     pub fn store_unchanged(&mut self, slot: &Slot, row: InodeRow) -> Result<()> {
         match slot {
             Slot::Root => self.put(tables::META, tables::ROOT_KEY, &row),
@@ -281,12 +300,10 @@ impl Apply<'_> {
         Ok(())
     }
 
-    /// Writes a volume's row.
     pub fn put_volume(&mut self, volume: &VolumeRow) {
         self.put(tables::VOLUME, &tables::volume_key(&volume.name), volume);
     }
 
-    /// Writes a bucket's row.
     pub fn put_bucket(&mut self, bucket: &BucketRow) {
         self.put(
             tables::BUCKET,
@@ -295,21 +312,21 @@ impl Apply<'_> {
         );
     }
 
-    /// A change among the names of `dir`: its times move, and `subdirectories` are added to its links.
-    /// The directory's row as it is now, for the answer.
+    /// Updates the times of `dir` after a change of its entries, and adds `subdirectories` to its link count. Returns
+    /// the new row.
     pub fn touch_directory(&mut self, dir: &DirRef, subdirectories: i32) -> Result<InodeRow> {
-        let Found { slot, mut row } = namespace::directory(self, dir)?;
+        let StoredInode { slot, mut row } = namespace::directory(self, dir)?;
         row.version = ROW_VERSION;
         row.update_id = self.index;
         row.mtime_ns = self.time_ns;
         row.ctime_ns = self.time_ns;
-        row.nlink = row.nlink.saturating_add_signed(subdirectories);
+        self.adjust_nlink(&mut row, subdirectories);
         self.inode_changed(row.object_id);
         self.store_unchanged(&slot, row.clone())?;
         Ok(row)
     }
 
-    /// Accounts for names and bytes that came into or left the bucket of `dir`.
+    /// Adds `names` and `bytes` to the usage counters of the bucket that contains `dir`.
     pub fn account(&mut self, dir: &DirRef, names: i64, bytes: i64) -> Result<()> {
         let Level::Bucket { volume, bucket, .. } = namespace::level(dir) else {
             return Ok(());
@@ -320,15 +337,25 @@ impl Apply<'_> {
         let Some(mut row) = namespace::bucket_by_id(self, volume, bucket)? else {
             return Ok(());
         };
-        row.used_namespace = row.used_namespace.saturating_add_signed(names);
+        row.used_namespace = self.adjust("used_namespace", row.used_namespace, names);
+        // Not asserted: copies share blocks, so clients can saturate this sum.
         row.used_bytes = row.used_bytes.saturating_add_signed(bytes);
         self.put_bucket(&row);
         Ok(())
     }
 }
 
-/// How a directory is told to a client that has just changed its names: without its place.
-pub fn placeless(row: InodeRow) -> Option<Inode> {
+/// Returns the object id that is allocated next.
+pub fn first_unused_id(rows: &impl Rows) -> Result<u64> {
+    let Some(bytes) = rows.get_raw(tables::META, tables::NEXT_ID_KEY)? else {
+        return Ok(2);
+    };
+    let id = bytes.try_into().map(u64::from_be_bytes);
+    id.map_err(|_| OmError::Storage("metaTable: bad id counter".into()))
+}
+
+/// Wraps the row of a parent directory for a reply. The location is omitted.
+pub fn without_location(row: InodeRow) -> Option<Inode> {
     Some(Inode {
         row: Some(row),
         ..Default::default()

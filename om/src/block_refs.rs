@@ -1,6 +1,8 @@
-//! Which blocks files refer to and sessions write to: `blockRefTable`, `openBlockTable`, and the
-//! queue of blocks that neither needs any more. References change in the batch that changes the map
-//! they come from, so a block is never freed under a file, and never kept without one.
+//! Reference counting of blocks: `blockRefTable` for files, `openBlockTable` for sessions, and the queue of freed
+//! blocks.
+//!
+//! Invariant: references change in the same atomic write as the extent map. A block is therefore never freed while a
+//! file uses it, and never leaked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,40 +10,40 @@ use ozone_proto::namespace::{BlockRefRow, Extent, FreedBlockRow, OpenBlockRow, e
 
 use crate::apply::Apply;
 use crate::error::Result;
+use crate::file_id::FileId;
 use crate::namespace::ROW_VERSION;
-use crate::ops::snapshot_reclaim::Span;
+use crate::ops::snapshot_reclaim::SnapshotSpan;
 use crate::rows::{Rows, decode};
 use crate::{snapshots, tables};
 
-/// A file that refers to blocks, as far as snapshots see it.
+/// A file that references blocks, and its visibility in snapshots.
 #[derive(Debug, Clone, Copy)]
-pub struct Holder {
-    /// Its bucket.
-    pub bucket: u64,
-    /// Snapshots made after this command do not show it.
+pub struct Referrer {
+    pub file: FileId,
+    /// Snapshots created after this log index do not contain the file.
     pub until: u64,
 }
 
-/// References read at a time.
+/// References per scan.
 const PAGE: usize = 256;
 
-/// By how much the references of one file change.
+/// The net change of one file's references.
 #[derive(Default)]
 pub(crate) struct RefChange {
-    /// (container, local) -> bytes. Into how many extents they are cut depends on where the map is kept.
+    /// (container, local id) -> bytes. Counts bytes because the number of extents depends on how the map is stored.
     blocks: BTreeMap<(u64, u64), i64>,
     inline_before: BTreeSet<u64>,
     inline_after: BTreeSet<u64>,
 }
 
 impl RefChange {
-    /// The file refers no more to these.
-    pub(crate) fn leaves(&mut self, map: &[Extent]) {
+    /// Subtracts the references of these extents.
+    pub(crate) fn remove(&mut self, map: &[Extent]) {
         self.count(map, -1);
     }
 
-    /// The file refers to these.
-    pub(crate) fn enters(&mut self, map: &[Extent]) {
+    /// Adds the references of these extents.
+    pub(crate) fn add(&mut self, map: &[Extent]) {
         self.count(map, 1);
     }
 
@@ -69,20 +71,21 @@ impl RefChange {
         }
     }
 
-    /// Puts the change into the tables.
-    pub(crate) fn write(self, apply: &mut Apply<'_>, holder: Holder, object: u64) -> Result<()> {
+    /// Updates the reference counts, and frees the blocks and inline values that are no longer used.
+    pub(crate) fn write(self, apply: &mut Apply<'_>, referrer: Referrer) -> Result<()> {
+        let FileId { bucket, object } = referrer.file;
         for id in self.inline_before.difference(&self.inline_after) {
-            apply.delete(tables::INLINE, &tables::number_key(&[object, *id]));
+            apply.delete(tables::INLINE, &referrer.file.key(*id));
         }
         for ((container, local), bytes) in self.blocks {
             if bytes == 0 {
                 continue;
             }
-            let key = tables::number_key(&[container, local, object]);
+            let key = tables::number_key(&[container, local, bucket, object]);
             let old: BlockRefRow = apply.get(tables::BLOCK_REF, &key)?.unwrap_or_default();
             let row = BlockRefRow {
                 version: ROW_VERSION,
-                bytes: old.bytes.saturating_add_signed(bytes),
+                bytes: apply.adjust("block reference count", old.bytes, bytes),
                 birth: match old.bytes {
                     0 => apply.index,
                     _ => old.birth,
@@ -93,9 +96,9 @@ impl RefChange {
                 continue;
             }
             apply.delete(tables::BLOCK_REF, &key);
-            match snapshots::newest_before(apply, holder.bucket, holder.until)? {
+            match snapshots::newest_before(apply, bucket, referrer.until)? {
                 Some(seen_by) if seen_by > old.birth => {
-                    let label = [holder.bucket, seen_by, old.birth, container, local, object];
+                    let label = [bucket, seen_by, old.birth, container, local, object];
                     leave_to_snapshots(apply, label, &old);
                 }
                 _ => free_if_unused(apply, container, local)?,
@@ -105,20 +108,23 @@ impl RefChange {
     }
 }
 
-/// The reference is only a snapshot's from now on, filed as [`tables::SNAPSHOT_BLOCK`] says.
+/// Records that only snapshots still hold the reference. `label` is its key in [`tables::SNAPSHOT_BLOCK`].
 fn leave_to_snapshots(apply: &mut Apply<'_>, label: [u64; 6], row: &BlockRefRow) {
     apply.put(tables::SNAPSHOT_BLOCK, &tables::number_key(&label), row);
     apply.put_raw(tables::BLOCK_REF, &snapshot_reference(label), Vec::new());
 }
 
-fn snapshot_reference([_, _, birth, container, local, object]: [u64; 6]) -> Vec<u8> {
-    tables::number_key(&[container, local, object, birth])
+fn snapshot_reference([bucket, _, birth, container, local, object]: [u64; 6]) -> Vec<u8> {
+    tables::number_key(&[container, local, bucket, object, birth])
 }
 
-/// Gives up at most `limit` references that a deleted snapshot saw and no other one does; how many
-/// there were.
-pub fn free_seen_by_none(apply: &mut Apply<'_>, span: &Span, limit: usize) -> Result<usize> {
-    let found = seen_by_none_but(apply, span, limit)?;
+/// Releases up to `limit` references that only a deleted snapshot holds, and returns their number.
+pub fn free_exclusive_references(
+    apply: &mut Apply<'_>,
+    span: &SnapshotSpan,
+    limit: usize,
+) -> Result<usize> {
+    let found = exclusive_references(apply, span, limit)?;
     for (label, _) in &found {
         apply.delete(tables::SNAPSHOT_BLOCK, &tables::number_key(label));
         apply.delete(tables::BLOCK_REF, &snapshot_reference(*label));
@@ -128,14 +134,14 @@ pub fn free_seen_by_none(apply: &mut Apply<'_>, span: &Span, limit: usize) -> Re
     Ok(found.len())
 }
 
-/// At most `limit` references that the snapshot at `span.index` sees and no other one does.
-pub fn seen_by_none_but(
+/// Returns up to `limit` references that only the snapshot at `span.index` holds.
+pub fn exclusive_references(
     rows: &impl Rows,
-    span: &Span,
+    span: &SnapshotSpan,
     limit: usize,
 ) -> Result<Vec<([u64; 6], BlockRefRow)>> {
     let prefix = tables::number_key(&[span.bucket]);
-    // Under each label, those that were born after the next older snapshot come last.
+    // The keys of each snapshot are sorted by birth, so skip the references that the next older snapshot holds too.
     let mut label = span.index;
     let mut after =
         tables::number_key(&[span.bucket, label, span.older, u64::MAX, u64::MAX, u64::MAX]);
@@ -184,12 +190,12 @@ fn free_if_unused(apply: &mut Apply<'_>, container: u64, local: u64) -> Result<(
     Ok(())
 }
 
-/// Key of a block that a session writes to, found by the block alone.
+/// Returns the key that indexes an open block regardless of its session.
 fn open_key(container: u64, local: u64) -> Vec<u8> {
     tables::number_key(&[0, container, local])
 }
 
-/// Notes that `session` writes to the block.
+/// Records that `session` writes to the block.
 pub fn open_block(apply: &mut Apply<'_>, session: u64, container: u64, local: u64) {
     let row = OpenBlockRow {
         version: ROW_VERSION,
@@ -204,7 +210,7 @@ pub fn open_block(apply: &mut Apply<'_>, session: u64, container: u64, local: u6
     );
 }
 
-/// The session writes no more to the block.
+/// Ends the session's hold on the block, and frees the block if it is unreferenced. Idempotent.
 pub fn close_block(apply: &mut Apply<'_>, session: u64, container: u64, local: u64) -> Result<()> {
     if !is_open_for(apply, session, container, local)? {
         return Ok(());
@@ -215,7 +221,7 @@ pub fn close_block(apply: &mut Apply<'_>, session: u64, container: u64, local: u
     free_if_unused(apply, container, local)
 }
 
-/// Whether a commit may refer to the block: it is being written or is part of a file.
+/// Returns whether a commit may reference the block: it must be open for writing or already referenced.
 pub fn may_refer(apply: &Apply<'_>, container: u64, local: u64) -> Result<bool> {
     Ok(apply
         .get_raw(tables::OPEN_BLOCK, &open_key(container, local))?

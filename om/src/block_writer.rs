@@ -1,12 +1,14 @@
-//! Writing one small block to its pipeline, for the OM's own use: a chunk to the leader, which passes
-//! it on, then a PutBlock that makes it durable on a majority. There is no second try at another
-//! pipeline: who writes still has the bytes, and begins anew with another block.
+//! Writes one small block on behalf of the OM itself. The chunk goes to the pipeline's leader, which forwards it.
+//! PutBlock then makes it durable on a quorum.
+//!
+//! There is no failover to another pipeline: the caller still has the data, and retries with a new block.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_common::checksum::Checksums;
+use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_client::XceiverClientProtocolServiceClient;
@@ -17,23 +19,20 @@ use ozone_proto::hdds::datanode::{
 };
 use ozone_proto::hdds::{DatanodeDetailsProto, Pipeline};
 use ozone_proto::namespace::{BlockLocation, BlockSource};
-use ozone_proto::place::CLIENT_PORT;
 use ozone_rpc::channel::Channels;
 
 use crate::error::{OmError, Result};
 
-/// How long a datanode has for an answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
-/// Bytes under one checksum: what is written here is read in small pieces.
-const WINDOW: u32 = 4 << 10;
+/// Timeout of one request to a datanode.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Bytes per checksum. Small, because these blocks are read in small pieces.
+const BYTES_PER_CHECKSUM: u32 = 4 << 10;
 
-/// Writes blocks.
 pub struct BlockWriter {
-    /// Connections.
     pub channels: Arc<Channels>,
 }
 
-/// One block on its way.
+/// A block that is being written.
 struct Block<'a> {
     location: &'a BlockLocation,
     pipeline: &'a Pipeline,
@@ -41,8 +40,7 @@ struct Block<'a> {
 }
 
 impl BlockWriter {
-    /// Writes `data` as the whole content of a block. When this returns, the bytes are on the disks
-    /// of a majority.
+    /// Writes `data` as the whole content of a block. On success the data is durable on a quorum.
     pub async fn write(&self, location: &BlockLocation, data: Bytes) -> Result<BlockSource> {
         let missing = || failed("the block has no pipeline");
         let block = Block {
@@ -51,8 +49,8 @@ impl BlockWriter {
             chunk: chunk(location.local, &data),
         };
         let leader = block.first()?;
-        let answer = self.ask(&block, leader, block.write_chunk(data)).await?;
-        accepted(leader, &answer)?;
+        let response = self.call(&block, leader, block.write_chunk(data)).await?;
+        check_status(leader, &response)?;
         let put = self.put(&block, leader).await?;
         Ok(BlockSource {
             container: location.container,
@@ -62,21 +60,20 @@ impl BlockWriter {
         })
     }
 
-    /// Makes the block durable and returns its commit sequence id. Asks the members in the order in
-    /// which they name their leader.
+    /// Commits the block and returns its commit sequence id. Follows the members' leader hints.
     async fn put(&self, block: &Block<'_>, first: &DatanodeDetailsProto) -> Result<u64> {
         let mut member = first;
         for _ in 0..=block.pipeline.members.len() {
-            let answer = self.ask(block, member, block.put_block()).await?;
-            if answer.result() == Code::PipelineNotLeader
-                && let Some(leader) = block.member(answer.leader_uuid())
+            let response = self.call(block, member, block.put_block()).await?;
+            if response.result() == Code::PipelineNotLeader
+                && let Some(leader) = block.member(response.leader_uuid())
             {
                 member = leader;
                 continue;
             }
-            accepted(member, &answer)?;
-            let Some(Reply::PutBlock(put)) = answer.body else {
-                return Err(failed("no answer to PutBlock"));
+            check_status(member, &response)?;
+            let Some(Reply::PutBlock(put)) = response.body else {
+                return Err(failed("unexpected reply to PutBlock"));
             };
             return Ok(put
                 .committed_block_length
@@ -86,7 +83,7 @@ impl BlockWriter {
         Err(failed("the pipeline has no leader"))
     }
 
-    async fn ask(
+    async fn call(
         &self,
         block: &Block<'_>,
         member: &DatanodeDetailsProto,
@@ -108,17 +105,17 @@ impl BlockWriter {
         let mut client = XceiverClientProtocolServiceClient::new(channel)
             .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
             .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
-        let asking = async {
-            let mut answers = client.send(tokio_stream::once(request)).await?.into_inner();
-            answers.message().await
+        let exchange = async {
+            let mut responses = client.send(tokio_stream::once(request)).await?.into_inner();
+            responses.message().await
         };
-        let late = |_| failed(format!("{address}: no answer within {ANSWER_LIMIT:?}"));
-        let answer = tokio::time::timeout(ANSWER_LIMIT, asking)
+        let timed_out = |_| failed(format!("{address}: no reply within {REQUEST_TIMEOUT:?}"));
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, exchange)
             .await
-            .map_err(late)?;
-        answer
+            .map_err(timed_out)?;
+        response
             .map_err(|status| failed(format!("{address}: {status}")))?
-            .ok_or_else(|| failed(format!("{address}: the stream ended without an answer")))
+            .ok_or_else(|| failed(format!("{address}: the stream ended without a reply")))
     }
 }
 
@@ -130,7 +127,7 @@ impl Block<'_> {
             .find(|member| member.uuid_text() == uuid)
     }
 
-    /// The leader, as far as it is known.
+    /// Returns the last known leader, or else the first member.
     fn first(&self) -> Result<&DatanodeDetailsProto> {
         self.member(self.pipeline.leader_id())
             .or(self.pipeline.members.first())
@@ -170,21 +167,21 @@ impl Block<'_> {
             container_auto_create: Some(true),
             sync: Some(true),
             incremental: Some(true),
-            in_place: None,
+            short_circuit: None,
         };
         (Type::PutBlock, Body::PutBlock(body))
     }
 }
 
 fn chunk(local: u64, data: &[u8]) -> ChunkInfo {
-    let sums = Checksums::compute(data, WINDOW);
+    let checksums = Checksums::compute(data, BYTES_PER_CHECKSUM);
     ChunkInfo {
         chunk_name: format!("{local}_chunk_0"),
         len: data.len() as u64,
         checksum_data: ChecksumData {
             r#type: ChecksumType::Crc32c.into(),
-            bytes_per_checksum: sums.bytes_per_checksum,
-            checksums: sums
+            bytes_per_checksum: checksums.bytes_per_checksum,
+            checksums: checksums
                 .to_be_bytes()
                 .iter()
                 .map(|crc| Bytes::copy_from_slice(crc))
@@ -194,14 +191,17 @@ fn chunk(local: u64, data: &[u8]) -> ChunkInfo {
     }
 }
 
-fn accepted(member: &DatanodeDetailsProto, answer: &ContainerCommandResponseProto) -> Result<()> {
-    match answer.result() {
+fn check_status(
+    member: &DatanodeDetailsProto,
+    response: &ContainerCommandResponseProto,
+) -> Result<()> {
+    match response.result() {
         Code::Success => Ok(()),
         code => Err(failed(format!(
             "{} {}: {}",
             member.host_name,
             code.as_str_name(),
-            answer.message()
+            response.message()
         ))),
     }
 }

@@ -1,5 +1,4 @@
-//! The OM's side of the block space: blocks to write, where blocks are, blocks to delete, all of it
-//! asked from SCM; and the tokens without which no datanode answers.
+//! The OM's client of SCM. Allocates, locates and deletes blocks, and adds the tokens that datanodes require.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -29,18 +28,18 @@ use crate::cluster::Cluster;
 use crate::error::{OmError, Result};
 use crate::tokens::Tokens;
 
-/// How long a container's location is believed without asking again.
+/// How long a container's location is cached.
 const LOCATION_TTL: Duration = Duration::from_secs(30);
-/// How long SCM has to answer before locations are given that were believed earlier.
-const SCM_PATIENCE: Duration = Duration::from_secs(2);
-/// Between two questions to an SCM that does not know yet where everything is.
-const LEARNING_PAUSE: Duration = Duration::from_millis(200);
-/// How long the sums behind statfs are believed.
+/// How long to wait for SCM before falling back to expired cache entries.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Retry interval while SCM is still collecting container reports.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the totals for statfs are cached.
 const SPACE_TTL: Duration = Duration::from_secs(1);
-/// Version of the protocol, as Ozone's clients send it.
+/// Protocol version, as sent by Apache Ozone's clients.
 const VERSION: u32 = 3;
 
-/// What can go wrong on the way to SCM.
+/// The failure of one attempt to call SCM.
 #[derive(Debug, thiserror::Error)]
 enum ScmError {
     #[error(transparent)]
@@ -55,19 +54,19 @@ enum ScmError {
     },
 }
 
-/// Why there is no answer of SCM's, once all that can be tried was.
-enum Refusal {
+/// The failure of a call to SCM after all retries.
+enum ScmFailure {
     SafeMode(String),
     OtherCluster,
     Other(String),
 }
 
-impl From<Refusal> for OmError {
-    fn from(refusal: Refusal) -> Self {
+impl From<ScmFailure> for OmError {
+    fn from(refusal: ScmFailure) -> Self {
         match refusal {
-            Refusal::SafeMode(why) => Self::refused(ozone_proto::om::Status::ScmInSafeMode, why),
-            Refusal::OtherCluster => Self::Scm("SCM is of another cluster".to_owned()),
-            Refusal::Other(why) => Self::Scm(why),
+            ScmFailure::SafeMode(why) => Self::refused(ozone_proto::om::Status::ScmInSafeMode, why),
+            ScmFailure::OtherCluster => Self::Scm("SCM belongs to another cluster".to_owned()),
+            ScmFailure::Other(why) => Self::Scm(why),
         }
     }
 }
@@ -87,7 +86,7 @@ impl Classify for ScmError {
     }
 }
 
-/// The block space, as the OM sees it.
+/// The block service of SCM, with caches of locations and free space.
 pub struct Blocks {
     channels: Arc<Channels>,
     failover: Failover,
@@ -99,26 +98,21 @@ pub struct Blocks {
     space: Mutex<Option<(Duration, StatFsResponse)>>,
 }
 
-/// What [`Blocks`] is made of.
 pub struct BlocksOptions {
-    /// Connections.
     pub channels: Arc<Channels>,
     /// `host:port` of SCM's block service.
     pub scm: Vec<String>,
-    /// Time.
     pub clock: Arc<dyn Clock>,
-    /// Chance.
     pub rng: Arc<dyn Rng>,
     /// The name under which blocks are allocated.
     pub owner: String,
-    /// Makes tokens.
     pub tokens: Arc<Tokens>,
-    /// The cluster that SCM has to be of; none for an OM that has none yet, and only asks for it.
+    /// The cluster that SCM must belong to. `None` during initialization, when the OM only fetches the cluster id.
     pub cluster: Option<Arc<Cluster>>,
 }
 
 impl Blocks {
-    /// Talks to SCM when first needed.
+    /// Creates the client. It connects to SCM on first use.
     pub fn new(options: BlocksOptions) -> Self {
         let policy = FailoverPolicy {
             deadline: Duration::from_secs(30),
@@ -146,36 +140,37 @@ impl Blocks {
         }
     }
 
-    /// Sends a request to an SCM that has proved to be of the own cluster. Another may answer there since: it refuses.
+    /// Verifies SCM's cluster, then sends the request. The request carries the cluster id, so a foreign SCM that has
+    /// since taken over the address refuses it.
     async fn send(&self, kind: Type, body: Body) -> Result<Reply> {
         self.check_cluster().await?;
         let cluster = self.cluster.as_ref();
         let id = cluster.map(|cluster| cluster.id().to_owned());
         let sent = self.call(kind, body, id).await;
-        if let (Err(Refusal::OtherCluster), Some(cluster)) = (&sent, cluster) {
-            cluster.judge(&self.scm_info().await?)?;
+        if let (Err(ScmFailure::OtherCluster), Some(cluster)) = (&sent, cluster) {
+            cluster.verify(&self.scm_info().await?)?;
         }
         Ok(sent?)
     }
 
-    /// Whether SCM is of the own cluster: asked until it has answered once.
+    /// Fails unless SCM belongs to this OM's cluster. Calls SCM only until it has replied once.
     pub async fn check_cluster(&self) -> Result<()> {
         let Some(cluster) = &self.cluster else {
             return Ok(());
         };
-        match cluster.known() {
+        match cluster.verdict() {
             Some(known) => known,
-            None => cluster.judge(&self.scm_info().await?),
+            None => cluster.verify(&self.scm_info().await?),
         }
     }
 
-    /// `cluster`: of whom SCM has to be.
+    /// Calls SCM with failover. `cluster` is the cluster id that SCM must have.
     async fn call(
         &self,
         kind: Type,
         body: Body,
         cluster: Option<String>,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ScmFailure> {
         let request = ScmBlockLocationRequest {
             cmd_type: kind.into(),
             trace_id: current_id(),
@@ -188,18 +183,18 @@ impl Blocks {
             body: Some(body),
         };
         let attempt = |address: String| self.send_to(address, request.clone());
-        let answer = self.failover.call(attempt).await;
-        answer.map_err(|error| match error {
+        let response = self.failover.call(attempt).await;
+        response.map_err(|error| match error {
             FailoverError::Refused(ScmError::Refused {
                 status: Status::SafeModeException,
                 message,
                 ..
-            }) => Refusal::SafeMode(message),
+            }) => ScmFailure::SafeMode(message),
             FailoverError::Refused(ScmError::Refused {
                 status: Status::ScmNotInitialized,
                 ..
-            }) => Refusal::OtherCluster,
-            other => Refusal::Other(other.to_string()),
+            }) => ScmFailure::OtherCluster,
+            other => ScmFailure::Other(other.to_string()),
         })
     }
 
@@ -223,7 +218,7 @@ impl Blocks {
         }
     }
 
-    /// Which cluster SCM is of.
+    /// Fetches SCM's id and cluster id.
     pub async fn scm_info(&self) -> Result<GetScmInfoResponseProto> {
         let body = Body::GetScmInfoRequest(GetScmInfoRequestProto::default());
         match self.call(Type::GetScmInfo, body, None).await? {
@@ -232,7 +227,7 @@ impl Blocks {
         }
     }
 
-    /// Blocks to write, with tokens to do so: room for `size` bytes of each, which may become `longest`.
+    /// Allocates blocks with write tokens. SCM reserves `size` bytes for each; the token allows up to `longest`.
     pub async fn allocate(
         &self,
         count: u32,
@@ -265,7 +260,7 @@ impl Blocks {
                 continue;
             };
             let (container, local) = (id.container_id as u64, id.local_id as u64);
-            self.remember(container, pipeline.clone());
+            self.cache_location(container, pipeline.clone());
             let token = self.tokens.write(container, local, longest.max(size))?;
             blocks.push(BlockLocation {
                 container,
@@ -280,14 +275,13 @@ impl Blocks {
         Ok(blocks)
     }
 
-    fn remember(&self, container: u64, pipeline: Pipeline) {
+    fn cache_location(&self, container: u64, pipeline: Pipeline) {
         self.locations
             .lock()
             .insert(container, (self.clock.monotonic(), pipeline));
     }
 
-    /// Where the blocks of `extents` are, with tokens to read them. `fresh`: what was found before is
-    /// not believed.
+    /// Returns the locations of the blocks of `extents`, with read tokens. `fresh` forces a request to SCM.
     pub async fn locate(&self, extents: &[Extent], fresh: bool) -> Result<Vec<BlockLocation>> {
         let blocks: BTreeSet<(u64, u64)> = extents
             .iter()
@@ -312,7 +306,7 @@ impl Blocks {
             .collect()
     }
 
-    /// Puts pipelines and tokens into the locations of a key.
+    /// Fills in the pipelines of a key's block locations.
     pub async fn complete(&self, keys: &mut [KeyLocation]) -> Result<()> {
         let container = |k: &KeyLocation| k.block_id.container_block_id.container_id as u64;
         let containers = keys.iter().map(container).collect();
@@ -323,8 +317,8 @@ impl Blocks {
         Ok(())
     }
 
-    /// Where containers are. Who wants `fresh` places is told by SCM or not at all; what others are told while SCM is
-    /// away stays.
+    /// Returns the pipelines of the containers. With `fresh`, the call fails if SCM is unreachable. The cached
+    /// locations then remain available to other callers.
     async fn pipelines(
         &self,
         containers: BTreeSet<u64>,
@@ -332,55 +326,58 @@ impl Blocks {
     ) -> Result<HashMap<u64, Pipeline>> {
         let now = self.clock.monotonic();
         let mut known = HashMap::new();
-        let (mut unknown, mut all_seen) = (Vec::new(), true);
+        let (mut unknown, mut all_cached) = (Vec::new(), true);
         {
             let cache = self.locations.lock();
             for container in containers {
-                let seen = cache.get(&container);
+                let cached = cache.get(&container);
                 let is_new = |at: Duration| now.saturating_sub(at) < LOCATION_TTL;
-                if fresh || !seen.is_some_and(|(at, _)| is_new(*at)) {
+                if fresh || !cached.is_some_and(|(at, _)| is_new(*at)) {
                     unknown.push(container as i64);
                 }
-                all_seen &= seen.is_some();
-                known.extend(seen.map(|(_, pipeline)| (container, pipeline.clone())));
+                all_cached &= cached.is_some();
+                known.extend(cached.map(|(_, pipeline)| (container, pipeline.clone())));
             }
         }
         if unknown.is_empty() {
             return Ok(known);
         }
-        let asked = self.find(unknown);
-        let found = match all_seen && !fresh {
-            false => asked.await?,
-            true => match tokio::time::timeout(SCM_PATIENCE, asked).await {
+        let fetch = self.find(unknown);
+        let found = match all_cached && !fresh {
+            false => fetch.await?,
+            true => match tokio::time::timeout(REFRESH_TIMEOUT, fetch).await {
                 Ok(Ok(found)) => found,
-                // Containers seldom move, and who does not find one there asks for fresh locations.
+                // Containers rarely move, and a client whose read fails requests fresh locations.
                 Ok(Err(_)) | Err(_) => {
                     let old = known.iter();
-                    old.for_each(|(id, pipeline)| self.remember(*id, pipeline.clone()));
+                    old.for_each(|(id, pipeline)| self.cache_location(*id, pipeline.clone()));
                     return Ok(known);
                 }
             },
         };
-        // An SCM that was just started knows of no replicas yet: those that were seen before stay.
+        // A restarted SCM knows no replicas yet: keep the cached locations in that case.
         for location in found {
             let Some(pipeline) = location.pipeline else {
                 continue;
             };
-            self.remember(location.container_id as u64, pipeline.clone());
+            self.cache_location(location.container_id as u64, pipeline.clone());
             known.insert(location.container_id as u64, pipeline);
         }
         Ok(known)
     }
 
-    /// Where containers are, once SCM can know.
+    /// Fetches the container locations. Retries while some are missing and SCM is still collecting reports.
     async fn find(&self, containers: Vec<i64>) -> Result<Vec<ContainerLocation>> {
         loop {
             let found = self.locations_of(containers.clone()).await?;
-            let all = found.locations.iter().all(|place| place.pipeline.is_some());
-            if all || !found.learning() {
+            let all = found
+                .locations
+                .iter()
+                .all(|location| location.pipeline.is_some());
+            if all || !found.awaiting_reports() {
                 return Ok(found.locations);
             }
-            self.clock.sleep(LEARNING_PAUSE).await;
+            self.clock.sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -401,7 +398,7 @@ impl Blocks {
         }
     }
 
-    /// Space on the disks of the cluster.
+    /// Returns the raw disk space of the cluster, in bytes.
     pub async fn stat_fs(&self) -> Result<StatFsResponse> {
         let now = self.clock.monotonic();
         if let Some((at, space)) = self.space.lock().as_ref()
@@ -420,7 +417,7 @@ impl Blocks {
         Ok(space)
     }
 
-    /// Hands blocks over to be deleted.
+    /// Hands blocks to SCM for deletion. Each is `[container, local id]`.
     pub async fn delete(&self, blocks: &[[u64; 2]]) -> Result<()> {
         let ids = blocks
             .iter()
@@ -450,5 +447,5 @@ impl Blocks {
 }
 
 fn unexpected() -> OmError {
-    OmError::Scm("the answer is not of the kind that was asked for".into())
+    OmError::Scm("unexpected reply type".into())
 }

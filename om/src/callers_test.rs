@@ -4,6 +4,7 @@ use ozone_common::caller::user_id;
 use ozone_common::clock::SystemClock;
 use ozone_common::config::Config;
 use ozone_proto::namespace::{CreateRequest, InodeKind};
+use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{CreateVolumeRequest, UserInfo, VolumeInfo};
 use ozone_security::identity::Role;
 
@@ -44,7 +45,7 @@ async fn authenticate(caller: Option<&Subject>, mut request: OmRequest) -> Resul
 }
 
 #[tokio::test]
-async fn a_user_asks_in_no_other_name_and_root_in_every_name() {
+async fn only_root_may_act_as_another_user() {
     let bilbo = caller("bilbo");
     authenticate(Some(&bilbo), request("bilbo", 1000))
         .await
@@ -65,39 +66,52 @@ async fn a_user_asks_in_no_other_name_and_root_in_every_name() {
 
 #[tokio::test]
 async fn ids_come_from_the_certificate_and_not_from_the_request() {
-    let nobody = user_id("nobody").expect("every system has this user");
-    let mut asked = request("nobody", 4711);
-    asked.decided = Some(Decided::default());
-    asked.body = Some(Body::Create(CreateRequest {
+    let expected_uid = user_id("nobody").expect("every system has this user");
+    let mut sent = request("nobody", 4711);
+    sent.leader_context = Some(LeaderContext::default());
+    sent.body = Some(Body::Create(CreateRequest {
         kind: InodeKind::File.into(),
         mode: 0o4755,
         uid: 0,
         gid: 0,
         ..Default::default()
     }));
-    let made = authenticate(Some(&caller("nobody")), asked.clone())
+    let verified = authenticate(Some(&caller("nobody")), sent.clone())
         .await
         .unwrap();
-    assert_eq!(made.context.as_ref().unwrap().uid, Some(nobody));
-    assert!(made.decided.unwrap().ordinary_caller());
-    let Some(Body::Create(created)) = made.body else {
+    assert_eq!(verified.context.as_ref().unwrap().uid, Some(expected_uid));
+    assert!(verified.leader_context.unwrap().unprivileged_caller());
+    let Some(Body::Create(created)) = verified.body else {
         panic!("no create")
     };
-    assert_eq!((created.uid, created.mode), (nobody, 0o755));
-    let trusted = authenticate(Some(&caller("root")), asked.clone())
+    assert_eq!((created.uid, created.mode), (expected_uid, 0o755));
+    let trusted = authenticate(Some(&caller("root")), sent.clone())
         .await
         .unwrap();
-    assert_eq!((trusted.decided, trusted.body), (None, asked.body));
+    assert_eq!((trusted.leader_context, trusted.body), (None, sent.body));
+}
+
+#[tokio::test]
+async fn an_unknown_user_gets_unprivileged_ids() {
+    for user in ["no-such-user-here", "0", "4711"] {
+        let mut sent = request(user, 4711);
+        let claimed = sent.context.as_mut().unwrap();
+        (claimed.gid, claimed.gids) = (Some(0), vec![0, 6]);
+        let verified = authenticate(Some(&caller(user)), sent).await.unwrap();
+        let ids = verified.context.unwrap();
+        assert_eq!((ids.uid(), ids.gid()), (NOBODY, NOBODY));
+        assert_eq!(ids.gids, [NOBODY]);
+    }
 }
 
 #[tokio::test]
 async fn administrators_are_trusted_with_attributes() {
-    let made = authenticate(Some(&caller("gandalf")), request("gandalf", 7)).await;
-    assert_eq!(made.unwrap().decided, None);
+    let verified = authenticate(Some(&caller("gandalf")), request("gandalf", 7)).await;
+    assert_eq!(verified.unwrap().leader_context, None);
 }
 
 #[tokio::test]
-async fn nobody_makes_volumes_in_the_name_of_others() {
+async fn an_ordinary_user_cannot_create_a_volume_for_another_user() {
     let volume = |owner: &str| OmRequest {
         body: Some(Body::CreateVolumeRequest(CreateVolumeRequest {
             volume_info: VolumeInfo {

@@ -1,6 +1,5 @@
-//! Whether the SCM that the configuration names is that of the OM's own cluster. A block of another
-//! cluster must never be taken into a file, and its blocks must never be deleted: so nothing is asked
-//! of SCM before it has told which cluster it is of.
+//! Verifies that the configured SCM belongs to this OM's cluster. The OM must never reference or delete the blocks of
+//! another cluster, so it sends no block request before SCM has reported its cluster id.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,24 +17,23 @@ use crate::error::{OmError, Result};
 use crate::layout::SCM_PROPERTY;
 use crate::leader::Leader;
 
-/// How long a start waits for SCM's answer: reads need none of it.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long startup waits for SCM. The OM can serve namespace reads without it.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The cluster of an OM, as its VERSION file says, and what SCM says to that.
+/// The cluster identity from the OM's VERSION file, and the result of comparing it with SCM's.
 pub struct Cluster {
     file: PathBuf,
     cluster_id: String,
-    /// None where several SCMs may answer.
+    /// `None` if several SCMs are configured.
     scm_id: Option<String>,
     scm: Vec<String>,
-    /// What SCM has told: that it is of this cluster, or what differs. Who was found to be of another cluster once is
-    /// not believed again.
+    /// `None` until SCM replies. An error describes the mismatch, and is final.
     verdict: Mutex<Option<Result<(), String>>>,
     is_foreign: CancellationToken,
 }
 
 impl Cluster {
-    /// The cluster of `version`, read from `dir`, with an SCM at one of `scm`.
+    /// `version` was read from `dir`. `scm` lists the configured SCM addresses.
     pub fn new(dir: &Path, version: &VersionFile, scm: Vec<String>) -> Self {
         let scm_id = version.extra.get(SCM_PROPERTY).cloned();
         Self {
@@ -48,23 +46,22 @@ impl Cluster {
         }
     }
 
-    /// Its clusterID.
     pub fn id(&self) -> &str {
         &self.cluster_id
     }
 
-    /// What is known: none while SCM has not answered.
-    pub fn known(&self) -> Option<Result<()>> {
+    /// Returns the result of the check, or `None` if SCM has not replied yet.
+    pub fn verdict(&self) -> Option<Result<()>> {
         let verdict = self.verdict.lock().clone();
         Some(verdict?.map_err(OmError::Start))
     }
 
-    /// Takes in what SCM has answered.
-    pub fn judge(&self, info: &GetScmInfoResponseProto) -> Result<()> {
+    /// Compares SCM's identity with the VERSION file, and records the result.
+    pub fn verify(&self, info: &GetScmInfoResponseProto) -> Result<()> {
         let mut known = self.verdict.lock();
         let verdict = match known.take() {
             Some(Err(foreign)) => Err(foreign),
-            _ => self.difference(info).map_or(Ok(()), Err),
+            _ => self.mismatch(info).map_or(Ok(()), Err),
         };
         *known = Some(verdict.clone());
         if verdict.is_err() {
@@ -73,8 +70,8 @@ impl Cluster {
         verdict.map_err(OmError::Start)
     }
 
-    fn difference(&self, info: &GetScmInfoResponseProto) -> Option<String> {
-        let (property, own, told) = match &self.scm_id {
+    fn mismatch(&self, info: &GetScmInfoResponseProto) -> Option<String> {
+        let (property, own, reported) = match &self.scm_id {
             _ if self.cluster_id != info.cluster_id => {
                 ("clusterID", &self.cluster_id, &info.cluster_id)
             }
@@ -82,7 +79,7 @@ impl Cluster {
             _ => return None,
         };
         Some(format!(
-            "{}: {property} is {own}, but the SCM at {} has {told}: set \
+            "{}: {property} is {own}, but the SCM at {} has {reported}: set \
              ozone.scm.block.client.address to the SCM of this OM's cluster, or mount this cluster's \
              disks",
             self.file.display(),
@@ -90,30 +87,32 @@ impl Cluster {
         ))
     }
 
-    /// Returns once SCM has turned out to be of another cluster, with what differs.
-    pub async fn foreign(&self) -> OmError {
+    /// Waits until SCM turns out to belong to another cluster, and returns the mismatch.
+    pub async fn wait_for_mismatch(&self) -> OmError {
         self.is_foreign.cancelled().await;
-        match self.known() {
+        match self.verdict() {
             Some(Err(why)) => why,
-            // It is known before it is told.
+            // Unreachable: the result is stored before the token is cancelled.
             _ => std::future::pending().await,
         }
     }
 }
 
-/// Asks SCM at the start of an OM; an SCM that cannot be reached is [asked on](ClusterWatch).
-pub(crate) async fn ask_at_start(blocks: &Blocks) -> Result<()> {
-    match tokio::time::timeout(PATIENCE, blocks.check_cluster()).await {
+/// Checks SCM's cluster at startup. If SCM is unreachable, [`ClusterWatch`] retries later.
+pub(crate) async fn check_at_startup(blocks: &Blocks) -> Result<()> {
+    match tokio::time::timeout(STARTUP_TIMEOUT, blocks.check_cluster()).await {
         Ok(Err(foreign @ OmError::Start(_))) => Err(foreign),
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) | Err(_) => {
-            tracing::warn!("SCM does not answer: until it does, no block is written or deleted");
+            tracing::warn!(
+                "SCM is unreachable: blocks cannot be allocated or deleted until it responds"
+            );
             Ok(())
         }
     }
 }
 
-/// Asks SCM which cluster it is of until it answers.
+/// Repeats the cluster check until SCM replies.
 pub(crate) struct ClusterWatch(pub(crate) Arc<Leader>);
 
 #[async_trait]
@@ -123,14 +122,14 @@ impl Worker for ClusterWatch {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        let asked = tokio::select! {
+        let checked = tokio::select! {
             () = gate.cancelled() => return Ok(Next::Done),
-            asked = self.0.blocks.check_cluster() => asked,
+            checked = self.0.blocks.check_cluster() => checked,
         };
-        match asked {
+        match checked {
             Ok(()) => Ok(Next::Done),
             Err(foreign @ OmError::Start(_)) => {
-                tracing::error!(%foreign, "SCM is of another cluster");
+                tracing::error!(%foreign, "SCM belongs to another cluster");
                 Ok(Next::Done)
             }
             Err(silent) => Err(silent.into()),
@@ -158,7 +157,7 @@ mod tests {
         Cluster::new(Path::new("/om/current"), &version, scm)
     }
 
-    fn told(cluster: &str, scm: &str) -> GetScmInfoResponseProto {
+    fn reported(cluster: &str, scm: &str) -> GetScmInfoResponseProto {
         GetScmInfoResponseProto {
             cluster_id: cluster.to_owned(),
             scm_id: scm.to_owned(),
@@ -169,14 +168,16 @@ mod tests {
     #[tokio::test]
     async fn an_scm_of_another_cluster_is_refused_with_both_ids() {
         let own = cluster(1);
-        assert!(own.known().is_none());
-        let text = own.judge(&told("CID-other", "scm-own")).unwrap_err();
+        assert!(own.verdict().is_none());
+        let text = own.verify(&reported("CID-other", "scm-own")).unwrap_err();
         let text = text.to_string();
         for words in ["/om/current/VERSION", "CID-own", "CID-other", "scm0:1"] {
             assert!(text.contains(words), "{text}");
         }
-        assert_eq!(own.foreign().await.to_string(), text);
-        let text = cluster(1).judge(&told("CID-own", "scm-new")).unwrap_err();
+        assert_eq!(own.wait_for_mismatch().await.to_string(), text);
+        let text = cluster(1)
+            .verify(&reported("CID-own", "scm-new"))
+            .unwrap_err();
         let text = text.to_string();
         for words in ["scmUuid", "scm-own", "scm-new"] {
             assert!(text.contains(words), "{text}");
@@ -184,20 +185,20 @@ mod tests {
     }
 
     #[test]
-    fn another_scm_at_the_same_address_is_found_out() {
+    fn a_foreign_scm_at_the_same_address_is_detected() {
         let own = cluster(1);
-        own.judge(&told("CID-own", "scm-own")).unwrap();
-        own.judge(&told("CID-other", "scm-other")).unwrap_err();
-        own.judge(&told("CID-own", "scm-own")).unwrap_err();
-        assert!(matches!(own.known(), Some(Err(_))));
+        own.verify(&reported("CID-own", "scm-own")).unwrap();
+        own.verify(&reported("CID-other", "scm-other")).unwrap_err();
+        own.verify(&reported("CID-own", "scm-own")).unwrap_err();
+        assert!(matches!(own.verdict(), Some(Err(_))));
     }
 
     #[test]
-    fn each_scm_of_several_may_answer_for_the_cluster() {
+    fn the_scm_id_is_not_checked_with_several_scms() {
         let own = cluster(1);
-        own.judge(&told("CID-own", "scm-own")).unwrap();
-        assert!(matches!(own.known(), Some(Ok(()))));
-        cluster(3).judge(&told("CID-own", "scm-2")).unwrap();
-        assert!(cluster(3).judge(&told("CID-other", "scm-2")).is_err());
+        own.verify(&reported("CID-own", "scm-own")).unwrap();
+        assert!(matches!(own.verdict(), Some(Ok(()))));
+        cluster(3).verify(&reported("CID-own", "scm-2")).unwrap();
+        assert!(cluster(3).verify(&reported("CID-other", "scm-2")).is_err());
     }
 }

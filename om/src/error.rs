@@ -1,11 +1,11 @@
-//! What the OM answers when it does not do what was asked.
+//! The OM's errors and their status codes.
 
 use ozone_proto::om::Status;
 
 /// Result of an operation.
 pub type Result<T, E = OmError> = std::result::Result<T, E>;
 
-/// A refusal, or a fault of the machine below.
+/// A refusal of the request, or a failure of the OM or of a service that it depends on.
 #[derive(Debug, thiserror::Error)]
 pub enum OmError {
     /// A deterministic outcome of the operation: the same on every replica.
@@ -13,13 +13,13 @@ pub enum OmError {
     Refused {
         /// Protocol code.
         status: Status,
-        /// What is wrong, and what would be right.
+        /// The problem and, if possible, the remedy.
         message: String,
     },
-    /// The database failed or holds something that cannot be read. The replica stops.
+    /// The database failed or is corrupt. During apply, this stops the replica.
     #[error("om.db: {0}")]
     Storage(String),
-    /// The rows are not in memory: they are to be looked at where one may block.
+    /// The rows are not in memory. The caller must repeat the read on a blocking thread.
     #[error("om.db: not in memory")]
     NotInMemory,
     /// This OM does not lead.
@@ -28,22 +28,21 @@ pub enum OmError {
         /// `host:port` of the leader's client listener, where known.
         leader: Option<String>,
     },
-    /// SCM could not give what was needed.
+    /// A request to SCM failed.
     #[error("SCM: {0}")]
     Scm(String),
-    /// A datanode did not take what the OM wrote.
+    /// A write by the OM to a datanode failed.
     #[error("datanode: {0}")]
     Datanode(String),
     /// The Raft group failed.
     #[error(transparent)]
     Raft(#[from] ozone_raft::RaftError),
-    /// The process cannot start with what it was given.
+    /// The OM cannot start with this configuration or data.
     #[error("{0}")]
     Start(String),
 }
 
 impl OmError {
-    /// A refusal.
     pub fn refused(status: Status, message: impl Into<String>) -> Self {
         Self::Refused {
             status,
@@ -51,7 +50,7 @@ impl OmError {
         }
     }
 
-    /// Whether this is an outcome of what was asked. Everything else says nothing about that, and is passed on.
+    /// Returns whether this is a deterministic outcome of the request. Callers must propagate all other errors.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused { .. })
     }
@@ -82,7 +81,7 @@ pub mod refuse {
 
     use super::{OmError, Status};
 
-    /// Nothing has that name.
+    /// The name does not exist.
     pub fn not_found(name: &[u8]) -> OmError {
         OmError::refused(
             Status::FileNotFound,
@@ -98,12 +97,9 @@ pub mod refuse {
         )
     }
 
-    /// The place holds another inode, or none.
+    /// The reference no longer resolves to the inode.
     pub fn stale(object: u64) -> OmError {
-        OmError::refused(
-            Status::Stale,
-            format!("inode {object} is not where the request says"),
-        )
+        OmError::refused(Status::Stale, format!("stale reference to inode {object}"))
     }
 
     /// The directory is gone.
@@ -125,12 +121,22 @@ pub mod refuse {
         )
     }
 
-    /// The request makes no sense.
+    /// The request is malformed or exceeds a limit.
     pub fn invalid(what: impl Into<String>) -> OmError {
         OmError::refused(Status::InvalidRequest, what)
     }
 
-    /// The session is gone: what it held has been given up.
+    /// The verb has no apply logic.
+    pub fn not_applicable() -> OmError {
+        invalid("the request cannot be applied: it is not a write, or is not supported")
+    }
+
+    /// The verb has no read logic.
+    pub fn not_supported() -> OmError {
+        invalid("the request is not supported by this version")
+    }
+
+    /// The session has ended, and its resources are released.
     pub fn session(id: u64) -> OmError {
         OmError::refused(Status::SessionExpired, format!("session {id} has expired"))
     }

@@ -1,6 +1,8 @@
-//! ETags of files. A face that writes a whole key stores the digest of its content among the key's metadata, and
-//! the row notes which content that was, so that a digest is never shown for bytes which another door has
-//! changed since. A file without such a digest has a tag that names its content and is no digest.
+//! ETags of files.
+//!
+//! An interface that writes a whole key stores the content's digest in the key's metadata. The row records the version
+//! and size of that content, so the digest is hidden once another interface modifies the file. A file without a valid
+//! digest gets an ETag derived from its object id and data version.
 
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{InodeRow, UploadedParts};
@@ -9,12 +11,12 @@ use ozone_proto::om::{KeyArgs, Status};
 use crate::error::{OmError, Result};
 use crate::key_path;
 
-/// Under which name the digest is kept, as Ozone does.
+/// Metadata key of the digest, as in Apache Ozone.
 pub const KEY: &str = "ETag";
 /// `expectedDataGeneration` of a key that must not exist: Ozone's -1.
-pub const NOTHING: u64 = u64::MAX;
+pub const MUST_NOT_EXIST: u64 = u64::MAX;
 
-/// Notes that the digest among the row's metadata, if there is one, is of the content that the row has now.
+/// Marks the digest in the row's metadata, if any, as valid for the current content.
 pub fn bind(row: &mut InodeRow) {
     row.etag_data_version = row.data_version;
     row.etag_size = row.size;
@@ -29,12 +31,12 @@ pub fn of(row: &InodeRow) -> String {
     let stored = row.metadata.iter().find(|pair| pair.key == KEY);
     match stored.and_then(|pair| pair.value.clone()) {
         Some(digest) if is_bound(row) => digest,
-        // With a dash, by which clients tell that it is not the content's MD5.
+        // The dash signals to clients that this is not an MD5 of the content.
         _ => format!("{:016x}{:016x}-0", row.object_id, row.data_version),
     }
 }
 
-/// The row's metadata, without a digest of other content.
+/// Returns the row's metadata, without a stale digest.
 pub fn metadata(row: &InodeRow) -> Vec<KeyValue> {
     let mut metadata = row.metadata.clone();
     if !is_bound(row) {
@@ -43,7 +45,7 @@ pub fn metadata(row: &InodeRow) -> Vec<KeyValue> {
     metadata
 }
 
-/// The parts of the row's content, for a copy of it: no upload made the copy.
+/// Returns the part sizes for a copy of the file. The upload id is cleared, because no upload created the copy.
 pub fn parts(row: &InodeRow) -> Option<UploadedParts> {
     let uploaded = row.uploaded.clone().filter(|_| is_bound(row))?;
     Some(UploadedParts {
@@ -52,9 +54,9 @@ pub fn parts(row: &InodeRow) -> Option<UploadedParts> {
     })
 }
 
-/// Refuses a request under conditions that `existing` does not meet.
+/// Refuses a conditional request if `existing` does not meet its preconditions.
 pub fn check_conditions(args: &KeyArgs, existing: Option<&InodeRow>) -> Result<()> {
-    if args.expected_data_generation == Some(NOTHING) && existing.is_some() {
+    if args.expected_data_generation == Some(MUST_NOT_EXIST) && existing.is_some() {
         let message = format!("Key {} exists", args.key_name);
         return Err(OmError::refused(Status::KeyAlreadyExists, message));
     }
@@ -67,7 +69,7 @@ pub fn check_conditions(args: &KeyArgs, existing: Option<&InodeRow>) -> Result<(
     if expected == "*" || of(row) == *expected {
         return Ok(());
     }
-    let message = format!("Key {} has another ETag", args.key_name);
+    let message = format!("Key {} has a different ETag", args.key_name);
     Err(OmError::refused(Status::EtagMismatch, message))
 }
 
@@ -76,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_is_shown_for_the_content_that_it_was_made_of_and_no_other() {
+    fn a_digest_is_hidden_after_the_content_changes() {
         let mut row = InodeRow {
             object_id: 7,
             data_version: 3,

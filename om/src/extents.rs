@@ -1,14 +1,18 @@
-//! The map from a file's bytes to where they are stored.
+//! Pure functions on extent maps. [`crate::file_map`] stores the maps.
 //!
-//! A map is a list of extents, sorted by file offset, never overlapping. What no extent covers reads
-//! as zeros. These functions are pure; who stores the list, and in how many rows, is
-//! [`crate::file_map`]'s affair.
+//! Invariant: the extents of a map are sorted by file offset and do not overlap. Ranges without an extent read as
+//! zeros.
 
 use ozone_proto::namespace::{Extent, extent::Source};
 
 /// End of an extent in the file, exclusive.
 pub fn end(extent: &Extent) -> u64 {
     extent.file_offset.saturating_add(extent.length)
+}
+
+/// Returns whether the extents are sorted by file offset and do not overlap.
+pub(crate) fn is_sorted_and_disjoint<'a>(map: impl IntoIterator<Item = &'a Extent>) -> bool {
+    map.into_iter().is_sorted_by(|a, b| end(a) <= b.file_offset)
 }
 
 /// The part of `extent` that lies in `[from, to)`, or `None`.
@@ -24,7 +28,7 @@ pub fn clip(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
     piece.length = stop - start;
     match &mut piece.source {
         Some(Source::Block(block)) => block.offset = block.offset.saturating_add(skipped),
-        // An inline value is within one row of the table, so what is skipped fits.
+        // An inline value lies within one segment, so the offset fits into a `u32`.
         Some(Source::Inline(inline)) => {
             let skipped = u32::try_from(skipped).unwrap_or(u32::MAX);
             inline.offset = inline.offset.saturating_add(skipped);
@@ -34,7 +38,7 @@ pub fn clip(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
     Some(piece)
 }
 
-/// Takes `[from, to)` out of the map.
+/// Removes `[from, to)` from the map.
 pub fn punch(map: &mut Vec<Extent>, from: u64, to: u64) {
     if from >= to {
         return;
@@ -49,7 +53,7 @@ pub fn punch(map: &mut Vec<Extent>, from: u64, to: u64) {
     map.splice(first..last, left.into_iter().chain(right));
 }
 
-/// Lays `new` over the map: it wins over what was there.
+/// Inserts `new`, replacing the ranges that it overlaps.
 pub fn overlay(map: &mut Vec<Extent>, new: Extent) {
     if new.length == 0 {
         return;
@@ -57,24 +61,24 @@ pub fn overlay(map: &mut Vec<Extent>, new: Extent) {
     punch(map, new.file_offset, end(&new));
     let at = map.partition_point(|e| e.file_offset < new.file_offset);
     map.insert(at, new);
-    // The neighbours may now be one run: first the right one, so that `at` stays true.
+    // Merge with the right neighbour first, so that `at` stays valid.
     join(map, at);
     if at > 0 {
         join(map, at - 1);
     }
 }
 
-/// Joins the extent at `at` with its right neighbour when the two are one run of one block.
+/// Merges the extent at `at` with its right neighbour, if possible.
 fn join(map: &mut Vec<Extent>, at: usize) {
     if let Some([left, right]) = map.get_mut(at..at + 2)
-        && absorb(left, right)
+        && try_merge(left, right)
     {
         map.remove(at + 1);
     }
 }
 
-/// Makes `left` longer by `right` when the two are one run of one block.
-pub(crate) fn absorb(left: &mut Extent, right: &Extent) -> bool {
+/// Extends `left` by `right` if they are contiguous both in the file and in one block. Returns whether it did.
+pub(crate) fn try_merge(left: &mut Extent, right: &Extent) -> bool {
     let reach = (end(left), left.length);
     let (Some(Source::Block(a)), Some(Source::Block(b))) = (&mut left.source, &right.source) else {
         return false;
@@ -88,9 +92,9 @@ pub(crate) fn absorb(left: &mut Extent, right: &Extent) -> bool {
     true
 }
 
-/// Gives extents another source where `moved` knows one; neighbours that become one run are joined.
-/// Returns how many were changed.
-pub fn rehome(map: &mut Vec<Extent>, moved: impl Fn(&Extent) -> Option<Source>) -> usize {
+/// Replaces the source of each extent for which `moved` returns one, and merges contiguous neighbours. Returns the
+/// number of replaced sources.
+pub fn replace_sources(map: &mut Vec<Extent>, moved: impl Fn(&Extent) -> Option<Source>) -> usize {
     let mut changed = 0;
     let old = std::mem::take(map);
     for mut extent in old {
@@ -98,7 +102,7 @@ pub fn rehome(map: &mut Vec<Extent>, moved: impl Fn(&Extent) -> Option<Source>) 
             extent.source = Some(source);
             changed += 1;
         }
-        if !map.last_mut().is_some_and(|last| absorb(last, &extent)) {
+        if !map.last_mut().is_some_and(|last| try_merge(last, &extent)) {
             map.push(extent);
         }
     }
@@ -134,7 +138,7 @@ mod tests {
         }
     }
 
-    /// Which byte of which block stands at each position of the file.
+    /// Returns the block and block offset for each byte of the file.
     fn paint(map: &[Extent], size: u64) -> Vec<Option<(u64, u64)>> {
         let mut bytes = vec![None; size as usize];
         for e in map {

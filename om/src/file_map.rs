@@ -1,39 +1,40 @@
-//! How a file's extents are kept: in its row while they are few, else in `extentTable`, one row for
-//! the extents that begin in each [`SEGMENT`] of the file ([`touched`]). A commit rewrites the rows that it touches
-//! and no others, so it costs what it changes and not what the file holds.
+//! Storage of a file's extent map. A small map lives in the inode's row. A larger map moves to `extentTable`, with one
+//! row for the extents that begin in each [`SEGMENT`] of the file ([`segments`]). A commit rewrites only the rows that
+//! it touches, so its cost does not depend on the file's size.
 //!
-//! An inline value never reaches over a border between two rows of the table, so that each row can
-//! tell alone whether it is still needed. What a change adds or takes away is counted in
-//! [`crate::block_refs`], in the same batch.
+//! Invariant: an inline value never crosses a segment boundary, so one row determines whether the value is still in
+//! use. [`crate::block_refs`] updates the reference counts in the same atomic write.
 
-mod touched;
+mod segments;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 use ozone_proto::namespace::{
-    BlockSource, Extent, ExtentSegment, FoldPiece, InlineSource, InodeRow, extent::Source,
+    BlockSource, Extent, ExtentSegment, InlineSource, InodeRow, PackedRange, extent::Source,
 };
 
-use self::touched::{Touched, row_before};
+use self::segments::{SegmentEditor, row_before};
 use crate::apply::Apply;
-use crate::block_refs::{Holder, RefChange};
+use crate::block_refs::{RefChange, Referrer};
 use crate::error::{OmError, Result};
 use crate::extents;
+use crate::file_id::FileId;
 use crate::namespace::ROW_VERSION;
 use crate::rows::{Row, Rows, decode};
 use crate::tables;
 
-/// Extents that a row holds before they move to the table.
-const INLINE_EXTENTS: usize = 16;
+/// Maximum number of extents in the inode's row.
+const MAX_ROW_EXTENTS: usize = 16;
 /// Bytes of the file whose extents share a row of the table.
 const SEGMENT: u64 = 4 << 20;
 /// Segments read at a time.
 const PAGE: usize = 64;
 
-/// The extents of `row` in `[from, to)`, in order, at most `limit`; the flag says that more follow.
+/// Returns up to `limit` extents of `row` in `[from, to)`, in order, and whether more follow.
 pub fn read(
     rows: &impl Rows,
+    file: FileId,
     row: &InodeRow,
     from: u64,
     to: u64,
@@ -45,18 +46,16 @@ pub fn read(
         found.truncate(limit);
         return Ok((found, more));
     }
-    let prefix = tables::number_key(&[row.object_id]);
+    let prefix = file.prefix();
     let first = from / SEGMENT;
-    // Keys come after this one: the segment before the first wanted.
-    let mut after = first
-        .checked_sub(1)
-        .map(|segment| tables::number_key(&[row.object_id, segment]));
+    // The scan excludes its start key, so start at the preceding segment.
+    let mut after = first.checked_sub(1).map(|segment| file.key(segment));
     let mut found: Vec<Extent> = Vec::new();
     let mut is_first = true;
     loop {
         let page = rows.scan(tables::EXTENT, &prefix, after.as_deref(), PAGE)?;
         if std::mem::take(&mut is_first) && !begins_by(&page, from)? {
-            let reaching = row_before(rows, row.object_id, first)?;
+            let reaching = row_before(rows, file, first)?;
             found = reaching.map_or_else(Vec::new, |(_, map)| extents::slice(&map, from, to));
         }
         if found.len() > limit {
@@ -81,7 +80,7 @@ pub fn read(
     }
 }
 
-/// Whether the first of these rows has an extent that begins at `at` or before: then none of an earlier row reaches it.
+/// Returns whether the page's first extent begins at or before `at`. If so, no earlier row covers `at`.
 fn begins_by(page: &[Row], at: u64) -> Result<bool> {
     let Some((_, value)) = page.first() else {
         return Ok(false);
@@ -92,26 +91,26 @@ fn begins_by(page: &[Row], at: u64) -> Result<bool> {
 }
 
 fn segment_of(key: &[u8]) -> Result<u64> {
-    tables::parse_number_key::<2>(key)
-        .map(|[_, segment]| segment)
+    tables::parse_number_key::<3>(key)
+        .map(|[_, _, segment]| segment)
         .ok_or_else(|| OmError::Storage("extentTable: bad key".into()))
 }
 
 /// The bytes of an inline extent of `length` bytes.
 pub fn inline_bytes(
     rows: &impl Rows,
-    object: u64,
+    file: FileId,
     inline: &InlineSource,
     length: usize,
 ) -> Result<Bytes> {
     let fault = |what| {
         OmError::Storage(format!(
-            "inlineTable {what} {} of inode {object}",
-            inline.id
+            "inlineTable {what} {} of inode {} in bucket {}",
+            inline.id, file.object, file.bucket
         ))
     };
     let value = rows
-        .get_raw(tables::INLINE, &tables::number_key(&[object, inline.id]))?
+        .get_raw(tables::INLINE, &file.key(inline.id))?
         .ok_or_else(|| fault("lacks"))?;
     let value = Bytes::from(value);
     let from = inline.offset as usize;
@@ -124,56 +123,67 @@ pub fn inline_bytes(
 /// One change of a file's map.
 #[derive(Debug, Default)]
 pub struct Change {
-    /// Ranges that become holes, first.
+    /// Ranges `[from, to)` to punch before the extents are inserted.
     pub holes: Vec<(u64, u64)>,
-    /// Extents that win over what is there.
+    /// Extents to insert. They replace the ranges that they overlap.
     pub extents: Vec<Extent>,
 }
 
-/// Changes the map of the file whose row is `row` (the caller stores the row).
-/// Returns by how many bytes the file's allocation grew.
+/// Changes the file's map, and returns the growth of its allocation in bytes. The caller must store `row`.
 pub fn change(
     apply: &mut Apply<'_>,
-    holder: Holder,
+    referrer: Referrer,
     row: &mut InodeRow,
-    change: Change,
+    mut change: Change,
 ) -> Result<i64> {
+    if apply.command.skip_holes {
+        change.holes.clear();
+    }
+    debug_assert!(
+        !row.extents_in_table || row.extents.is_empty(),
+        "{:?} has extents both in its row and in extentTable",
+        referrer.file
+    );
     let before = row.allocated;
     let mut refs = RefChange::default();
     if row.extents_in_table {
-        let mut touched = Touched::by(&change, row.object_id, apply)?;
+        let mut editor = SegmentEditor::load(&change, referrer.file, apply)?;
         for (from, to) in change.holes {
-            touched.punch(from, to);
+            editor.punch(from, to);
         }
         for extent in change.extents {
-            touched.overlay(extent);
+            editor.overlay(extent);
         }
-        touched.write(apply, row, &mut refs);
+        editor.write(apply, row, &mut refs);
     } else {
-        refs.leaves(&row.extents);
-        lay(&mut row.extents, change);
-        refs.enters(&row.extents);
+        refs.remove(&row.extents);
+        edit_map(&mut row.extents, change);
+        refs.add(&row.extents);
         row.allocated = row.extents.iter().map(|e| e.length).sum();
-        if row.extents.len() > INLINE_EXTENTS {
-            spill(apply, row);
+        if row.extents.len() > MAX_ROW_EXTENTS {
+            spill(apply, referrer.file, row);
         }
     }
     row.data_version = apply.index;
-    refs.write(apply, holder, row.object_id)?;
+    refs.write(apply, referrer)?;
     Ok(row.allocated as i64 - before as i64)
 }
 
-fn lay(map: &mut Vec<Extent>, change: Change) {
+fn edit_map(map: &mut Vec<Extent>, change: Change) {
     for (from, to) in change.holes {
         extents::punch(map, from, to);
     }
     for extent in change.extents {
         extents::overlay(map, extent);
     }
+    debug_assert!(
+        extents::is_sorted_and_disjoint(&*map),
+        "extents overlap or are out of order: {map:?}"
+    );
 }
 
 /// Moves a row's extents into the table.
-fn spill(apply: &mut Apply<'_>, row: &mut InodeRow) {
+fn spill(apply: &mut Apply<'_>, file: FileId, row: &mut InodeRow) {
     let mut segments: BTreeMap<u64, Vec<Extent>> = BTreeMap::new();
     for extent in std::mem::take(&mut row.extents) {
         let segment = extent.file_offset / SEGMENT;
@@ -181,11 +191,11 @@ fn spill(apply: &mut Apply<'_>, row: &mut InodeRow) {
     }
     row.extents_in_table = true;
     for (segment, extents) in segments {
-        put_segment(apply, row.object_id, segment, extents);
+        put_segment(apply, file, segment, extents);
     }
 }
 
-/// The pieces of an inline extent by the rows of the table that they belong to.
+/// Splits an inline extent at segment boundaries. Yields each piece with its segment number.
 pub fn by_segment(extent: &Extent) -> impl Iterator<Item = (u64, Extent)> {
     let first = extent.file_offset / SEGMENT;
     let last = extents::end(extent).saturating_sub(1) / SEGMENT;
@@ -195,8 +205,12 @@ pub fn by_segment(extent: &Extent) -> impl Iterator<Item = (u64, Extent)> {
     })
 }
 
-fn put_segment(apply: &mut Apply<'_>, object: u64, segment: u64, extents: Vec<Extent>) {
-    let key = tables::number_key(&[object, segment]);
+fn put_segment(apply: &mut Apply<'_>, file: FileId, segment: u64, extents: Vec<Extent>) {
+    debug_assert!(
+        apply.is_trial() || extents.iter().all(|e| e.file_offset / SEGMENT == segment),
+        "an extent of {file:?} begins outside of its segment {segment}"
+    );
+    let key = file.key(segment);
     if extents.is_empty() {
         apply.delete(tables::EXTENT, &key);
     } else {
@@ -211,53 +225,60 @@ fn put_segment(apply: &mut Apply<'_>, object: u64, segment: u64, extents: Vec<Ex
     }
 }
 
-/// Where to cut a file first that is to be cut at `size`, so that no command takes more than `most` rows of its map away.
-/// `None`: at `size`.
-pub fn cut_first(rows: &impl Rows, row: &InodeRow, size: u64, most: usize) -> Result<Option<u64>> {
-    if !row.extents_in_table {
-        return Ok(None);
-    }
-    let prefix = tables::number_key(&[row.object_id]);
-    let end = tables::number_key(&[row.object_id, u64::MAX]);
-    let page = rows.scan_back(tables::EXTENT, &prefix, &end, most + 1)?;
-    if page.len() <= most {
-        return Ok(None);
-    }
-    let cut = segment_of(&page[most - 1].0)? * SEGMENT;
-    Ok(Some(cut).filter(|cut| *cut > size))
-}
-
-/// Up to where to punch `[from, to)` out of a file first, so that no command takes more than `most` rows of its map away.
-/// `None`: all of it.
-pub fn punch_first(
+/// Returns the next intermediate size of a truncation to `size`, so that one command removes at most `max_rows` rows of the
+/// map. `None` if one command can finish.
+pub fn next_truncate_step(
     rows: &impl Rows,
+    file: FileId,
     row: &InodeRow,
-    (from, to): (u64, u64),
-    most: usize,
+    size: u64,
+    max_rows: usize,
 ) -> Result<Option<u64>> {
     if !row.extents_in_table {
         return Ok(None);
     }
-    let prefix = tables::number_key(&[row.object_id]);
-    let after = tables::number_key(&[row.object_id, from / SEGMENT]);
-    let page = rows.scan(tables::EXTENT, &prefix, Some(&after), most + 1)?;
-    if page.len() <= most {
+    let prefix = file.prefix();
+    let end = file.key(u64::MAX);
+    let page = rows.scan_back(tables::EXTENT, &prefix, &end, max_rows + 1)?;
+    if page.len() <= max_rows {
         return Ok(None);
     }
-    let end = segment_of(&page[most].0)? * SEGMENT;
+    let step_size = segment_of(&page[max_rows - 1].0)? * SEGMENT;
+    Ok(Some(step_size).filter(|step_size| *step_size > size))
+}
+
+/// Returns the end of the next step in punching `[from, to)`, so that one command removes at most `max_rows` rows of the
+/// map. `None` if one command can finish.
+pub fn next_punch_step(
+    rows: &impl Rows,
+    file: FileId,
+    row: &InodeRow,
+    (from, to): (u64, u64),
+    max_rows: usize,
+) -> Result<Option<u64>> {
+    if !row.extents_in_table {
+        return Ok(None);
+    }
+    let prefix = file.prefix();
+    let after = file.key(from / SEGMENT);
+    let page = rows.scan(tables::EXTENT, &prefix, Some(&after), max_rows + 1)?;
+    if page.len() <= max_rows {
+        return Ok(None);
+    }
+    let end = segment_of(&page[max_rows].0)? * SEGMENT;
     Ok(Some(end).filter(|end| *end < to))
 }
 
-/// Inline extents that `pieces` cover become extents of `block`, wherever the file still has them.
-/// The file's bytes stay what they are. Returns how many extents changed.
-pub fn fold(
+/// Redirects the remaining inline extents that `pieces` cover to `block`. The file's content does not change. Returns
+/// the number of redirected extents.
+pub fn pack_inline(
     apply: &mut Apply<'_>,
-    holder: Holder,
+    referrer: Referrer,
     row: &mut InodeRow,
     block: &BlockSource,
-    pieces: &[FoldPiece],
+    pieces: &[PackedRange],
 ) -> Result<usize> {
-    let mut by_id: HashMap<u64, Vec<&FoldPiece>> = HashMap::new();
+    let mut by_id: HashMap<u64, Vec<&PackedRange>> = HashMap::new();
     for piece in pieces {
         by_id.entry(piece.id).or_default().push(piece);
     }
@@ -265,7 +286,7 @@ pub fn fold(
         let Some(Source::Inline(inline)) = &extent.source else {
             return None;
         };
-        // Pieces of an inline value only ever shrink, so one that was there holds what is left.
+        // Inline extents only shrink, so a piece that was read earlier contains the whole remainder.
         let from = u64::from(inline.offset);
         let piece = by_id.get(&inline.id)?.iter().find(|p| {
             let start = u64::from(p.offset);
@@ -279,48 +300,48 @@ pub fn fold(
     let mut changed = 0;
     if row.extents_in_table {
         for segment in segments_of(pieces) {
-            let key = tables::number_key(&[row.object_id, segment]);
+            let key = referrer.file.key(segment);
             let old: ExtentSegment = apply.get(tables::EXTENT, &key)?.unwrap_or_default();
             let mut map = old.extents;
-            refs.leaves(&map);
-            changed += extents::rehome(&mut map, moved);
-            refs.enters(&map);
-            put_segment(apply, row.object_id, segment, map);
+            refs.remove(&map);
+            changed += extents::replace_sources(&mut map, moved);
+            refs.add(&map);
+            put_segment(apply, referrer.file, segment, map);
         }
     } else {
-        refs.leaves(&row.extents);
-        changed = extents::rehome(&mut row.extents, moved);
-        refs.enters(&row.extents);
+        refs.remove(&row.extents);
+        changed = extents::replace_sources(&mut row.extents, moved);
+        refs.add(&row.extents);
     }
-    refs.write(apply, holder, row.object_id)?;
+    refs.write(apply, referrer)?;
     Ok(changed)
 }
 
-fn segments_of(pieces: &[FoldPiece]) -> BTreeSet<u64> {
+fn segments_of(pieces: &[PackedRange]) -> BTreeSet<u64> {
     pieces.iter().map(|p| p.file_offset / SEGMENT).collect()
 }
 
-/// Gives up up to `limit` rows of a deleted file's map; true when nothing is left of it.
-pub fn give_up(
+/// Releases up to `limit` rows of a deleted file's map. Returns true once the map is empty.
+pub fn release(
     apply: &mut Apply<'_>,
-    holder: Holder,
+    referrer: Referrer,
     row: &mut InodeRow,
     limit: usize,
 ) -> Result<bool> {
     let mut refs = RefChange::default();
-    refs.leaves(&row.extents);
+    refs.remove(&row.extents);
     row.extents.clear();
     let mut done = true;
     if row.extents_in_table {
-        let prefix = tables::number_key(&[row.object_id]);
+        let prefix = referrer.file.prefix();
         let page = apply.scan(tables::EXTENT, &prefix, None, limit)?;
         done = page.len() < limit;
         for (key, value) in page {
             let segment: ExtentSegment = decode(tables::EXTENT, &value)?;
-            refs.leaves(&segment.extents);
+            refs.remove(&segment.extents);
             apply.delete(tables::EXTENT, &key);
         }
     }
-    refs.write(apply, holder, row.object_id)?;
+    refs.write(apply, referrer)?;
     Ok(done)
 }

@@ -13,11 +13,11 @@ use crate::leader::Leader;
 use crate::server::{blocking, start};
 use crate::state_machine::OmState;
 
-/// How long a single OM may take to lead itself.
-const ELECTION: Duration = Duration::from_secs(30);
+/// Timeout for a single OM to elect itself.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a group is opened with.
-pub(crate) struct Opening<'a> {
+/// The parameters of [`open`].
+pub(crate) struct GroupOptions<'a> {
     pub(crate) layout: &'a Layout,
     pub(crate) cluster_id: &'a str,
     pub(crate) address: SocketAddr,
@@ -26,16 +26,16 @@ pub(crate) struct Opening<'a> {
 
 /// Opens the group of the cluster, with this OM as its only member.
 pub(crate) async fn open(
-    opening: Opening<'_>,
+    group_options: GroupOptions<'_>,
     host: &Arc<RaftHost>,
     state: Arc<OmState>,
 ) -> Result<Arc<Group>> {
-    let Opening {
+    let GroupOptions {
         layout,
         cluster_id,
         address,
         disk,
-    } = opening;
+    } = group_options;
     let config = GroupConfig {
         group_id: layout::group_id(cluster_id),
         storage_dir: layout.raft.clone(),
@@ -56,10 +56,10 @@ pub(crate) async fn open(
     blocking(move || Err(explain(&layout, &*disk, (&cluster_id, error)))).await
 }
 
-/// Why the group cannot be opened, with the key that sets the directory that is wrong.
+/// Converts the error, and adds the config key of the directory at fault.
 fn explain(layout: &Layout, disk: &dyn Disk, (cluster_id, error): (&str, RaftError)) -> OmError {
     match error {
-        RaftError::LogLost { last: None, .. } => match layout.log_of_other(disk, cluster_id) {
+        RaftError::LogLost { last: None, .. } => match layout.foreign_log_error(disk, cluster_id) {
             Some(other) => start(other),
             None => start(format!("ozone.om.ratis.storage.dir: {error}")),
         },
@@ -72,14 +72,17 @@ fn explain(layout: &Layout, disk: &dyn Disk, (cluster_id, error): (&str, RaftErr
     }
 }
 
-/// Waits until this OM serves. No earlier leader has granted leases after `started`.
-pub(crate) async fn lead(leader: &Leader, started: Duration) -> Result<()> {
+/// Waits until this OM leads and can serve. No earlier leader has granted leases after `started`.
+pub(crate) async fn become_leader(leader: &Leader, started: Duration) -> Result<()> {
     let group = &leader.group;
-    group.wait_for_leader(ELECTION).await.map_err(start)?;
-    // Everything that was acknowledged before is applied first: sessions are among it.
+    group
+        .wait_for_leader(ELECTION_TIMEOUT)
+        .await
+        .map_err(start)?;
+    // Apply all committed commands first, so that the session table is complete.
     while let Err(error) = group.read_barrier().await {
         match error {
-            RaftError::Timeout(_) => tracing::info!("the log is being applied"),
+            RaftError::Timeout(_) => tracing::info!("replaying the Raft log"),
             other => return Err(start(other)),
         }
     }

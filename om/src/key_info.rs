@@ -1,4 +1,4 @@
-//! Volumes, buckets and inodes as Ozone's clients see them.
+//! Converts volumes, buckets and inodes to the messages of Apache Ozone's client protocol.
 
 use ozone_proto::hdds::{
     BlockId, ContainerBlockId, DefaultReplicationConfig, ReplicationFactor, ReplicationType,
@@ -12,14 +12,12 @@ use ozone_proto::om::{
 
 use crate::{etag, namespace};
 
-/// What a key is called.
+/// The full name of a key.
 #[derive(Clone, Copy)]
 pub struct Names<'a> {
-    /// Its volume.
     pub volume: &'a str,
-    /// Its bucket.
     pub bucket: &'a str,
-    /// Its whole name.
+    /// The path within the bucket.
     pub key: &'a str,
 }
 
@@ -27,8 +25,8 @@ fn ms(ns: u64) -> u64 {
     ns / 1_000_000
 }
 
-/// A key. `place` is told to this system's clients, who read by inode.
-pub fn of(names: Names<'_>, row: InodeRow, place: Option<Inode>) -> KeyInfo {
+/// Converts an inode to a key. `inode_ref` is an extension for this project's clients, which read by inode.
+pub fn of(names: Names<'_>, row: InodeRow, inode_ref: Option<Inode>) -> KeyInfo {
     let replication = row.replication.unwrap_or_default();
     let directory = namespace::is_dir(&row);
     let mut key = names.key.to_owned();
@@ -64,7 +62,7 @@ pub fn of(names: Names<'_>, row: InodeRow, place: Option<Inode>) -> KeyInfo {
         update_id: Some(row.update_id),
         is_file: Some(namespace::kind(&row) == InodeKind::File),
         owner_name: Some(row.owner.clone()),
-        inode: place,
+        inode: inode_ref,
         ..Default::default()
     }
 }
@@ -87,7 +85,7 @@ fn location(extent: &Extent) -> Option<KeyLocation> {
     })
 }
 
-/// A volume.
+/// Converts a volume's row.
 pub fn volume(row: VolumeRow) -> VolumeInfo {
     let inode = row.inode.unwrap_or_default();
     VolumeInfo {
@@ -106,7 +104,7 @@ pub fn volume(row: VolumeRow) -> VolumeInfo {
     }
 }
 
-/// A bucket.
+/// Converts a bucket's row.
 pub fn bucket(row: BucketRow) -> BucketInfo {
     let link = namespace::is_link(&row);
     let inode = row.inode.unwrap_or_default();

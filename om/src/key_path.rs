@@ -1,13 +1,13 @@
-//! Keys of the object interface as places in their bucket.
+//! Resolves keys of the object interface to locations in their bucket.
 
 use ozone_proto::namespace::DirRef;
 use ozone_proto::om::Status;
 
 use crate::error::{OmError, Result};
-use crate::namespace::{self, Found, layout};
+use crate::namespace::{self, StoredInode, layout};
 use crate::rows::Rows;
 
-/// The names that lead to a key of the bucket of `root`.
+/// Validates a key and splits it into path components, according to the bucket's layout.
 pub fn split<'k>(root: &DirRef, key: &'k str) -> Result<Vec<&'k [u8]>> {
     layout::of(root).path(key)
 }
@@ -24,12 +24,12 @@ pub fn parent(rows: &impl Rows, root: &DirRef, path: &[&[u8]]) -> Result<Option<
     Ok(Some(dir))
 }
 
-/// What the key is: its directory, its last name, and the inode.
+/// Returns the key's parent directory, last component and inode, if the key exists.
 pub fn resolve<'k>(
     rows: &impl Rows,
     root: &DirRef,
     key: &'k str,
-) -> Result<Option<(DirRef, &'k [u8], Found)>> {
+) -> Result<Option<(DirRef, &'k [u8], StoredInode)>> {
     let path = split(root, key)?;
     let Some(dir) = parent(rows, root, &path)? else {
         return Ok(None);
@@ -38,7 +38,7 @@ pub fn resolve<'k>(
     Ok(namespace::child(rows, &dir, name)?.map(|found| (dir, name, found)))
 }
 
-/// The refusal for a key that is not there.
+/// Returns the `KEY_NOT_FOUND` refusal.
 pub fn not_found(key: &str) -> OmError {
     OmError::refused(Status::KeyNotFound, format!("Key:{key} not found"))
 }

@@ -11,16 +11,16 @@ use uuid::Uuid;
 
 use crate::error::{OmError, Result};
 
-/// Layout of the data that this software writes, and the newest that it reads.
-pub const LAYOUT_VERSION: u32 = 1;
+/// Layout of the data that this software reads and writes. Layout 2 added bucket ids to keys (docs/adr/0009).
+pub const LAYOUT_VERSION: u32 = 2;
 
 /// The property of the VERSION file that holds the id of the SCM.
 pub const SCM_PROPERTY: &str = "scmUuid";
 
-/// In the directory of a group: what its log begins with.
+/// The first file that a Raft log creates, relative to the group's directory.
 const LOG_META: &str = "current/raft-meta";
 
-/// Where the OM keeps what.
+/// The OM's configured directories.
 #[derive(Debug, Clone)]
 pub struct Layout {
     /// `ozone.om.db.dirs`.
@@ -31,16 +31,16 @@ pub struct Layout {
     pub raft: PathBuf,
 }
 
-/// What SCM tells of the cluster.
+/// The identity that SCM reports.
 #[derive(Debug, Clone)]
 pub struct ClusterIdentity {
     /// `CID-<uuid>`.
     pub cluster_id: String,
-    /// The SCM that answered.
+    /// Id of the SCM that replied.
     pub scm_id: String,
 }
 
-/// The Raft group of the OMs of a cluster, which names the directory of their log.
+/// Returns the id of the cluster's OM Raft group, which is also the name of its log directory.
 pub fn group_id(cluster_id: &str) -> Uuid {
     Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("om/{cluster_id}").as_bytes())
 }
@@ -50,7 +50,6 @@ fn start(error: impl std::fmt::Display) -> OmError {
 }
 
 impl Layout {
-    /// Reads the configuration.
     pub fn from_config(config: &Config) -> Result<Self> {
         Ok(Self {
             data: config.get_dir("ozone.om.db.dirs").map_err(start)?,
@@ -66,37 +65,36 @@ impl Layout {
         self.data.join("om").join("current")
     }
 
-    /// The file with which the log of a group begins.
+    /// Returns the path of the file whose existence shows that the group has a log.
     fn log(&self, group: Uuid) -> PathBuf {
         self.raft.join(group.to_string()).join(LOG_META)
     }
 
-    /// What is wrong when the directory of Raft logs holds the log of another cluster than `cluster_id`, which
-    /// the VERSION file tells.
-    pub fn log_of_other(&self, disk: &dyn Disk, cluster_id: &str) -> Option<String> {
+    /// Returns an error text if the Raft directory holds the log of a cluster other than `cluster_id`. Blocks.
+    pub fn foreign_log_error(&self, disk: &dyn Disk, cluster_id: &str) -> Option<String> {
         let (own, logs) = (group_id(cluster_id), disk.list(&self.raft).ok()?);
         let mut groups = logs.iter().filter_map(|log| log.name.parse().ok());
-        let begun = |group| matches!(disk.exists(&self.log(group)), Ok(true));
-        let other = groups.find(|group| *group != own && begun(*group))?;
+        let has_log = |group| matches!(disk.exists(&self.log(group)), Ok(true));
+        let other = groups.find(|group| *group != own && has_log(*group))?;
         Some(format!(
             "{}: clusterID is {cluster_id}, whose log is {own}, but {} (ozone.om.ratis.storage.dir) holds \
-             {other}, the log of another cluster: put VERSION back as it was, or mount the disk of this \
+             {other}, the log of another cluster: restore the original VERSION file, or mount the disk of this \
              cluster's log",
             self.current().join(FILE_NAME).display(),
             self.raft.display()
         ))
     }
 
-    /// Refuses to make an OM anew where the log of one is: what it was for is not on this disk.
+    /// Refuses to initialize an OM whose Raft log already exists, because its data directory must be missing.
     fn check_unused(&self, disk: &dyn Disk, cluster_id: &str) -> Result<()> {
         let log = self.log(group_id(cluster_id));
         let found = disk.exists(&log);
         match found.map_err(|e| OmError::Start(format!("{}: {e}", log.display())))? {
             false => Ok(()),
             true => Err(OmError::Start(format!(
-                "{} (ozone.om.db.dirs) has no VERSION file, but {} is of the log of an OM of this cluster: \
-                 mount the disk of ozone.om.db.dirs, or set it back to where it was; from a backup, put data \
-                 and log back together",
+                "{} (ozone.om.db.dirs) has no VERSION file, but {} belongs to an OM log of this cluster: \
+                 mount the disk of ozone.om.db.dirs, or restore its previous value; from a backup, restore data \
+                 and log together",
                 self.data.display(),
                 log.display()
             ))),
@@ -108,8 +106,27 @@ impl Layout {
         self.metadata.join("om")
     }
 
+    /// Refuses data of an older layout, and modifies nothing. Other faults of the VERSION file are left to
+    /// [`version`](Self::version) and [`init`](Self::init). Blocks.
+    pub fn check_not_older(&self, disk: &dyn Disk) -> Result<()> {
+        let dir = self.current();
+        let found = match VersionFile::read(disk, &dir) {
+            Ok(Some(file)) if file.node_type == NodeType::Om => file.layout_version,
+            _ => return Ok(()),
+        };
+        if found >= LAYOUT_VERSION {
+            return Ok(());
+        }
+        Err(OmError::Start(format!(
+            "{}: layoutVersion is {found}, but this release needs layout {LAYOUT_VERSION} and cannot \
+             convert the data: start the release that wrote it, and copy the files to a new cluster",
+            dir.join(FILE_NAME).display()
+        )))
+    }
+
     /// Reads the VERSION file of an OM that was initialised.
     pub fn version(&self, disk: &dyn Disk) -> Result<VersionFile> {
+        self.check_not_older(disk)?;
         let dir = self.current();
         let found = VersionFile::read(disk, &dir)
             .map_err(start)?
@@ -125,7 +142,7 @@ impl Layout {
         Ok(found)
     }
 
-    /// Initialises the directories for a cluster; run again, it keeps what is there.
+    /// Initializes the directories for a cluster. Idempotent.
     pub fn init(
         &self,
         disk: &dyn Disk,
@@ -133,19 +150,20 @@ impl Layout {
         now_ms: u64,
         uuid: Uuid,
     ) -> Result<VersionFile> {
+        self.check_not_older(disk)?;
         let dir = self.current();
         let found = VersionFile::read(disk, &dir).map_err(start)?;
         if found.is_none() {
             self.check_unused(disk, &cluster.cluster_id)?;
         }
-        for made in [
+        for created in [
             &self.data,
             &self.data.join("db.checkpoints"),
             &self.data.join("om.db").join("snapshots"),
             &self.raft,
         ] {
-            disk.create_dir_all(made)
-                .map_err(|e| OmError::Start(format!("{}: {e}", made.display())))?;
+            disk.create_dir_all(created)
+                .map_err(|e| OmError::Start(format!("{}: {e}", created.display())))?;
         }
         if let Some(found) = found {
             found
@@ -196,13 +214,13 @@ mod tests {
     }
 
     #[test]
-    fn an_om_whose_data_is_gone_is_not_made_anew_beside_its_log() {
+    fn init_is_refused_if_the_log_exists_without_the_data() {
         let dir = tempfile::tempdir().unwrap();
         let layout = layout(dir.path());
         let init = || layout.init(&RealDisk, &cluster("CID-1"), 0, Uuid::from_u128(1));
-        let made = init().unwrap();
+        let created = init().unwrap();
         let log = begin_log(&layout, "CID-1");
-        assert_eq!(init().unwrap(), made);
+        assert_eq!(init().unwrap(), created);
         std::fs::remove_dir_all(&layout.data).unwrap();
         let text = init().unwrap_err().to_string();
         for dir in [&layout.data, &log] {
@@ -212,12 +230,31 @@ mod tests {
     }
 
     #[test]
-    fn the_log_of_another_cluster_is_named_beside_the_own() {
+    fn an_older_layout_is_refused_before_any_directory_is_created() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = layout(dir.path());
+        let init = || layout.init(&RealDisk, &cluster("CID-1"), 0, Uuid::from_u128(1));
+        let mut version = init().unwrap();
+        version.layout_version = 1;
+        version.write(&RealDisk, &layout.current()).unwrap();
+        std::fs::remove_dir(&layout.raft).unwrap();
+        let expected = format!("needs layout {LAYOUT_VERSION}");
+        for refused in [init(), layout.version(&RealDisk)] {
+            let text = refused.unwrap_err().to_string();
+            for words in ["layoutVersion is 1", &expected, "new cluster"] {
+                assert!(text.contains(words), "{text}");
+            }
+        }
+        assert!(!layout.raft.exists());
+    }
+
+    #[test]
+    fn the_error_for_a_foreign_log_names_both_groups() {
         let dir = tempfile::tempdir().unwrap();
         let layout = layout(dir.path());
         begin_log(&layout, "CID-2");
-        assert_eq!(layout.log_of_other(&RealDisk, "CID-2"), None);
-        let text = layout.log_of_other(&RealDisk, "CID-1").unwrap();
+        assert_eq!(layout.foreign_log_error(&RealDisk, "CID-2"), None);
+        let text = layout.foreign_log_error(&RealDisk, "CID-1").unwrap();
         for words in [
             "CID-1",
             &group_id("CID-1").to_string(),

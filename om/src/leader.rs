@@ -1,5 +1,6 @@
-//! What the leader of the OMs knows and can do beyond the replicated state.
+//! The leader's soft state, and its access to the database and the Raft log.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,165 +9,214 @@ use ozone_common::clock::Clock;
 use ozone_common::rng::Rng;
 use ozone_proto::hdds::ReplicationFactor;
 use ozone_proto::namespace::{
-    DirRef, Keep, Replication, SessionRow, StatFsRequest, StatFsResponse,
+    Change, DirRef, InodeRef, OpenHolders, Replication, SessionRow, StatFsRequest, StatFsResponse,
 };
-use ozone_proto::om::{Decided, KeyArgs, OmRequest, OmResponse};
+use ozone_proto::om::{KeyArgs, LeaderContext, OmRequest, OmResponse};
 use ozone_raft::Group;
 use prost::Message;
 
 use crate::admins::Admins;
 use crate::blocks::Blocks;
+use crate::delegations::Delegations;
+use crate::disk_space::DiskSpace;
 use crate::error::{OmError, Result};
-use crate::leases::Leases;
-use crate::opens::Opens;
-use crate::removals::{Removal, Removals};
-use crate::room::Room;
+use crate::full_scans::FullScans;
+use crate::leases::{Leases, Notice};
+use crate::locks::Locks;
+use crate::open_files::OpenFiles;
+use crate::pending_unlinks::{PendingUnlink, PendingUnlinks};
+use crate::revoke::Applied;
 use crate::rows::{self, Rows};
-use crate::snapshots::{self, jobs::Jobs};
+use crate::snapshots::{self, diff::jobs::Jobs};
 use crate::state_machine::OmState;
 use crate::store::{Store, View};
+use crate::targets::RequestTargets;
 use crate::{key_path, namespace, tables};
 
-/// The leader's means.
+/// The state and services that operations use outside of apply.
 pub struct Leader {
-    /// The replicated state.
     pub state: Arc<OmState>,
-    /// The Raft group.
     pub group: Arc<Group>,
-    /// SCM, and tokens for datanodes.
+    /// The client of SCM, which also signs block tokens.
     pub blocks: Blocks,
-    /// Who has what open.
-    pub opens: Opens,
-    /// Files that are losing a name.
-    pub removals: Removals,
-    /// What sessions may believe without asking.
+    /// Files whose writes a mount may buffer.
+    pub delegations: Delegations,
+    /// The open files of each session.
+    pub open_files: OpenFiles,
+    /// Unlinks that are prepared but not applied yet.
+    pub pending_unlinks: PendingUnlinks,
+    /// Read leases and bucket delegations.
     pub leases: Leases,
-    /// How data is kept where bucket and key say nothing.
+    /// Requests that wait for file locks.
+    pub locks: Locks,
+    /// Used if neither the bucket nor the key sets a replication.
     pub default_replication: Replication,
-    /// Whether there is room for changes.
-    pub room: Arc<Room>,
-    /// What may be done with snapshots.
+    /// Whether the OM's disks are nearly full.
+    pub disk_space: Arc<DiskSpace>,
     pub snapshots: snapshots::Settings,
-    /// Differences of snapshots that were asked for.
+    /// Snapshot diff jobs.
     pub diffs: Jobs,
-    /// Time.
+    /// Scans of the whole database.
+    pub full_scans: FullScans,
     pub clock: Arc<dyn Clock>,
-    /// Chance.
     pub rng: Arc<dyn Rng>,
-    /// Who may act for others.
     pub admins: Admins,
 }
 
 impl Leader {
-    /// Looks at the rows, on a thread that may block.
-    pub async fn read<T, F>(&self, look: F) -> Result<T>
+    /// Reads the database on a blocking thread.
+    pub async fn read<T, F>(&self, query: F) -> Result<T>
     where
         F: FnOnce(&Store) -> Result<T> + Send + 'static,
         T: Send + 'static,
     {
         let store = self.state.store()?;
-        ozone_kv::blocking(move || look(&store))
+        ozone_kv::blocking(move || query(&store))
             .await
             .map_err(|e| OmError::Storage(e.to_string()))?
     }
 
-    /// As [`read`](Self::read), of few rows that are mostly in memory: at once if they are, since a hop to a thread
-    /// that may block and back costs more than such a look.
-    pub async fn peek<T, F>(&self, look: F) -> Result<T>
+    /// Like [`read`](Self::read), for a few rows that are usually cached. Tries from memory on the current thread
+    /// first, because a thread switch costs more than such a read.
+    pub async fn read_cached<T, F>(&self, query: F) -> Result<T>
     where
         F: Fn(&View<'_>) -> Result<T> + Send + 'static,
         T: Send + 'static,
     {
         let store = self.state.store()?;
-        let seen = look(&store.view_in_memory());
-        match seen {
-            Err(OmError::NotInMemory) => self.read(move |store| look(&store.view())).await,
-            seen => seen,
+        let result = query(&store.view_in_memory());
+        match result {
+            Err(OmError::NotInMemory) => self.read(move |store| query(&store.view())).await,
+            result => result,
         }
     }
 
-    /// Puts the request into the log and returns its answer once nobody believes any more what it
-    /// changed.
+    /// Proposes the request. Returns its reply once no other session caches the old state.
     pub async fn propose(&self, request: OmRequest) -> Result<OmResponse> {
         let session = session_of(&request);
-        let mut answer = decode(self.log(request).await?)?;
-        self.settle(&mut answer, session).await;
-        Ok(answer)
+        let targets = request
+            .body
+            .as_ref()
+            .map(RequestTargets::of)
+            .unwrap_or_default();
+        let Applied {
+            mut response,
+            revoked,
+        } = self.apply_change(request, &targets.buckets).await?;
+        self.send_invalidations(&mut response, session, &revoked)
+            .await;
+        Ok(response)
     }
 
-    /// Puts a request of the OM's own into the log; a refusal is an error.
-    pub async fn ask(&self, request: OmRequest) -> Result<OmResponse> {
-        let answer = self.propose(request).await?;
-        match answer.success() {
-            true => Ok(answer),
+    /// Like [`propose`](Self::propose), but returns a refusal as an error. For the OM's own requests.
+    pub async fn propose_checked(&self, request: OmRequest) -> Result<OmResponse> {
+        let response = self.propose(request).await?;
+        match response.success() {
+            true => Ok(response),
             false => Err(OmError::refused(
-                answer.status(),
-                answer.message.unwrap_or_default(),
+                response.status(),
+                response.message.unwrap_or_default(),
             )),
         }
     }
 
-    /// Puts the request into the log, with the leader's time; the answer of apply, to be settled.
-    pub async fn log(&self, mut request: OmRequest) -> Result<Bytes> {
-        let decided = request.decided.unwrap_or_default();
-        request.decided = Some(Decided {
+    /// Proposes the request without revoking leases. Returns the encoded reply, which still contains the invalidations
+    /// for [`send_invalidations`](Self::send_invalidations).
+    pub async fn propose_raw(&self, mut request: OmRequest) -> Result<Bytes> {
+        self.decide(&mut request);
+        let command = request.encode_to_vec().into();
+        Ok(self.group.propose_without_timeout(command).await?)
+    }
+
+    /// Adds the leader's time and defaults.
+    pub(crate) fn decide(&self, request: &mut OmRequest) {
+        let decided = request.leader_context.unwrap_or_default();
+        request.leader_context = Some(LeaderContext {
             time_ns: Some(self.clock.wall_ns()),
             replication: Some(self.default_replication),
             ..decided
         });
-        Ok(self.group.propose(request.encode_to_vec().into()).await?)
     }
 
-    /// Tells every other session of the changes that come with the answer of apply to a request of
-    /// `session`, and takes them out of it.
-    pub async fn settle(&self, answer: &mut OmResponse, session: u64) {
-        let changes = std::mem::take(&mut answer.changes);
-        let gone = changes.iter().filter(|change| change.gone);
+    /// Removes the invalidations from the reply, and sends them to all leaseholders except `session`. `revoked` lists
+    /// the leases that were already revoked before apply.
+    pub async fn send_invalidations(
+        &self,
+        response: &mut OmResponse,
+        session: u64,
+        revoked: &[Change],
+    ) {
+        let changes = std::mem::take(&mut response.invalidations);
+        let gone = changes.iter().filter(|change| change.unlinked);
         let gone: Vec<u64> = gone.map(|change| change.object_id).collect();
-        self.leases.changed(changes, session).await;
-        if let Err(error) = self.drop_for_strangers(&gone).await {
-            tracing::warn!(%error, "removed files are kept until the sessions end that they are kept for");
+        let revoked = revoked.iter().map(|c| ((c.object_id, &c.name), c.content));
+        let content: HashMap<_, _> = revoked.collect();
+        let notice = |holder, change: &Change| match content.get(&(change.object_id, &change.name))
+        {
+            None => Some(Notice::Awaited),
+            // The kernel caches pages of open files without a lease, so also after the revocation.
+            Some(true) if self.open_files.may_have_open(holder, change.object_id) => {
+                Some(Notice::Awaited)
+            }
+            Some(_) => change.unlinked.then_some(Notice::Sent),
+        };
+        self.leases.announce(changes, session, notice).await;
+        if let Err(error) = self.release_unneeded_orphans(&gone).await {
+            tracing::warn!(%error, "cannot release unlinked files: they keep their space until their sessions end");
         }
     }
 
-    /// Time for timeouts.
+    /// Returns the monotonic time.
     pub fn now(&self) -> Duration {
         self.clock.monotonic()
     }
 
-    /// The inode under a name, if there is one.
+    /// Returns the object id of an entry, if it exists.
     pub async fn child(&self, dir: Option<DirRef>, name: Vec<u8>) -> Result<Option<u64>> {
         let dir = *namespace::dir_of(dir.as_ref())?;
         let found = self
-            .peek(move |rows| namespace::child(rows, &dir, &name))
+            .read_cached(move |rows| namespace::child(rows, &dir, &name))
             .await?;
         Ok(found.map(|found| found.row.object_id))
     }
 
-    /// The inode of a key, if there is one.
+    /// Returns the object id of a key, if it exists.
     pub async fn key(&self, args: &KeyArgs) -> Result<Option<u64>> {
+        Ok(self
+            .key_location(args)
+            .await?
+            .map(|location| location.object_id))
+    }
+
+    /// Returns the location and object id of a key, if it exists.
+    pub async fn key_location(&self, args: &KeyArgs) -> Result<Option<InodeRef>> {
         let (volume, bucket, key) = (
             args.volume_name.clone(),
             args.bucket_name.clone(),
             args.key_name.clone(),
         );
-        self.peek(move |rows| {
+        self.read_cached(move |rows| {
             let bucket = namespace::bucket(rows, &volume, &bucket)?;
             let root = namespace::bucket_root(&bucket);
-            Ok(key_path::resolve(rows, &root, &key)?.map(|(_, _, found)| found.row.object_id))
+            let found = key_path::resolve(rows, &root, &key)?;
+            Ok(found.map(|(dir, name, found)| InodeRef {
+                dir: Some(dir),
+                name: name.to_vec().into(),
+                object_id: found.row.object_id,
+            }))
         })
         .await
     }
 
-    /// How data of a bucket is kept; none if there is no such bucket.
+    /// Returns the effective replication of a bucket, or `None` if the bucket does not exist.
     pub async fn bucket_replication(&self, dir: DirRef) -> Result<Option<Replication>> {
         let bucket = self
-            .peek(move |rows| namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id))
+            .read_cached(move |rows| namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id))
             .await?;
         Ok(bucket.map(|bucket| bucket.replication.unwrap_or(self.default_replication)))
     }
 
-    /// Room for data where `request` asks: of a byte of the disks, each copy takes its own.
+    /// Returns the usable space for the request's directory: the raw space divided by the replication factor.
     pub async fn stat_fs(&self, request: &StatFsRequest) -> Result<StatFsResponse> {
         let space = self.blocks.stat_fs().await?;
         let dir = *namespace::dir_of(request.dir.as_ref())?;
@@ -183,30 +233,34 @@ impl Leader {
         })
     }
 
-    /// The sessions for which an inode must outlive its removal by the session `by`. They stay the same
-    /// until the removal is over: whoever opens the inode meanwhile waits.
-    pub fn removal(&self, inode: Option<u64>, by: u64) -> Option<(Removal<'_>, Keep)> {
+    /// Begins an unlink by the session `by`, and returns the sessions for which the inode must be kept. Opens of the
+    /// inode wait until the guard is dropped, so the list stays complete.
+    pub fn begin_unlink(
+        &self,
+        inode: Option<u64>,
+        by: u64,
+    ) -> Option<(PendingUnlink<'_>, OpenHolders)> {
         let object_id = inode?;
-        let removal = self.removals.begin(object_id);
-        let keep = Keep {
+        let pending_unlink = self.pending_unlinks.begin(object_id);
+        let keep = OpenHolders {
             object_id,
             sessions: self.holders(object_id, by),
         };
-        Some((removal, keep))
+        Some((pending_unlink, keep))
     }
 
-    /// Those that have the inode open, and others than `by` that believe that its name is there and
-    /// may open it yet.
+    /// Returns the sessions that have the inode open, plus the leaseholders other than `by`, which may still open it by
+    /// a cached name.
     fn holders(&self, object: u64, by: u64) -> Vec<u64> {
-        let mut held = self.opens.holders(object);
+        let mut held = self.open_files.holders(object);
         held.extend(self.leases.holders(object).filter(|session| *session != by));
         held.sort_unstable();
         held.dedup();
         held
     }
 
-    /// Forgets the soft state of an earlier term, whose leader granted leases until `since` at the
-    /// latest: every session has to announce itself.
+    /// Resets the soft state for a new term. The previous leader granted no lease after `since`. Every session must
+    /// announce its open files again.
     pub async fn take_over(&self, since: Duration) -> Result<()> {
         let sessions: Vec<SessionRow> = self
             .read(|rows| {
@@ -219,17 +273,18 @@ impl Leader {
         let ids: Vec<u64> = sessions.iter().map(|session| session.id).collect();
         self.leases.take_over(&ids, since);
         let sessions = sessions.into_iter().map(|row| (row.id, row.client_id));
-        self.opens.reset(sessions, self.now());
+        self.delegations.reset(self.clock.wall_ns());
+        self.open_files.reset(sessions, self.now());
         Ok(())
     }
 }
 
-/// An answer of apply.
-pub fn decode(answer: Bytes) -> Result<OmResponse> {
-    OmResponse::decode(answer).map_err(|e| OmError::Storage(format!("undecodable answer: {e}")))
+/// Decodes a reply of the state machine.
+pub fn decode(response: Bytes) -> Result<OmResponse> {
+    OmResponse::decode(response).map_err(|e| OmError::Storage(format!("undecodable reply: {e}")))
 }
 
-/// The session in whose name a request is made, 0 for none.
+/// Returns the caller's session, or 0.
 pub fn session_of(request: &OmRequest) -> u64 {
     request.context.as_ref().map_or(0, |c| c.session())
 }

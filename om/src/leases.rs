@@ -1,20 +1,21 @@
-//! What sessions may believe without asking again: soft state of the leader.
+//! Leases: the leader's soft state about the caches of sessions (docs/leases.md).
 //!
-//! A session that asks in its own name is told, with the answer, that it may keep it. Before a change by
-//! anybody else is acknowledged, every session that was told so has heard of the change and said that it
-//! has, or its leases have run out because it was silent for [`LEASE`]. So a name or an attribute that a
-//! mount gives from memory is never older than the last change that anybody was told of.
+//! A read that carries a session id also grants that session a lease on the result. Before the leader proposes a
+//! change, it revokes the conflicting leases ([`crate::revoke`]): it sends invalidations to the holders, and waits
+//! until they acknowledge or have been silent for [`LEASE_DURATION`]. No client therefore sees a change while a mount still
+//! shows the old state.
 //!
-//! Leases are by object id: of a file its attributes and content, of a directory also its names. They are
-//! not taken back: a session hears of each change and asks anew for what it needs.
+//! Leases are keyed by object id. They cover a file's attributes and content, and also a directory's entries. A session
+//! stays registered as a holder after an invalidation, until it resets its whole cache.
 //!
-//! A session may also have a bucket to itself. Then nobody else looks at anything in it or changes it
-//! before the session has said that it has sent what it made there in its own memory.
+//! A session can also hold a bucket delegation. No other client then reads or changes the bucket until the session has
+//! flushed its write-back queue and acknowledged the recall, or its lease has expired.
 
-mod answers;
-mod entered;
-mod exclusive;
-mod holder;
+mod access_guard;
+mod delegation;
+mod lease_holder;
+mod replies;
+mod revocation;
 mod stripes;
 
 use std::collections::{BTreeMap, HashSet};
@@ -28,54 +29,66 @@ use ozone_common::clock::Clock;
 use ozone_proto::namespace::{Change, RenewLeasesRequest, RenewLeasesResponse};
 use tokio::sync::watch;
 
-use crate::leases::exclusive::Exclusive;
-use crate::leases::holder::Holder;
+use crate::leases::delegation::BucketDelegations;
+use crate::leases::lease_holder::LeaseHolder;
+use crate::leases::revocation::InFlight;
 use crate::leases::stripes::Stripes;
 
-pub use crate::leases::entered::Entered;
+pub use crate::leases::access_guard::AccessGuard;
+pub(crate) use crate::leases::replies::Leasable;
+pub use crate::leases::revocation::{Author, Revocation, UnsharedChange};
 
-/// How long a session may believe what it was told after it last renewed. The design says 2 s; half of
-/// that halves the wait of a writer for a mount that died, and of the first write after a crash.
-pub const LEASE: Duration = Duration::from_secs(1);
-/// Longest time that a renewal waits for changes.
-const HOLD: Duration = Duration::from_millis(250);
-/// Changes that a session may hear of between an answer and its next renewal, and many more.
-const IN_FLIGHT: u64 = 1 << 20;
-/// Highest number that a leader can have given: changes are numbered from its clock, in nanoseconds. What a session says
-/// beyond that is not followed, where the next number would be none.
-const HIGHEST: u64 = i64::MAX as u64;
-/// Inodes that one session may hold leases on; past it the session starts anew.
-const MOST: usize = 500_000;
+/// Lifetime of a lease after a renewal. It bounds a writer's wait for a dead mount, and the delay of the first write
+/// after a crash.
+pub const LEASE_DURATION: Duration = Duration::from_secs(1);
+/// Longest time that a renewal waits for invalidations.
+const POLL_TIMEOUT: Duration = Duration::from_millis(250);
+/// Gap in sequence numbers between leaders. Far exceeds the invalidations that one reply can carry.
+const SEQUENCE_GAP: u64 = 1 << 20;
+/// Highest valid sequence number: numbering starts at the leader's clock in ns. Higher values from a session are
+/// clamped to prevent overflow.
+const MAX_SEQUENCE: u64 = i64::MAX as u64;
+/// Maximum number of leased inodes for one session. Beyond it, the session must reset its cache.
+const MAX_LEASED_INODES: usize = 500_000;
 
-/// A moment before a look at the rows, to be named when what was seen is leased.
+/// The value of the change counter before a read. [`Leases::grant`] uses it to detect concurrent changes.
 #[derive(Debug, Clone, Copy)]
-pub struct Moment(u64);
+pub struct ReadStamp(u64);
 
-/// Leases; see the module.
+/// How a holder is notified of a change that was applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Notice {
+    /// The reply to the change does not wait for the holder.
+    Sent,
+    /// The reply waits for the holder's acknowledgement.
+    Awaited,
+}
+
+/// The leases and bucket delegations of all sessions.
 pub struct Leases {
     clock: Arc<dyn Clock>,
-    /// By object id, the sessions that may believe something about it.
+    /// By object id: the sessions that may cache the object.
     holders: DashMap<u64, Vec<u64>>,
-    sessions: DashMap<u64, Arc<Holder>>,
+    sessions: DashMap<u64, Arc<LeaseHolder>>,
     /// Counts changes.
     changes: AtomicU64,
     stripes: Stripes,
-    exclusive: Exclusive,
-    /// What an earlier leader may have granted.
-    earlier: watch::Sender<Earlier>,
-    /// First number of the changes that this leader tells sessions of.
+    in_flight: InFlight,
+    delegations: BucketDelegations,
+    /// The grace period for the leases of the previous leader.
+    grace: watch::Sender<GracePeriod>,
+    /// Lowest sequence number of this leader's invalidations.
     first: AtomicU64,
 }
 
 /// Sessions that may hold leases of an earlier leader, and until when.
 #[derive(Default)]
-struct Earlier {
+struct GracePeriod {
     sessions: HashSet<u64>,
     until: Duration,
 }
 
 impl Leases {
-    /// No leases, with `clock` for how long they live.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
@@ -83,121 +96,146 @@ impl Leases {
             sessions: DashMap::new(),
             changes: AtomicU64::new(1),
             stripes: Stripes::new(),
-            exclusive: Exclusive::default(),
-            earlier: watch::Sender::new(Earlier::default()),
+            in_flight: InFlight::default(),
+            delegations: BucketDelegations::default(),
+            grace: watch::Sender::new(GracePeriod::default()),
             first: AtomicU64::new(1),
         }
     }
 
-    /// A new leader's start: `sessions` may hold what an earlier one granted until `since`.
+    /// Starts a leader's term. `sessions` may hold leases that the previous leader granted no later than `since`.
     pub fn take_over(&self, sessions: &[u64], since: Duration) {
         self.holders.clear();
         self.sessions.clear();
-        self.exclusive.all_lost();
-        // Above what any earlier leader has numbered.
+        self.delegations.end_all();
+        // Start above the sequence numbers of earlier leaders.
         self.first.store(self.clock.wall_ns(), Ordering::Release);
-        self.earlier.send_replace(Earlier {
+        self.grace.send_replace(GracePeriod {
             sessions: sessions.iter().copied().collect(),
-            until: since + LEASE,
+            until: since + LEASE_DURATION,
         });
     }
 
-    /// A session ended: nobody waits for it any more.
+    /// Drops the leases of an ended session, and wakes the requests that wait for it.
     pub fn session_closed(&self, session: u64) {
         if let Some((_, holder)) = self.sessions.remove(&session) {
             holder.close();
         }
-        self.heard_of(session);
-        self.drop_holdings(session);
+        self.end_grace_for(session);
+        self.unregister(session);
         let now = self.clock.monotonic();
-        self.exclusive.session_closed(session, now);
+        self.delegations.session_closed(session, now);
+        self.in_flight.session_closed(session);
     }
 
-    /// `session` is known not to believe what an earlier leader said.
-    fn heard_of(&self, session: u64) {
-        self.earlier
-            .send_if_modified(|earlier| earlier.sessions.remove(&session));
+    /// Records that `session` holds no lease of an earlier leader.
+    fn end_grace_for(&self, session: u64) {
+        self.grace
+            .send_if_modified(|grace| grace.sessions.remove(&session));
     }
 
-    /// Whether `session` says, with a renewal that is not answered yet, that it has forgotten everything as
-    /// it was told to: it has not been told of what else happened until then.
-    pub fn forgets(&self, request: &RenewLeasesRequest) -> bool {
+    /// Returns whether this renewal is the first to acknowledge a cache reset. The reset has discarded the session's
+    /// earlier invalidations. Must be called before [`renew`](Self::renew).
+    pub fn acks_reset(&self, request: &RenewLeasesRequest) -> bool {
         let holder = self.holder(request.session);
-        holder.is_some_and(|holder| holder.forgets(request.seen))
+        holder.is_some_and(|holder| holder.acks_reset(request.acked_seq))
     }
 
-    /// Answers a renewal, when there is something to tell or after [`HOLD`]. Unless the session `may_own`
-    /// buckets, it gets none, and those that it has are recalled.
-    pub async fn renew(&self, request: &RenewLeasesRequest, may_own: bool) -> RenewLeasesResponse {
+    /// Extends the session's leases. Replies once there are invalidations or a new bucket delegation, or after
+    /// [`POLL_TIMEOUT`]. If `may_delegate` is false, grants no bucket delegation and recalls the existing ones.
+    pub async fn renew(
+        &self,
+        request: &RenewLeasesRequest,
+        may_delegate: bool,
+    ) -> RenewLeasesResponse {
         let session = request.session;
         let now = self.clock.monotonic();
-        let holder = self.renewed(session, request.seen, now);
-        if !may_own {
-            self.take_back(session);
+        let holder = self.record_renewal(session, request.acked_seq, now);
+        holder.acknowledge_revocations(request.revoked_seq.max(request.acked_seq));
+        if !may_delegate {
+            self.recall_delegations(session);
         }
-        if !may_own || !self.give(session, &request.wanted, now) {
+        if !may_delegate || !self.grant_delegations(session, &request.requested_buckets, now) {
             tokio::select! {
-                () = holder.something_to_tell() => {}
-                () = self.clock.sleep(HOLD) => {}
+                () = holder.wait_pending() => {}
+                () = self.clock.sleep(POLL_TIMEOUT) => {}
             }
         }
-        // In this order: a bucket that is recalled meanwhile is left out before it is told of.
-        let told = holder.tell();
-        let exclusive = self.exclusive.owned(session, told.everything);
+        // The order matters: a reply that carries a concurrent recall must not list that bucket as delegated.
+        let pending = holder.pending_invalidations();
+        let exclusive = self.delegations.owned(session, pending.reset_seq);
         RenewLeasesResponse {
-            seq: told.seq,
-            changes: told.changes,
-            everything: told.everything.is_some(),
-            lease_ms: u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX),
-            exclusive,
+            seq: pending.seq,
+            invalidations: pending.changes,
+            invalidate_all: pending.reset_seq.is_some(),
+            lease_ms: u64::try_from(pending.lease.as_millis()).unwrap_or(u64::MAX),
+            delegated_buckets: exclusive,
         }
     }
 
-    /// `session` lives at `now` and has heard of changes up to `seen`.
-    fn renewed(&self, session: u64, seen: u64, now: Duration) -> Arc<Holder> {
+    /// Records a renewal at `now` that acknowledges the invalidations up to `seen`.
+    fn record_renewal(&self, session: u64, seen: u64, now: Duration) -> Arc<LeaseHolder> {
         let first = self.first.load(Ordering::Acquire);
         let entry = self.sessions.entry(session);
-        // An earlier leader whose clock was ahead has numbered higher, and its last answer may be on its way.
-        let first = first.max(seen.min(HIGHEST) + IN_FLIGHT);
+        // An earlier leader with a faster clock used higher numbers, and its last reply may still be in flight.
+        let first = first.max(seen.min(MAX_SEQUENCE) + SEQUENCE_GAP);
         let holder = entry
-            .or_insert_with(|| Arc::new(Holder::new(first)))
+            .or_insert_with(|| Arc::new(LeaseHolder::new(first)))
             .clone();
         if seen >= holder.first {
-            self.heard_of(session);
+            self.end_grace_for(session);
         }
-        if holder.has_forgotten(seen) {
-            self.drop_holdings(session);
-            holder.dropped();
+        if holder.begin_unregister(seen) {
+            self.unregister(session);
+            holder.finish_unregister();
         }
         if holder.renew(now, seen) {
-            self.exclusive.lost(session);
+            self.delegations.end_session_delegations(session);
         }
-        self.exclusive.heard(session, seen);
+        self.delegations.acknowledge(session, seen);
         holder
     }
 
-    fn holder(&self, session: u64) -> Option<Arc<Holder>> {
+    /// Asks `session` to return the lock delegation of a bucket. Delivery is not guaranteed: callers repeat it.
+    pub fn recall_locks(&self, session: u64, bucket: u64) {
+        let recall = Change {
+            object_id: bucket,
+            recall: true,
+            recall_locks: true,
+            ..Default::default()
+        };
+        self.notify(session, recall);
+    }
+
+    fn holder(&self, session: u64) -> Option<Arc<LeaseHolder>> {
         self.sessions.get(&session).map(|h| h.value().clone())
     }
 
-    /// The sessions that may believe something about an inode.
+    /// Sends `change` with the session's next renewal, without waiting for an acknowledgement.
+    pub fn notify(&self, session: u64, change: Change) {
+        if let Some(holder) = self.holder(session) {
+            holder.push(vec![change]);
+        }
+    }
+
+    /// Returns the sessions that may cache the inode.
     pub fn holders(&self, object: u64) -> impl Iterator<Item = u64> + use<> {
         let held = self.holders.get(&object).map(|held| held.clone());
         held.unwrap_or_default().into_iter()
     }
 
-    /// Now, before a look at the rows.
-    pub fn moment(&self) -> Moment {
-        Moment(self.changes.load(Ordering::SeqCst))
+    /// Returns the current change counter. Call this before reading the rows to be leased.
+    pub fn read_stamp(&self) -> ReadStamp {
+        ReadStamp(self.changes.load(Ordering::SeqCst))
     }
 
-    /// Lets `session` believe what it is told of `objects`, as looked up after `moment`. False when it
-    /// must not: it does not renew, has to start anew, or something has changed meanwhile.
-    pub fn grant(&self, session: u64, moment: Moment, objects: &[u64]) -> bool {
+    /// Grants `session` leases on `objects`, which were read after `read_stamp`. Returns false if the session's lease has
+    /// expired, a cache reset is pending, or an object may have changed since.
+    pub fn grant(&self, session: u64, read_stamp: ReadStamp, objects: &[u64]) -> bool {
         let Some(holder) = self.holder(session) else {
             return false;
         };
-        let Some(start) = holder.start(self.clock.monotonic()) else {
+        let Some(epoch) = holder.cache_epoch(self.clock.monotonic()) else {
             return false;
         };
         let mut new = 0;
@@ -208,79 +246,96 @@ impl Leases {
                 new += 1;
             }
         }
-        if holder.count(new) > MOST {
-            holder.start_anew();
+        if holder.count(new) > MAX_LEASED_INODES {
+            holder.invalidate_all();
         }
-        if holder.start(self.clock.monotonic()) != Some(start) {
+        if holder.cache_epoch(self.clock.monotonic()) != Some(epoch) {
             return false;
         }
-        // A change that does not find the session among the holders has been counted by now.
-        objects
-            .iter()
-            .all(|object| self.stripes.quiet_for(*object, session, moment.0))
+        // Checked after registering: a change that missed the new holder is still in flight, or already counted.
+        objects.iter().all(|object| {
+            self.in_flight.allows(*object, session)
+                && self
+                    .stripes
+                    .unchanged_by_others(*object, session, read_stamp.0)
+        })
     }
 
-    /// The session is filed under no object any more.
-    fn drop_holdings(&self, session: u64) {
+    /// Removes the session from the holders of every object.
+    fn unregister(&self, session: u64) {
         self.holders.retain(|_, held| {
             held.retain(|s| *s != session);
             !held.is_empty()
         });
     }
 
-    /// Tells everybody but `by` of changes that were applied, and waits until they have heard.
-    pub async fn changed(&self, changes: Vec<Change>, by: u64) {
+    /// Counts a change by the session `by`: replies that were read before it get no lease on these objects.
+    fn count(&self, objects: impl Iterator<Item = u64>, by: u64) {
+        let number = self.changes.fetch_add(1, Ordering::SeqCst) + 1;
+        objects.for_each(|object| self.stripes.note(object, by, number));
+    }
+
+    #[cfg(test)]
+    async fn changed(&self, changes: Vec<Change>, by: u64) {
+        self.announce(changes, by, |_, _| Some(Notice::Awaited))
+            .await;
+    }
+
+    /// Notifies the holders other than `by` of changes that were applied. `notice` decides for each holder and change.
+    pub async fn announce(
+        &self,
+        changes: Vec<Change>,
+        by: u64,
+        notice: impl Fn(u64, &Change) -> Option<Notice>,
+    ) {
         if changes.is_empty() {
             return;
         }
-        let number = self.changes.fetch_add(1, Ordering::SeqCst) + 1;
-        for change in &changes {
-            self.stripes.note(change.object_id, by, number);
-        }
-        let mut concerned: BTreeMap<u64, Vec<Change>> = BTreeMap::new();
+        self.count(changes.iter().map(|change| change.object_id), by);
+        let mut concerned: BTreeMap<u64, (Vec<Change>, bool)> = BTreeMap::new();
         for change in changes {
-            let Some(held) = self.holders.get(&change.object_id) else {
-                continue;
-            };
-            for session in held.iter().filter(|session| **session != by) {
-                concerned.entry(*session).or_default().push(change.clone());
+            for session in self.holders(change.object_id).filter(|id| *id != by) {
+                if let Some(notice) = notice(session, &change) {
+                    let (changes, awaited) = concerned.entry(session).or_default();
+                    changes.push(change.clone());
+                    *awaited |= notice == Notice::Awaited;
+                }
             }
         }
-        let waits = concerned.into_iter().filter_map(|(session, changes)| {
-            let holder = self.sessions.get(&session)?.value().clone();
-            let clock = self.clock.clone();
-            Some(async move {
+        let waits = concerned
+            .into_iter()
+            .filter_map(|(session, (changes, awaited))| {
+                let holder = self.holder(session)?;
                 let number = holder.push(changes);
-                holder.heard(number, &*clock).await;
-            })
-        });
+                awaited.then_some(async move { holder.wait_acked(number, &*self.clock).await })
+            });
         join_all(waits).await;
-        self.earlier_leases_end(by).await;
+        self.wait_grace_period(by).await;
     }
 
-    /// Whether nobody but `session` can believe what an earlier leader said.
-    fn earlier_ended(&self, session: u64) -> bool {
-        let earlier = self.earlier.borrow();
-        earlier.only(session) || self.clock.monotonic() >= earlier.until
+    /// Returns whether no session other than `session` can hold a lease of an earlier leader.
+    fn is_grace_over(&self, session: u64) -> bool {
+        let grace = self.grace.borrow();
+        grace.only(session) || self.clock.monotonic() >= grace.until
     }
 
-    /// Waits for that.
-    async fn earlier_leases_end(&self, session: u64) {
-        if self.earlier_ended(session) {
+    /// Waits until [`is_grace_over`](Self::is_grace_over) is true.
+    pub(crate) async fn wait_grace_period(&self, session: u64) {
+        if self.is_grace_over(session) {
             return;
         }
-        let until = self.earlier.borrow().until;
+        let until = self.grace.borrow().until;
         let left = until.saturating_sub(self.clock.monotonic());
-        let mut watching = self.earlier.subscribe();
+        let mut watching = self.grace.subscribe();
         tokio::select! {
             () = self.clock.sleep(left) => {}
-            _ = watching.wait_for(|earlier| earlier.only(session)) => {}
+            _ = watching.wait_for(|grace| grace.only(session)) => {}
         }
     }
 }
 
-impl Earlier {
-    /// Whether there is nobody but `session`.
+impl GracePeriod {
+    /// Returns whether no session other than `session` remains.
     fn only(&self, session: u64) -> bool {
         self.sessions.iter().all(|known| *known == session)
     }

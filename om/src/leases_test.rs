@@ -34,15 +34,16 @@ pub(super) async fn renew_wanting(
 ) -> RenewLeasesResponse {
     let request = RenewLeasesRequest {
         session,
-        seen,
-        wanted: wanted.to_vec(),
+        acked_seq: seen,
+        requested_buckets: wanted.to_vec(),
+        ..Default::default()
     };
-    let mut answer = Box::pin(leases.renew(&request, true));
-    match poll!(&mut answer) {
-        Poll::Ready(answer) => answer,
+    let mut response = Box::pin(leases.renew(&request, true));
+    match poll!(&mut response) {
+        Poll::Ready(response) => response,
         Poll::Pending => {
-            clock.advance(HOLD);
-            answer.await
+            clock.advance(POLL_TIMEOUT);
+            response.await
         }
     }
 }
@@ -52,71 +53,71 @@ pub(super) fn leases() -> (Arc<ManualClock>, Leases) {
     (clock.clone(), Leases::new(clock))
 }
 
-/// A session that has heard that it starts from nothing; the number it acknowledges.
+/// Registers a session and acknowledges its initial cache reset. Returns the last sequence number.
 pub(super) async fn attach(leases: &Leases, clock: &ManualClock, session: u64) -> u64 {
     let first = renew(leases, clock, session, 0).await;
-    assert!(first.everything);
+    assert!(first.invalidate_all);
     let quiet = renew(leases, clock, session, first.seq).await;
-    assert!(!quiet.everything && quiet.changes.is_empty());
+    assert!(!quiet.invalidate_all && quiet.invalidations.is_empty());
     quiet.seq
 }
 
 #[tokio::test]
-async fn a_change_waits_until_every_holder_has_heard_of_it() {
+async fn a_change_waits_until_every_holder_acknowledges() {
     let (clock, leases) = leases();
     let seen = attach(&leases, &clock, 7).await;
-    assert!(leases.grant(7, leases.moment(), &[FILE]));
+    assert!(leases.grant(7, leases.read_stamp(), &[FILE]));
     let mut changing = Box::pin(leases.changed(change(), 8));
     assert!(poll!(&mut changing).is_pending());
-    let told = renew(&leases, &clock, 7, seen).await;
-    assert_eq!(told.changes, change());
+    let renewal = renew(&leases, &clock, 7, seen).await;
+    assert_eq!(renewal.invalidations, change());
     assert!(poll!(&mut changing).is_pending());
-    renew(&leases, &clock, 7, told.seq).await;
+    renew(&leases, &clock, 7, renewal.seq).await;
     assert!(poll!(&mut changing).is_ready());
 }
 
 #[tokio::test]
-async fn who_changes_something_does_not_wait_for_itself() {
+async fn a_change_does_not_wait_for_its_author() {
     let (clock, leases) = leases();
     attach(&leases, &clock, 7).await;
-    assert!(leases.grant(7, leases.moment(), &[FILE]));
+    assert!(leases.grant(7, leases.read_stamp(), &[FILE]));
     assert!(poll!(Box::pin(leases.changed(change(), 7))).is_ready());
 }
 
 #[tokio::test]
-async fn a_silent_holder_is_waited_for_until_its_leases_end_and_then_starts_anew() {
+async fn a_silent_holder_expires_and_must_reset_its_cache() {
     let (clock, leases) = leases();
     let seen = attach(&leases, &clock, 7).await;
-    assert!(leases.grant(7, leases.moment(), &[FILE]));
+    assert!(leases.grant(7, leases.read_stamp(), &[FILE]));
     let mut changing = Box::pin(leases.changed(change(), 8));
     assert!(poll!(&mut changing).is_pending());
-    clock.advance(LEASE);
+    clock.advance(LEASE_DURATION);
     changing.await;
-    assert!(!leases.grant(7, leases.moment(), &[FILE]));
-    assert!(renew(&leases, &clock, 7, seen).await.everything);
+    assert!(!leases.grant(7, leases.read_stamp(), &[FILE]));
+    assert!(renew(&leases, &clock, 7, seen).await.invalidate_all);
 }
 
 #[tokio::test]
-async fn what_changed_between_the_look_and_the_grant_is_not_leased() {
+async fn an_object_that_changed_after_the_read_is_not_leased() {
     let (clock, leases) = leases();
     attach(&leases, &clock, 7).await;
-    let moment = leases.moment();
+    let read_stamp = leases.read_stamp();
     leases.changed(change(), 8).await;
-    assert!(!leases.grant(7, moment, &[FILE]));
-    assert!(leases.grant(7, leases.moment(), &[FILE]));
+    assert!(!leases.grant(7, read_stamp, &[FILE]));
+    assert!(leases.grant(7, leases.read_stamp(), &[FILE]));
 }
 
 #[tokio::test]
 async fn a_session_that_never_renewed_gets_no_leases() {
     let (_, leases) = leases();
-    assert!(!leases.grant(7, leases.moment(), &[FILE]));
+    assert!(!leases.grant(7, leases.read_stamp(), &[FILE]));
 }
 
 #[tokio::test]
-async fn a_session_that_ends_releases_who_waits_for_it() {
+async fn closing_a_session_wakes_its_waiters() {
     let (clock, leases) = leases();
     attach(&leases, &clock, 7).await;
-    leases.grant(7, leases.moment(), &[FILE]);
+    leases.grant(7, leases.read_stamp(), &[FILE]);
     let mut changing = Box::pin(leases.changed(change(), 8));
     assert!(poll!(&mut changing).is_pending());
     leases.session_closed(7);
@@ -124,102 +125,105 @@ async fn a_session_that_ends_releases_who_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_new_leader_acknowledges_no_change_while_leases_of_the_old_one_may_live() {
+async fn no_change_is_acknowledged_during_the_grace_period() {
     let (clock, leases) = leases();
     leases.take_over(&[7], clock.monotonic());
     let mut changing = Box::pin(leases.changed(change(), 8));
     assert!(poll!(&mut changing).is_pending());
-    let told = renew(&leases, &clock, 7, 3).await;
-    assert!(told.everything);
+    let renewal = renew(&leases, &clock, 7, 3).await;
+    assert!(renewal.invalidate_all);
     assert!(poll!(&mut changing).is_pending());
-    renew(&leases, &clock, 7, told.seq).await;
+    renew(&leases, &clock, 7, renewal.seq).await;
     assert!(poll!(&mut changing).is_ready());
 
     leases.take_over(&[7], clock.monotonic());
     let mut changing = Box::pin(leases.changed(change(), 8));
     assert!(poll!(&mut changing).is_pending());
-    clock.advance(LEASE);
+    clock.advance(LEASE_DURATION);
     changing.await;
 }
 
 #[tokio::test]
-async fn too_many_changes_become_one() {
+async fn a_queue_overflow_becomes_a_cache_reset() {
     let (clock, leases) = leases();
     let seen = attach(&leases, &clock, 7).await;
-    leases.grant(7, leases.moment(), &[FILE]);
+    leases.grant(7, leases.read_stamp(), &[FILE]);
     let many = change().into_iter().cycle().take(20_000).collect();
     let mut changing = Box::pin(leases.changed(many, 8));
     assert!(poll!(&mut changing).is_pending());
-    let told = renew(&leases, &clock, 7, seen).await;
-    assert!(told.everything && told.changes.is_empty());
-    renew(&leases, &clock, 7, told.seq).await;
+    let renewal = renew(&leases, &clock, 7, seen).await;
+    assert!(renewal.invalidate_all && renewal.invalidations.is_empty());
+    renew(&leases, &clock, 7, renewal.seq).await;
     changing.await;
 }
 
 #[tokio::test]
-async fn who_starts_anew_is_waited_for_until_it_has_forgotten() {
+async fn a_change_waits_for_a_pending_cache_reset() {
     let (clock, leases) = leases();
     let seen = attach(&leases, &clock, 7).await;
-    assert!(leases.grant(7, leases.moment(), &[FILE]));
-    leases.holder(7).unwrap().start_anew();
-    assert!(!leases.grant(7, leases.moment(), &[FILE]));
+    assert!(leases.grant(7, leases.read_stamp(), &[FILE]));
+    leases.holder(7).unwrap().invalidate_all();
+    assert!(!leases.grant(7, leases.read_stamp(), &[FILE]));
     let mut changing = Box::pin(leases.changed(change(), 8));
-    assert!(poll!(&mut changing).is_pending(), "it believes yet");
-    let told = renew(&leases, &clock, 7, seen).await;
-    assert!(told.everything);
-    renew(&leases, &clock, 7, told.seq).await;
+    assert!(
+        poll!(&mut changing).is_pending(),
+        "the cache is still in use"
+    );
+    let renewal = renew(&leases, &clock, 7, seen).await;
+    assert!(renewal.invalidate_all);
+    renew(&leases, &clock, 7, renewal.seq).await;
     assert!(poll!(&mut changing).is_ready());
     assert!(leases.holders(FILE).next().is_none());
-    assert!(leases.grant(7, leases.moment(), &[FILE]));
+    assert!(leases.grant(7, leases.read_stamp(), &[FILE]));
 }
 
 #[tokio::test]
-async fn a_change_does_not_wait_for_what_its_author_believes_from_an_earlier_leader() {
+async fn the_grace_period_does_not_wait_for_the_author() {
     let (clock, leases) = leases();
     leases.take_over(&[7], clock.monotonic());
     assert!(poll!(Box::pin(leases.changed(change(), 7))).is_ready());
 }
 
 #[tokio::test]
-async fn who_has_forgotten_everything_says_so_once() {
+async fn a_cache_reset_is_acknowledged_once() {
     let (clock, leases) = leases();
-    let forgets = |seen| {
-        leases.forgets(&RenewLeasesRequest {
+    let acks_reset = |seen| {
+        leases.acks_reset(&RenewLeasesRequest {
             session: 7,
-            seen,
-            wanted: Vec::new(),
+            acked_seq: seen,
+            ..Default::default()
         })
     };
     let seen = attach(&leases, &clock, 7).await;
-    assert!(!forgets(seen), "it has said so");
-    leases.holder(7).unwrap().start_anew();
-    let told = renew(&leases, &clock, 7, seen).await;
-    assert!(!forgets(seen) && forgets(told.seq));
-    renew(&leases, &clock, 7, told.seq).await;
-    assert!(!forgets(told.seq));
+    assert!(!acks_reset(seen), "already acknowledged");
+    leases.holder(7).unwrap().invalidate_all();
+    let renewal = renew(&leases, &clock, 7, seen).await;
+    assert!(!acks_reset(seen) && acks_reset(renewal.seq));
+    renew(&leases, &clock, 7, renewal.seq).await;
+    assert!(!acks_reset(renewal.seq));
 }
 
 #[tokio::test]
-async fn a_session_starts_anew_with_a_leader_whose_clock_was_set_back() {
+async fn invalidation_works_after_the_leaders_clock_is_set_back() {
     let (clock, leases) = leases();
     leases.take_over(&[7], clock.monotonic());
     let seen = attach(&leases, &clock, 7).await;
     clock.set_wall_ms(500_000);
     leases.take_over(&[7], clock.monotonic());
-    let told = renew(&leases, &clock, 7, seen).await;
-    assert!(told.everything);
-    renew(&leases, &clock, 7, told.seq).await;
-    assert!(leases.grant(7, leases.moment(), &[FILE]));
+    let renewal = renew(&leases, &clock, 7, seen).await;
+    assert!(renewal.invalidate_all);
+    renew(&leases, &clock, 7, renewal.seq).await;
+    assert!(leases.grant(7, leases.read_stamp(), &[FILE]));
     assert!(poll!(Box::pin(leases.changed(change(), 8))).is_pending());
 }
 
 #[tokio::test]
-async fn a_session_that_says_it_has_heard_everything_to_come_stops_nobody() {
+async fn acknowledging_the_maximum_sequence_number_does_not_overflow() {
     let (clock, leases) = leases();
     leases.take_over(&[], clock.monotonic());
-    let told = renew(&leases, &clock, 7, u64::MAX).await;
-    renew(&leases, &clock, 7, told.seq).await;
-    leases.grant(7, leases.moment(), &[FILE]);
-    let _told = poll!(Box::pin(leases.changed(change(), 8)));
+    let renewal = renew(&leases, &clock, 7, u64::MAX).await;
+    renew(&leases, &clock, 7, renewal.seq).await;
+    leases.grant(7, leases.read_stamp(), &[FILE]);
+    let _polled = poll!(Box::pin(leases.changed(change(), 8)));
     leases.session_closed(7);
 }

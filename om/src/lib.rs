@@ -1,7 +1,7 @@
 //! The Ozone Manager: the namespace of volumes, buckets, keys, directories and files.
 //!
-//! A request travels [`service`] -> [`runner`] -> the log -> [`state_machine`] -> one file of
-//! [`ops`], or, when it only looks, [`runner`] -> [`reads`]. What is stored where is in [`tables`].
+//! A request travels [`service`] -> [`runner`] -> its operation in [`ops`]. A write passes through the Raft log and
+//! [`state_machine`] on the way. [`tables`] describes the stored data.
 
 pub mod admins;
 pub mod apply;
@@ -9,17 +9,21 @@ pub mod background;
 pub mod block_refs;
 pub mod block_writer;
 pub mod blocks;
+mod bootstrap;
 pub mod callers;
 pub mod cluster;
-mod differences;
+pub mod delegations;
+pub mod disk_space;
 pub mod error;
 pub mod etag;
 pub mod extents;
+mod fencing;
+pub mod file_id;
 pub mod file_map;
-pub mod fold_batch;
-pub mod fold_queue;
-mod founder;
+pub mod full_scans;
 mod group;
+mod incremental;
+pub mod inline_packing;
 pub mod key_info;
 pub mod key_path;
 pub mod layout;
@@ -28,17 +32,18 @@ pub mod leases;
 pub mod limits;
 pub mod links;
 mod listeners;
-mod look_back;
-mod named;
+mod locks;
 pub mod namespace;
-pub mod opens;
+pub mod open_files;
+mod operation;
 pub mod ops;
 pub mod orphans;
+pub mod pending_unlinks;
 pub mod reads;
-pub mod removals;
+mod retained_sessions;
 pub mod retry_cache;
+pub mod revoke;
 pub mod rights;
-pub mod room;
 pub mod rows;
 pub mod runner;
 pub mod saved_metrics;
@@ -49,11 +54,10 @@ pub mod services;
 mod settings;
 pub mod snapshots;
 pub mod state_machine;
-mod steps;
 pub mod store;
 pub mod tables;
+mod targets;
 pub mod tokens;
-mod touched;
 pub mod unlink;
 
 pub use error::{OmError, Result};

@@ -1,137 +1,126 @@
-//! How large what a request says may be. A number beyond these is refused where it comes in, so that sums of what
-//! is kept cannot overflow: a panic in apply would come again whenever the log is replayed. So would a command that takes
-//! long: what it asks for is counted before it enters the log ([`check`]).
+//! Limits on the values in a request.
+//!
+//! They prevent arithmetic overflow in apply, where a panic would recur on every replay of the log. A slow command
+//! would recur too, so [`check`] bounds the work before the request is proposed.
 
 use ozone_proto::hdds::{KeyValue, ReplicationFactor};
 use ozone_proto::namespace::Replication;
-use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::om::KeyArgs;
 use ozone_proto::om::om_request::Body;
 
 use crate::error::{Result, refuse};
+use crate::operation::{Operation, RowBound, WriteOperation};
 
-/// Bytes of the largest file: what an `off_t` holds.
+/// Maximum file size in bytes: the range of `off_t`.
 pub const MAX_FILE: u64 = i64::MAX as u64;
-/// Bytes of the largest block, far above what writers are given.
+/// Maximum block size in bytes, far above the size that writers allocate.
 pub const MAX_BLOCK: u64 = 64 << 30;
-/// Directories around a name: more than any path has that the kernel passes on (4096 bytes).
+/// Maximum directory depth. No path within the kernel's limit of 4096 bytes is deeper.
 pub const MAX_DEPTH: usize = 4096;
-/// Changes that one command may ask for: a few rows each, and milliseconds for a thousand.
+/// Maximum number of items in one command. Each touches a few rows, and a thousand take milliseconds.
 const MAX_CHANGES: usize = 20_000;
-/// Bytes of the metadata of a key, and of its tags.
+/// Maximum number of extended attributes. Each change of the inode decodes all of them.
+pub const MAX_XATTRS: usize = 1024;
+/// Maximum number of extent rows that one command scans for the ranges that it replaces: 256 GiB of fragmented files.
+/// Truncations and plain holes stay below it ([`crate::incremental`]).
+pub const MAX_SCANNED_ROWS: usize = 1 << 16;
+/// Maximum bytes of a key's metadata, and separately of its tags.
 const MAX_METADATA: usize = 64 << 10;
-/// Bytes of a name that is kept with what it owns or describes.
+/// Maximum bytes of an owner name or a description.
 const MAX_LABEL: usize = 1024;
 
-/// Refuses a request that asks for more than one command may do.
+/// Refuses a write with oversized fields or too many items, with `INVALID_REQUEST`.
 pub fn check(body: &Body) -> Result<()> {
-    let changes = match body {
-        Body::Batch(r) => r.parts.len() + r.parts.iter().map(part_changes).sum::<usize>(),
-        Body::Commit(r) => r.extents.len() + r.holes.len(),
-        Body::SetAttr(r) => {
-            check_label(&r.owner_name)?;
-            r.set_xattrs.len() + r.remove_xattrs.len()
-        }
-        Body::ReleaseBlocks(r) => r.blocks.len(),
-        Body::OpenSession(r) => check_label(&r.description).map(|()| 0)?,
-        Body::CreateKeyRequest(r) => of_key(&r.key_args)?,
-        Body::CommitKeyRequest(r) => of_key(&r.key_args)?,
-        Body::PutKey(r) => of_key(&r.key_args)?,
-        Body::CopyKey(r) => of_key(&r.key_args)?,
-        Body::PutObjectTaggingRequest(r) => of_key(&r.key_args)?,
-        Body::InitiateMultiPartUploadRequest(r) => of_key(&r.key_args)?,
-        Body::CommitMultiPartUploadRequest(r) => of_key(&r.key_args)?,
-        Body::CompleteMultiPartUploadRequest(r) => of_key(&r.key_args)? + r.parts_list.len(),
-        _ => 0,
+    body.validate()?;
+    let RowBound::PerItem(changes) = body.row_bound() else {
+        return Ok(());
     };
     match changes <= MAX_CHANGES {
         true => Ok(()),
         false => Err(refuse::invalid(format!(
-            "{changes} changes in one request: {MAX_CHANGES} are made at a time"
+            "{changes} changes in one request: the limit is {MAX_CHANGES}"
         ))),
     }
 }
 
-fn part_changes(part: &ozone_proto::namespace::BatchPart) -> usize {
-    match &part.change {
-        Some(Part::Commit(r)) => r.extents.len() + r.holes.len(),
-        Some(Part::SetAttr(r)) => r.set_xattrs.len() + r.remove_xattrs.len(),
-        _ => 0,
-    }
+/// Returns the number of pieces in a key's content.
+pub(crate) fn key_pieces(args: &KeyArgs) -> usize {
+    args.extents.len() + args.key_locations.len()
 }
 
-/// The pieces of a key's content. Its attributes are told with every listing.
-fn of_key(args: &KeyArgs) -> Result<usize> {
+/// Refuses oversized attributes of a key: every listing returns them.
+pub(crate) fn check_key(args: &KeyArgs) -> Result<()> {
     check_label(args.owner_name())?;
     for (what, pairs) in [("metadata", &args.metadata), ("tags", &args.tags)] {
         let bytes = pairs.iter().map(pair_bytes).sum::<usize>();
         if bytes > MAX_METADATA {
             return Err(refuse::invalid(format!(
-                "{what} of {bytes} bytes: a key has {MAX_METADATA} at most"
+                "{what} of {bytes} bytes: the limit is {MAX_METADATA}"
             )));
         }
     }
-    Ok(args.extents.len() + args.key_locations.len())
+    Ok(())
 }
 
-/// What a pair takes in a row.
+/// Returns the approximate encoded size of a pair.
 fn pair_bytes(pair: &KeyValue) -> usize {
     pair.key.len() + pair.value().len() + 8
 }
 
-fn check_label(text: &str) -> Result<()> {
+/// Refuses an oversized owner name or description.
+pub(crate) fn check_label(text: &str) -> Result<()> {
     match text.len() <= MAX_LABEL {
         true => Ok(()),
         false => Err(refuse::invalid(format!(
-            "a name of {} bytes: it has {MAX_LABEL} at most",
+            "a name of {} bytes: the limit is {MAX_LABEL}",
             text.len()
         ))),
     }
 }
 
-/// `size`, if a file can have it.
+/// Returns `size`, or refuses it if it exceeds [`MAX_FILE`].
 pub fn file_size(size: u64) -> Result<u64> {
     match size <= MAX_FILE {
         true => Ok(size),
         false => Err(refuse::invalid(format!(
-            "a file of {size} bytes: {MAX_FILE} at most can be kept"
+            "a file of {size} bytes: the limit is {MAX_FILE}"
         ))),
     }
 }
 
-/// Refuses what lies outside of any file; nothing lies nowhere.
+/// Refuses a range that is empty or ends beyond [`MAX_FILE`].
 pub fn check_file_range(offset: u64, length: u64) -> Result<()> {
     match length > 0 && fits(offset, length, MAX_FILE) {
         true => Ok(()),
         false => Err(refuse::invalid(format!(
-            "{length} bytes at {offset} of a file: a file has bytes up to {MAX_FILE}, and an extent at least one"
+            "invalid file range of {length} bytes at offset {offset}: it must not be empty or end beyond {MAX_FILE}"
         ))),
     }
 }
 
-/// Refuses what lies outside of any block.
+/// Refuses a range that ends beyond [`MAX_BLOCK`].
 pub fn check_block_range(offset: u64, length: u64) -> Result<()> {
     match fits(offset, length, MAX_BLOCK) {
         true => Ok(()),
         false => Err(refuse::invalid(format!(
-            "{length} bytes at {offset} of a block: a block has {MAX_BLOCK} at most"
+            "invalid block range of {length} bytes at offset {offset}: it must not end beyond {MAX_BLOCK}"
         ))),
     }
 }
 
-/// Refuses what no data is kept as.
+/// Refuses an unknown replication factor.
 pub fn check_replication(replication: &Replication) -> Result<()> {
     match ReplicationFactor::try_from(replication.factor) {
         Ok(_) => Ok(()),
         Err(_) => Err(refuse::invalid(format!(
-            "replication factor {}: ONE and THREE are served",
+            "replication factor {} is not supported: use ONE or THREE",
             replication.factor
         ))),
     }
 }
 
-fn fits(offset: u64, length: u64, most: u64) -> bool {
-    offset.checked_add(length).is_some_and(|end| end <= most)
+fn fits(offset: u64, length: u64, limit: u64) -> bool {
+    offset.checked_add(length).is_some_and(|end| end <= limit)
 }
 
 #[cfg(test)]
@@ -140,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fits_is_let_in_and_the_next_byte_is_not() {
+    fn size_limits_are_exact() {
         file_size(MAX_FILE).unwrap();
         file_size(MAX_FILE + 1).unwrap_err();
         check_file_range(MAX_FILE - 1, 1).unwrap();
@@ -152,9 +141,10 @@ mod tests {
         check_block_range(u64::MAX, 1).unwrap_err();
     }
     #[test]
-    fn a_request_asks_for_a_bounded_number_of_changes() {
+    fn items_and_metadata_of_a_request_are_limited() {
+        use ozone_proto::namespace::batch_part::Change as Part;
         use ozone_proto::namespace::{
-            BatchPart, BatchRequest, CommitRequest, Hole, SetAttrRequest, XAttr,
+            BatchPart, BatchRequest, ByteRange, CommitRequest, SetAttrRequest, XAttr,
         };
         use ozone_proto::om::PutKeyRequest;
         let set = |count| SetAttrRequest {
@@ -164,7 +154,7 @@ mod tests {
         check(&Body::SetAttr(set(MAX_CHANGES))).unwrap();
         check(&Body::SetAttr(set(MAX_CHANGES + 1))).unwrap_err();
         let commit = CommitRequest {
-            holes: vec![Hole::default(); MAX_CHANGES / 2],
+            holes: vec![ByteRange::default(); MAX_CHANGES / 2],
             ..Default::default()
         };
         check(&Body::Commit(commit.clone())).unwrap();

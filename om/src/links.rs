@@ -1,20 +1,21 @@
-//! The names of inodes that have several: by inode, where `fileTable` has them by name.
+//! The reverse index of hard links, from an inode to its names.
 
 use crate::apply::Apply;
+use crate::file_id::FileId;
 use crate::tables;
 
-fn key(object: u64, directory: u64, name: &[u8]) -> Vec<u8> {
-    let mut key = tables::number_key(&[object, directory]);
+fn key(file: FileId, directory: u64, name: &[u8]) -> Vec<u8> {
+    let mut key = file.key(directory);
     key.extend_from_slice(name);
     key
 }
 
-/// The inode has this name.
-pub fn add(apply: &mut Apply<'_>, object: u64, directory: u64, name: &[u8]) {
-    apply.put_raw(tables::LINK, &key(object, directory, name), Vec::new());
+/// Adds a name of the inode.
+pub fn add(apply: &mut Apply<'_>, file: FileId, directory: u64, name: &[u8]) {
+    apply.put_raw(tables::LINK, &key(file, directory, name), Vec::new());
 }
 
-/// The inode has this name no more.
-pub fn remove(apply: &mut Apply<'_>, object: u64, directory: u64, name: &[u8]) {
-    apply.delete(tables::LINK, &key(object, directory, name));
+/// Removes a name of the inode.
+pub fn remove(apply: &mut Apply<'_>, file: FileId, directory: u64, name: &[u8]) {
+    apply.delete(tables::LINK, &key(file, directory, name));
 }

@@ -1,4 +1,4 @@
-//! Where an OM listens: for clients, for the other OMs, and for whoever watches it.
+//! The OM's listeners for clients, Raft and monitoring.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use ozone_common::http::{Health, HttpServer, health_check};
 use ozone_raft::{Group, LogPosition, RaftHost};
 use ozone_rpc::server::{Listener, ServerHandle};
 use ozone_security::guard::Guard;
-use ozone_security::settings::tls_wanted;
+use ozone_security::settings::tls_enabled;
 use ozone_security::tls::Transport;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
@@ -20,7 +20,7 @@ fn start(error: impl std::fmt::Display) -> OmError {
     OmError::Start(error.to_string())
 }
 
-/// The address that `key` sets. The resolver blocks.
+/// Resolves an address on a blocking thread. `key` names its config key in errors.
 async fn resolve(key: &'static str, address: HostPort) -> Result<SocketAddr> {
     blocking(move || {
         let resolved = address.resolve();
@@ -29,7 +29,7 @@ async fn resolve(key: &'static str, address: HostPort) -> Result<SocketAddr> {
     .await
 }
 
-/// Binds an address; it does not answer yet.
+/// Binds an address without serving it yet.
 pub(crate) async fn listen(
     (options, transport): (&OmOptions, &Transport),
     key: &'static str,
@@ -41,25 +41,25 @@ pub(crate) async fn listen(
     bound.map_err(|error| OmError::Start(error.hint(key)))
 }
 
-/// Answers the other OMs.
+/// Serves Raft requests from the other OMs.
 pub(crate) async fn serve_raft(
-    place: (&OmOptions, &Transport),
+    context: (&OmOptions, &Transport),
     host: &Arc<RaftHost>,
     guard: Guard,
 ) -> Result<ServerHandle> {
-    let nodes = om_nodes(&place.0.config).map_err(start)?;
+    let nodes = om_nodes(&context.0.config).map_err(start)?;
     let own = nodes.into_iter().next();
     let own = own.ok_or_else(|| OmError::Start("no OM is configured".into()))?;
-    let listener = listen(place, "ozone.om.ratis.port", own.ratis).await?;
+    let listener = listen(context, "ozone.om.ratis.port", own.ratis).await?;
     let service = InterceptedService::new(host.service(), guard);
     Ok(listener.serve(Routes::new(service)))
 }
 
-/// Shows metrics and health.
+/// Serves metrics and the health check.
 pub(crate) async fn serve_http(options: &OmOptions, group: &Arc<Group>) -> Result<HttpServer> {
     let key = "ozone.om.http-address";
     let address = options.config.get_address(key).map_err(start)?;
-    let secure = tls_wanted(&options.config).map_err(start)?;
+    let secure = tls_enabled(&options.config).map_err(start)?;
     let address = (resolve(key, address).await?, secure);
     let group = group.clone();
     let health = health_check(move || {

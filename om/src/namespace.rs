@@ -1,18 +1,19 @@
-//! Finding inodes by place and by id.
+//! Lookup of inodes by location and by id.
 //!
-//! A request names an inode by its place (directory id and name) and by its object id. The place
-//! finds the row without an index per file; the id proves that it is still the same inode. Inodes
-//! with several names, orphans and directories are found by id alone.
+//! A request names an inode by its location (directory id and name) and its object id. The location finds the row with
+//! one read, and the id proves that it is still the same inode. An inode that has moved is found by its id
+//! ([`locations`]), unless it is a key of an object store.
 
 pub mod flat;
 pub mod layout;
+pub mod locations;
 pub mod tree;
 
 use std::collections::HashSet;
 
 use ozone_common::names;
 use ozone_proto::namespace::{
-    BucketRow, DirRef, Inode, InodeKind, InodeRef, InodeRow, OrphanRow, PlaceRow, VolumeRow,
+    BucketRow, DirRef, Inode, InodeKind, InodeRef, InodeRow, LocationRow, OrphanRow, VolumeRow,
 };
 use ozone_proto::om::Status;
 
@@ -23,12 +24,12 @@ use crate::tables::{self, Table};
 
 /// Object id of `/`.
 pub const ROOT_ID: u64 = 1;
-/// Bucket links that are followed one after the other, as of symbolic links on Linux.
+/// Maximum length of a chain of bucket links, as for symbolic links on Linux.
 const MAX_LINKS: usize = 40;
 /// Version of the rows that this code writes.
 pub const ROW_VERSION: u32 = 1;
 
-/// Where the row of an inode is kept.
+/// Where the row of an inode is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Slot {
     /// `/`.
@@ -37,7 +38,7 @@ pub enum Slot {
     Volume(String),
     /// Inside the bucket's row.
     Bucket { volume: String, bucket: String },
-    /// A row of its own, under its name or (several names) under its id.
+    /// A separate row, keyed by name, or by id for a hard-linked inode.
     Row { table: Table, key: Vec<u8> },
     /// The row of a key of an object-store bucket.
     Key { dir: DirRef, name: Vec<u8> },
@@ -45,12 +46,10 @@ pub enum Slot {
     Orphan(Vec<u8>),
 }
 
-/// An inode and where it is.
+/// An inode's row and its slot.
 #[derive(Debug, Clone)]
-pub struct Found {
-    /// Where the row is kept.
+pub struct StoredInode {
     pub slot: Slot,
-    /// The row.
     pub row: InodeRow,
 }
 
@@ -78,7 +77,7 @@ pub fn id_of(dir: &DirRef) -> u64 {
     }
 }
 
-/// What `dir` says.
+/// Returns the level of the children of `dir`.
 pub fn level(dir: &DirRef) -> Level {
     match (dir.volume_id, dir.bucket_id) {
         (0, _) => Level::Root,
@@ -102,7 +101,7 @@ pub fn ref_of(inode: Option<&InodeRef>) -> Result<(&InodeRef, &DirRef)> {
     Ok((inode, dir_of(inode.dir.as_ref())?))
 }
 
-/// The kind of a row; an unknown number is a row of a newer version.
+/// Returns the inode's kind; `Unknown` for a kind from a newer version.
 pub fn kind(row: &InodeRow) -> InodeKind {
     InodeKind::try_from(row.kind).unwrap_or(InodeKind::Unknown)
 }
@@ -112,7 +111,7 @@ pub fn is_dir(row: &InodeRow) -> bool {
     kind(row) == InodeKind::Directory
 }
 
-/// `/` as it is before anybody changes it.
+/// Returns the initial row of `/`.
 fn fresh_root() -> InodeRow {
     InodeRow {
         version: ROW_VERSION,
@@ -142,12 +141,12 @@ pub fn volume(rows: &impl Rows, name: &str) -> Result<VolumeRow> {
         })
 }
 
-/// The row of a bucket, by names; under the name of a link, that of the bucket that it leads to.
+/// Returns the row of a bucket, following bucket links. Refuses a missing bucket and a loop of links.
 pub fn bucket(rows: &impl Rows, volume_name: &str, name: &str) -> Result<BucketRow> {
     let mut row = bucket_entry(rows, volume_name, name)?;
-    let mut passed = HashSet::new();
+    let mut visited = HashSet::new();
     while is_link(&row) {
-        if passed.len() == MAX_LINKS || !passed.insert((row.volume.clone(), row.name.clone())) {
+        if visited.len() == MAX_LINKS || !visited.insert((row.volume.clone(), row.name.clone())) {
             let message = format!(
                 "Detected loop in bucket links. Bucket name: {name}, Volume name: {volume_name}"
             );
@@ -158,12 +157,12 @@ pub fn bucket(rows: &impl Rows, volume_name: &str, name: &str) -> Result<BucketR
     Ok(row)
 }
 
-/// Whether the row is that of a link, which stands for another bucket.
+/// Returns whether the row is a link to another bucket.
 pub fn is_link(row: &BucketRow) -> bool {
     !row.source_bucket.is_empty()
 }
 
-/// The row under a bucket's name, which may be a link.
+/// Returns the row of a bucket without following links.
 pub fn bucket_entry(rows: &impl Rows, volume_name: &str, name: &str) -> Result<BucketRow> {
     let found = rows.get(tables::BUCKET, &tables::bucket_key(volume_name, name))?;
     if let Some(row) = found {
@@ -196,26 +195,26 @@ pub fn bucket_by_id(rows: &impl Rows, volume: u64, id: u64) -> Result<Option<Buc
 }
 
 /// A volume as an inode.
-pub fn volume_found(row: VolumeRow) -> Found {
-    Found {
+pub fn volume_inode(row: VolumeRow) -> StoredInode {
+    StoredInode {
         slot: Slot::Volume(row.name),
         row: row.inode.unwrap_or_default(),
     }
 }
 
 /// A bucket as an inode.
-pub fn bucket_found(row: BucketRow) -> Found {
+pub fn bucket_inode(row: BucketRow) -> StoredInode {
     let slot = Slot::Bucket {
         volume: row.volume,
         bucket: row.name,
     };
-    Found {
+    StoredInode {
         slot,
         row: row.inode.unwrap_or_default(),
     }
 }
 
-/// The directory that a volume is.
+/// Returns the `DirRef` of a volume's directory.
 pub fn inside_volume(volume_id: u64) -> DirRef {
     DirRef {
         volume_id,
@@ -225,7 +224,7 @@ pub fn inside_volume(volume_id: u64) -> DirRef {
     }
 }
 
-/// The `DirRef` by which a bucket's root is listed.
+/// Returns the `DirRef` of a bucket's root.
 pub fn bucket_root(row: &BucketRow) -> DirRef {
     let id = row.inode.as_ref().map_or(0, |i| i.object_id);
     DirRef {
@@ -236,22 +235,23 @@ pub fn bucket_root(row: &BucketRow) -> DirRef {
     }
 }
 
-/// The directory `dir` itself.
-pub fn directory(rows: &impl Rows, dir: &DirRef) -> Result<Found> {
+/// Returns the inode of `dir`. Fails with `DIRECTORY_NOT_FOUND`.
+pub fn directory(rows: &impl Rows, dir: &DirRef) -> Result<StoredInode> {
     match level(dir) {
-        Level::Root => Ok(Found {
+        Level::Root => Ok(StoredInode {
             slot: Slot::Root,
             row: root(rows)?,
         }),
         Level::Volume(id) => volume_by_id(rows, id)?
-            .map(volume_found)
+            .map(volume_inode)
             .ok_or_else(|| refuse::no_directory(id)),
         Level::Bucket {
             volume,
             bucket,
             parent,
         } if parent == bucket => bucket_by_id(rows, volume, bucket)?
-            .map(bucket_found)
+            .filter(|row| !is_link(row))
+            .map(bucket_inode)
             .ok_or_else(|| refuse::no_directory(parent)),
         Level::Bucket {
             volume,
@@ -262,43 +262,57 @@ pub fn directory(rows: &impl Rows, dir: &DirRef) -> Result<Found> {
     }
 }
 
-/// Refuses what is below a directory that was deleted with all that it holds: what is in there waits to be reclaimed, and
-/// so would whatever is put beside it.
+/// Refuses a directory below a recursively deleted directory. That subtree awaits purging, and a new entry would be
+/// purged with it.
 ///
-/// Directories in `kept` are known not to be: a command that removes none looks at each once.
-pub fn check_kept(rows: &impl Rows, dir: &DirRef, kept: &mut HashSet<u64>) -> Result<()> {
+/// `reachable_dirs` caches the verified directories. It stays valid while the command removes no directory.
+pub fn check_reachable(
+    rows: &impl Rows,
+    dir: &DirRef,
+    reachable_dirs: &mut HashSet<u64>,
+) -> Result<()> {
     let mut id = dir.parent_id;
-    let mut passed = Vec::new();
-    while id != dir.bucket_id && !kept.contains(&id) {
-        if passed.len() == limits::MAX_DEPTH {
+    let mut visited = Vec::new();
+    while id != dir.bucket_id && !reachable_dirs.contains(&id) {
+        if visited.len() == limits::MAX_DEPTH {
             return Err(too_deep());
         }
-        passed.push(id);
-        let place = place_of(rows, dir.volume_id, dir.bucket_id, id)?;
-        id = place.ok_or_else(|| refuse::no_directory(id))?.parent_id;
+        visited.push(id);
+        let location = directory_location(rows, dir.volume_id, dir.bucket_id, id)?;
+        id = location.ok_or_else(|| refuse::no_directory(id))?.parent_id;
     }
-    kept.extend(passed);
+    reachable_dirs.extend(visited);
     Ok(())
 }
 
-/// The refusal of a place with too many directories around it.
+/// Returns the refusal of a path that exceeds [`limits::MAX_DEPTH`].
 pub fn too_deep() -> OmError {
     let message = format!("more than {} directories deep", limits::MAX_DEPTH);
     OmError::refused(Status::NameTooLong, message)
 }
 
-/// Where a directory inside a bucket is.
-pub fn place_of(rows: &impl Rows, volume: u64, bucket: u64, id: u64) -> Result<Option<PlaceRow>> {
+/// Returns the parent and the name of a directory inside a bucket.
+pub fn directory_location(
+    rows: &impl Rows,
+    volume: u64,
+    bucket: u64,
+    id: u64,
+) -> Result<Option<LocationRow>> {
     rows.get(tables::DIRECTORY_ID, &tables::id_key(volume, bucket, id))
 }
 
-fn directory_by_id(rows: &impl Rows, volume: u64, bucket: u64, id: u64) -> Result<Option<Found>> {
-    let Some(place) = place_of(rows, volume, bucket, id)? else {
+fn directory_by_id(
+    rows: &impl Rows,
+    volume: u64,
+    bucket: u64,
+    id: u64,
+) -> Result<Option<StoredInode>> {
+    let Some(location) = directory_location(rows, volume, bucket, id)? else {
         return Ok(None);
     };
-    let key = tables::child_key(volume, bucket, place.parent_id, &place.name);
+    let key = tables::child_key(volume, bucket, location.parent_id, &location.name);
     let row = rows.get(tables::DIRECTORY, &key)?;
-    Ok(row.map(|row| Found {
+    Ok(row.map(|row| StoredInode {
         slot: Slot::Row {
             table: tables::DIRECTORY,
             key,
@@ -307,15 +321,15 @@ fn directory_by_id(rows: &impl Rows, volume: u64, bucket: u64, id: u64) -> Resul
     }))
 }
 
-/// What `name` in `dir` is, with hard links followed to their inode.
-pub fn child(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Found>> {
+/// Looks up `name` in `dir`, following a hard link to its inode.
+pub fn child(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<StoredInode>> {
     let text = || std::str::from_utf8(name).ok();
     match level(dir) {
         Level::Root => {
             let Some(name) = text() else { return Ok(None) };
             Ok(rows
                 .get(tables::VOLUME, &tables::volume_key(name))?
-                .map(volume_found))
+                .map(volume_inode))
         }
         Level::Volume(id) => {
             let (Some(name), Some(volume)) = (text(), volume_by_id(rows, id)?) else {
@@ -323,7 +337,7 @@ pub fn child(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Found
             };
             Ok(rows
                 .get(tables::BUCKET, &tables::bucket_key(&volume.name, name))?
-                .map(bucket_found))
+                .map(bucket_inode))
         }
         Level::Bucket { .. } => layout::of(dir).child(rows, dir, name),
     }
@@ -337,9 +351,9 @@ pub fn follow(
     table: Table,
     key: Vec<u8>,
     row: InodeRow,
-) -> Result<Found> {
+) -> Result<StoredInode> {
     if kind(&row) != InodeKind::HardLink {
-        return Ok(Found {
+        return Ok(StoredInode {
             slot: Slot::Row { table, key },
             row,
         });
@@ -351,7 +365,7 @@ pub fn follow(
             row.object_id
         ))
     })?;
-    Ok(Found {
+    Ok(StoredInode {
         slot: Slot::Row {
             table: tables::INODE,
             key,
@@ -360,17 +374,17 @@ pub fn follow(
     })
 }
 
-/// The inode that `inode` means, wherever it is by now.
-pub fn find(rows: &impl Rows, inode: &InodeRef) -> Result<Found> {
+/// Resolves a reference, even if the inode was renamed or is an orphan. Fails with `STALE`.
+pub fn find(rows: &impl Rows, inode: &InodeRef) -> Result<StoredInode> {
     let dir = dir_of(inode.dir.as_ref())?;
     let id = inode.object_id;
     let found = match level(dir) {
-        _ if id == ROOT_ID => Some(Found {
+        _ if id == ROOT_ID => Some(StoredInode {
             slot: Slot::Root,
             row: root(rows)?,
         }),
-        Level::Root => volume_by_id(rows, id)?.map(volume_found),
-        Level::Volume(volume) => bucket_by_id(rows, volume, id)?.map(bucket_found),
+        Level::Root => volume_by_id(rows, id)?.map(volume_inode),
+        Level::Volume(volume) => bucket_by_id(rows, volume, id)?.map(bucket_inode),
         Level::Bucket { volume, bucket, .. } => match child(rows, dir, &inode.name)? {
             Some(found) if found.row.object_id == id => Some(found),
             _ => find_by_id(rows, volume, bucket, id)?,
@@ -379,10 +393,10 @@ pub fn find(rows: &impl Rows, inode: &InodeRef) -> Result<Found> {
     found.ok_or_else(|| refuse::stale(id))
 }
 
-fn find_by_id(rows: &impl Rows, volume: u64, bucket: u64, id: u64) -> Result<Option<Found>> {
+fn find_by_id(rows: &impl Rows, volume: u64, bucket: u64, id: u64) -> Result<Option<StoredInode>> {
     let key = tables::id_key(volume, bucket, id);
     if let Some(row) = rows.get(tables::INODE, &key)? {
-        return Ok(Some(Found {
+        return Ok(Some(StoredInode {
             slot: Slot::Row {
                 table: tables::INODE,
                 key,
@@ -392,15 +406,18 @@ fn find_by_id(rows: &impl Rows, volume: u64, bucket: u64, id: u64) -> Result<Opt
     }
     if let Some(orphan) = rows.get::<OrphanRow>(tables::ORPHAN, &key)? {
         let row = orphan.inode.unwrap_or_default();
-        return Ok(Some(Found {
+        return Ok(Some(StoredInode {
             slot: Slot::Orphan(key),
             row,
         }));
     }
-    directory_by_id(rows, volume, bucket, id)
+    match directory_by_id(rows, volume, bucket, id)? {
+        None => locations::find(rows, volume, bucket, id),
+        found => Ok(found),
+    }
 }
 
-/// Whether the directory holds anything.
+/// Returns whether the directory has no entries.
 pub fn is_empty(rows: &impl Rows, dir: &DirRef) -> Result<bool> {
     match level(dir) {
         Level::Root => Ok(!rows.any(tables::VOLUME, b"/")?),
@@ -409,22 +426,23 @@ pub fn is_empty(rows: &impl Rows, dir: &DirRef) -> Result<bool> {
     }
 }
 
-/// How an inode is told to a client.
+/// Builds the `Inode` message of a reply.
 pub fn inode(dir: &DirRef, name: &[u8], row: InodeRow) -> Inode {
-    let place = InodeRef {
+    let location = InodeRef {
         dir: Some(*dir),
         name: name.to_vec().into(),
         object_id: row.object_id,
     };
     Inode {
-        r#ref: Some(place),
+        r#ref: Some(location),
         row: Some(row),
         leased: false,
+        delegated: false,
         snapshot: 0,
     }
 }
 
-/// The refusal of the name under which a bucket shows its snapshots.
+/// Returns the refusal of the reserved name `.snapshot`.
 fn reserved() -> OmError {
     OmError::refused(
         Status::InvalidKeyName,

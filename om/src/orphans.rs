@@ -1,9 +1,10 @@
-//! Files without a name that are kept for sessions, and when a session needs one no more.
+//! Release of orphans: unlinked files that are kept for sessions.
 //!
-//! A file that loses its last name is kept for those who have it open, and for those who believe that the
-//! name is there and may be about to open it. The latter are told, and release what they have not opened.
-//! Nobody would tell those who have forgotten everything before they heard of it, nor those for whom it is
-//! kept only because nobody knew whom to keep it for: the leader releases it in their name.
+//! An orphan is kept for the sessions that have it open, and for those that cache its name and may be about to open it.
+//! The latter receive an invalidation, and release the file unless they have opened it.
+//!
+//! Two kinds of sessions never release an orphan themselves: those whose cache was reset before the invalidation
+//! arrived, and those recorded only as a precaution. The leader releases it for them.
 
 use ozone_proto::namespace::DropOrphansRequest;
 use ozone_proto::om::Type;
@@ -12,51 +13,52 @@ use ozone_proto::om::om_request::Body;
 use crate::error::Result;
 use crate::leader::Leader;
 use crate::rows::Rows;
-use crate::runner::own_request;
+use crate::runner::internal_request;
 use crate::store::Store;
 use crate::{tables, unlink};
 
-/// Files released by one command, at most.
+/// Maximum number of files that one command releases.
 const PAGE: usize = 1000;
 
 impl Leader {
-    /// What is kept for the session.
+    /// Returns the object ids of the session's orphans.
     pub async fn orphans_of(&self, session: u64) -> Result<Vec<u64>> {
         self.read(move |rows| {
             let prefix = tables::number_key(&[session]);
             let rows = rows.scan(tables::SESSION_ORPHAN, &prefix, None, usize::MAX)?;
             let keys = rows
                 .iter()
-                .filter_map(|(key, _)| tables::parse_number_key::<2>(key));
-            Ok(keys.map(|[_, object]| object).collect())
+                .filter_map(|(key, _)| unlink::parse_session_orphan_key(key));
+            let mut objects: Vec<u64> = keys.map(|file| file.object).collect();
+            objects.dedup();
+            Ok(objects)
         })
         .await
     }
 
-    /// The session needs none of these files, if they are kept for it.
+    /// Releases those of the files that are orphans of the session.
     pub async fn release_orphans(&self, session: u64, object_ids: Vec<u64>) -> Result<()> {
         let pairs = object_ids.into_iter().map(|id| (session, id)).collect();
-        let kept = self.read(move |rows| kept(rows, pairs)).await?;
-        let object_ids = kept.into_iter().map(|(_, id)| id).collect();
+        let orphaned = self.read(move |rows| orphaned(rows, pairs)).await?;
+        let object_ids = orphaned.into_iter().map(|(_, id)| id).collect();
         self.drop_orphans(session, object_ids).await
     }
 
-    /// The session has forgotten everything, and so the names of these files: it needs those that it has
-    /// open.
+    /// Releases the orphans that the session does not have open. After a cache reset, it no longer knows their names.
     pub async fn drop_unopened(&self, session: u64, mut orphans: Vec<u64>) -> Result<()> {
-        orphans.retain(|id| !self.opens.may_have(session, *id));
+        orphans.retain(|id| !self.open_files.may_have_open(session, *id));
         self.drop_orphans(session, orphans).await
     }
 
-    /// These files have lost their last names, and whoever believed otherwise has heard of it: those who
-    /// neither did nor have them open do not need them.
-    pub(crate) async fn drop_for_strangers(&self, gone: &[u64]) -> Result<()> {
+    /// Releases new orphans for the sessions that have neither a lease on them nor an open handle. The leaseholders
+    /// must already have been notified.
+    pub(crate) async fn release_unneeded_orphans(&self, gone: &[u64]) -> Result<()> {
         let mut pairs = Vec::new();
         for id in gone {
             let holders: Vec<u64> = self.leases.holders(*id).collect();
-            let strangers = self.opens.strangers(*id).into_iter();
+            let sessions_without = self.open_files.sessions_without(*id).into_iter();
             pairs.extend(
-                strangers
+                sessions_without
                     .filter(|session| !holders.contains(session))
                     .map(|session| (session, *id)),
             );
@@ -64,34 +66,33 @@ impl Leader {
         if pairs.is_empty() {
             return Ok(());
         }
-        for (session, id) in self.read(move |rows| kept(rows, pairs)).await? {
+        for (session, id) in self.read(move |rows| orphaned(rows, pairs)).await? {
             self.drop_orphans(session, vec![id]).await?;
         }
         Ok(())
     }
 
-    /// Whatever else it changes, nobody believes anything of a file without a name that it would have to
-    /// be told of.
+    /// Bypasses lease revocation, because releasing an orphan invalidates no cached state.
     async fn drop_orphans(&self, session: u64, object_ids: Vec<u64>) -> Result<()> {
         for page in object_ids.chunks(PAGE) {
             let body = Body::DropOrphans(DropOrphansRequest {
                 session,
                 object_ids: page.to_vec(),
             });
-            self.log(own_request(Type::DropOrphans, body)).await?;
+            self.propose_raw(internal_request(Type::DropOrphans, body))
+                .await?;
         }
         Ok(())
     }
 }
 
-/// Those of the pairs of session and file in which the file is kept for the session.
-fn kept(rows: &Store, pairs: Vec<(u64, u64)>) -> Result<Vec<(u64, u64)>> {
-    let mut kept = Vec::new();
+/// Returns the (session, object id) pairs in which the file is an orphan of the session.
+fn orphaned(rows: &Store, pairs: Vec<(u64, u64)>) -> Result<Vec<(u64, u64)>> {
+    let mut orphaned = Vec::new();
     for (session, id) in pairs {
-        let key = unlink::session_orphan_key(session, id);
-        if rows.get_raw(tables::SESSION_ORPHAN, &key)?.is_some() {
-            kept.push((session, id));
+        if !unlink::session_orphans(rows, session, id)?.is_empty() {
+            orphaned.push((session, id));
         }
     }
-    Ok(kept)
+    Ok(orphaned)
 }

@@ -1,14 +1,15 @@
-//! The retry cache: a call that arrives twice gets the first reply, and a copy that arrives late is refused.
+//! The retry cache makes writes idempotent: a repeated call gets the first reply, and a late duplicate is refused.
 //!
-//! It is part of the replicated state: rows of `replyTable`, and this index of them in memory. Each call carries the
-//! lowest call id that its client still awaits, the client's low-water mark. Replies below the mark are dropped, and
-//! calls below it are refused: the reply of such a call has arrived or was given up, and applying it now would undo what
-//! came after it. What is kept depends on the log alone and on no clock, so that all members refuse the same calls.
+//! The cache is replicated state: the rows of `replyTable`, and this index of them in memory. Each call carries its
+//! client's low-water mark, the lowest call id that the client still awaits. Replies below the mark are dropped. Calls
+//! below it are refused, because applying a completed or abandoned call could undo later changes.
+//!
+//! Eviction depends only on the log and not on a clock, so all replicas refuse the same calls.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
-use ozone_proto::namespace::{ReplyClientRow, ReplyRow, SessionRow};
+use ozone_proto::namespace::{RetryCacheClientRow, RetryCacheRow, SessionRow};
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
@@ -16,39 +17,41 @@ use crate::namespace::ROW_VERSION;
 use crate::rows::{Row, Rows, decode};
 use crate::tables;
 
-/// Clients without a session that are remembered. A client with a session is remembered as long as that lives.
+/// Maximum number of tracked clients without a session. A client with a session is tracked until the session ends.
 const MAX_CLIENTS: usize = 100_000;
-/// Bytes of replies that are kept; beyond, the oldest is dropped, and its client's mark rises above it.
+/// Capacity in bytes, excluding the newest reply. Evicting a reply raises its client's mark above the call.
 const MAX_BYTES: usize = 64 << 20;
-/// What a reply takes in memory beside its bytes, about.
+/// A client that uses more than 1/`SHARES` of the capacity loses its replies first.
+const SHARES: usize = 16;
+/// Approximate memory overhead of one reply, in bytes.
 const OVERHEAD: usize = 128;
-/// Rows dropped with one command, at most, for each reason to drop any.
-const DROPS: usize = 64;
+/// Maximum number of rows that one eviction step drops. Bounds the work of a command.
+const MAX_DROPS: usize = 64;
 /// Rows read at a time.
 const PAGE: usize = 10_000;
 
-/// Id of a client: random, made when the client starts.
+/// A random id that a client generates at startup.
 pub type ClientId = [u8; 16];
 
-/// Which call a request is.
+/// The identity of a call, which is the same in every retry.
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
-    /// The client.
     pub client: ClientId,
-    /// The call's number.
+    /// Sequence number within the client.
     pub id: u64,
-    /// The lowest number that the client still awaits.
+    /// The lowest call id that the client still awaits.
     pub lowest_pending: u64,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct RetryCache {
     clients: HashMap<ClientId, Client>,
     /// Clients without a session, by the log index of their last call.
     idle: BTreeSet<(u64, ClientId)>,
-    /// Replies by the log index of their command, with the call.
+    /// All replies, as (log index, client, call id).
     by_index: BTreeSet<(u64, ClientId, u64)>,
+    /// Clients with cached replies, by total size.
+    by_size: BTreeSet<(usize, ClientId)>,
     /// The clients of live sessions.
     sessions: HashMap<u64, ClientId>,
     bytes: usize,
@@ -56,15 +59,16 @@ pub struct RetryCache {
     max_bytes: usize,
 }
 
-/// What is known of one client.
 #[derive(Debug, Default)]
 struct Client {
-    /// Calls below are refused.
+    /// The low-water mark. Calls below it are refused.
     mark: u64,
-    /// Log index of its last call; 0: it has a session and has not called with a number yet.
+    /// Log index of the last call; 0 if the client has a session but has sent no call id yet.
     last: u64,
     sessions: usize,
-    /// By call id.
+    /// Bytes of its replies, with overhead.
+    bytes: usize,
+    /// Sorted by call id.
     replies: VecDeque<Reply>,
 }
 
@@ -96,6 +100,7 @@ impl RetryCache {
             clients: HashMap::new(),
             idle: BTreeSet::new(),
             by_index: BTreeSet::new(),
+            by_size: BTreeSet::new(),
             sessions: HashMap::new(),
             bytes: 0,
             max_clients,
@@ -103,7 +108,7 @@ impl RetryCache {
         }
     }
 
-    /// Reads the rows back: the same cache as that of a member that has applied every command.
+    /// Rebuilds the cache from its rows. The result equals the cache of a replica that has applied every command.
     pub fn load(rows: &impl Rows) -> Result<Self> {
         let mut cache = Self::default();
         cache.read(rows)?;
@@ -130,24 +135,24 @@ impl RetryCache {
     /// A client's row comes before those of its replies.
     fn read_row(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         if let Ok(id) = ClientId::try_from(key) {
-            let row: ReplyClientRow = decode(tables::REPLY, value)?;
+            let row: RetryCacheClientRow = decode(tables::REPLY, value)?;
             let client = self.clients.entry(id).or_default();
-            (client.mark, client.last) = (row.mark, row.last_index);
+            (client.mark, client.last) = (row.low_water_mark, row.last_index);
             self.idle.insert((row.last_index, id));
         } else if let Some((client, call)) = key.split_last_chunk::<8>()
             && let Ok(client) = ClientId::try_from(client)
         {
-            let row: ReplyRow = decode(tables::REPLY, value)?;
+            let row: RetryCacheRow = decode(tables::REPLY, value)?;
             if !self.clients.contains_key(&client) {
-                // Of a version that kept no rows of clients.
+                // An older version stored no client rows.
                 self.idle.insert((0, client));
             }
-            self.keep(client, u64::from_be_bytes(*call), row.index, row.response);
+            self.add_reply(client, u64::from_be_bytes(*call), row.index, row.response);
         }
         Ok(())
     }
 
-    /// The first reply to the call, none if it is new. Refuses a call that its client awaits no more.
+    /// Returns the cached reply, or `None` for a new call. Refuses a call below the client's low-water mark.
     pub fn find(&self, call: &Call) -> Result<Option<Bytes>> {
         let Some(client) = self.clients.get(&call.client) else {
             return Ok(None);
@@ -161,10 +166,12 @@ impl RetryCache {
         }
     }
 
-    /// Keeps the reply to a call that was applied at `index`, and drops what is too old or too much.
-    pub fn remember(&mut self, call: &Call, index: u64, response: Bytes) -> Changes {
+    /// Caches the reply to a call that was applied at `index`, and evicts old entries. The caller must write the
+    /// returned changes.
+    pub fn insert(&mut self, call: &Call, index: u64, response: Bytes) -> Changes {
         let mut changes = Changes::default();
         let client = self.clients.entry(call.client).or_default();
+        debug_assert!(index > client.last, "log index {index} does not grow");
         self.idle.remove(&(client.last, call.client));
         client.last = index;
         client.mark = client.mark.max(call.lowest_pending.min(call.id));
@@ -173,17 +180,18 @@ impl RetryCache {
         }
         let mark = client.mark;
         self.drop_first(call.client, mark, &mut changes);
-        let row = ReplyRow {
+        let row = RetryCacheRow {
             version: ROW_VERSION,
             index,
             response: response.clone(),
         };
         let key = tables::reply_key(&call.client, call.id);
         changes.put.push((key, row.encode_to_vec()));
-        self.keep(call.client, call.id, index, response);
         let mut marked = BTreeSet::from([call.client]);
-        self.drop_oldest(&mut changes, &mut marked);
-        self.forget_idle(&mut changes, &mut marked);
+        // Evict first, so that even a very large reply displaces no other.
+        self.evict(&mut changes, &mut marked);
+        self.add_reply(call.client, call.id, index, response);
+        self.evict_idle_clients(&mut changes, &mut marked);
         let marks = marked.iter().filter_map(|id| self.client_row(id));
         changes.put.extend(marks);
         changes
@@ -191,20 +199,26 @@ impl RetryCache {
 
     fn client_row(&self, id: &ClientId) -> Option<Row> {
         let client = self.clients.get(id)?;
-        let row = ReplyClientRow {
+        let row = RetryCacheClientRow {
             version: ROW_VERSION,
-            mark: client.mark,
+            low_water_mark: client.mark,
             last_index: client.last,
         };
         Some((id.to_vec(), row.encode_to_vec()))
     }
 
-    fn keep(&mut self, client: ClientId, id: u64, index: u64, response: Bytes) {
+    fn add_reply(&mut self, client: ClientId, id: u64, index: u64, response: Bytes) {
         self.by_index.insert((index, client, id));
         self.bytes += response.len() + OVERHEAD;
-        let replies = &mut self.clients.entry(client).or_default().replies;
+        let Client { bytes, replies, .. } = self.clients.entry(client).or_default();
+        self.by_size.remove(&(*bytes, client));
+        *bytes += response.len() + OVERHEAD;
+        self.by_size.insert((*bytes, client));
         let at = replies.partition_point(|reply| reply.id < id);
-        debug_assert!(replies.get(at).is_none_or(|reply| reply.id != id));
+        debug_assert!(
+            replies.get(at).is_none_or(|reply| reply.id != id),
+            "call {id} was applied twice"
+        );
         replies.insert(
             at,
             Reply {
@@ -220,23 +234,43 @@ impl RetryCache {
         let Some(client) = self.clients.get_mut(&id) else {
             return;
         };
-        for _ in 0..DROPS {
+        for _ in 0..MAX_DROPS {
             let Some(reply) = client.replies.pop_front_if(|reply| reply.id < mark) else {
                 return;
             };
-            self.by_index.remove(&(reply.index, id, reply.id));
+            let indexed = self.by_index.remove(&(reply.index, id, reply.id));
+            debug_assert!(indexed, "reply {} is missing from the index", reply.id);
             self.bytes -= reply.response.len() + OVERHEAD;
+            self.by_size.remove(&(client.bytes, id));
+            client.bytes -= reply.response.len() + OVERHEAD;
+            debug_assert!(
+                client.bytes <= self.bytes && (client.bytes == 0) == client.replies.is_empty(),
+                "the byte counts do not match the cached replies"
+            );
+            if client.bytes > 0 {
+                self.by_size.insert((client.bytes, id));
+            }
             changes.delete.push(tables::reply_key(&id, reply.id));
         }
     }
 
-    /// Drops the oldest replies while there are too many bytes of them, and never the newest.
-    fn drop_oldest(&mut self, changes: &mut Changes, marked: &mut BTreeSet<ClientId>) {
-        for _ in 0..DROPS {
-            if self.bytes <= self.max_bytes || self.by_index.len() < 2 {
+    /// The call whose reply is evicted next: the first of the largest client, if that exceeds its share. Otherwise
+    /// the oldest, because the last replies of clients that have exited must go before those of a busy mount.
+    fn victim(&self) -> Option<(ClientId, u64)> {
+        let (bytes, largest) = self.by_size.last()?;
+        if *bytes > self.max_bytes / SHARES {
+            return Some((*largest, self.clients.get(largest)?.replies.front()?.id));
+        }
+        self.by_index.first().map(|(_, id, call)| (*id, *call))
+    }
+
+    /// Evicts replies while the cache exceeds its capacity.
+    fn evict(&mut self, changes: &mut Changes, marked: &mut BTreeSet<ClientId>) {
+        for _ in 0..MAX_DROPS {
+            if self.bytes <= self.max_bytes {
                 return;
             }
-            let Some((_, id, call)) = self.by_index.first().copied() else {
+            let Some((id, call)) = self.victim() else {
                 return;
             };
             if let Some(client) = self.clients.get_mut(&id) {
@@ -247,15 +281,15 @@ impl RetryCache {
         }
     }
 
-    /// Forgets the clients without a session that have called last, while there are too many.
-    fn forget_idle(&mut self, changes: &mut Changes, marked: &mut BTreeSet<ClientId>) {
+    /// Evicts the least recently active clients without a session while there are too many.
+    fn evict_idle_clients(&mut self, changes: &mut Changes, marked: &mut BTreeSet<ClientId>) {
         while self.idle.len() > self.max_clients {
             let Some((last, id)) = self.idle.first().copied() else {
                 return;
             };
             self.drop_first(id, u64::MAX, changes);
             if self.clients.get(&id).is_some_and(|c| !c.replies.is_empty()) {
-                // The next command goes on with it.
+                // The next command continues with this client.
                 return;
             }
             self.clients.remove(&id);
@@ -265,7 +299,7 @@ impl RetryCache {
         }
     }
 
-    /// A client has opened a session: it is remembered until that ends.
+    /// Pins the client in the cache until the session ends.
     pub fn session_opened(&mut self, session: u64, client: &[u8]) {
         let Ok(id) = ClientId::try_from(client) else {
             return;
@@ -277,7 +311,7 @@ impl RetryCache {
         }
     }
 
-    /// A session has ended.
+    /// Unpins the client if this was its last session.
     pub fn session_closed(&mut self, session: u64) {
         let Some(id) = self.sessions.remove(&session) else {
             return;
@@ -285,11 +319,12 @@ impl RetryCache {
         let Some(client) = self.clients.get_mut(&id) else {
             return;
         };
+        debug_assert!(client.sessions > 0, "session {session} was not counted");
         client.sessions -= 1;
         if client.sessions > 0 {
             return;
         }
-        // Without a row, it would be missing after a restart.
+        // A client without a row would be missing after a restart, so drop it now to keep the replicas equal.
         let known = client.last > 0 || !client.replies.is_empty();
         match known {
             true => drop(self.idle.insert((client.last, id))),
@@ -300,7 +335,7 @@ impl RetryCache {
 
 fn late(call: &Call, mark: u64) -> OmError {
     refuse::invalid(format!(
-        "call {} has come too late: its client awaits no reply below call {mark}",
+        "call {} arrived too late: it is below the client's low-water mark {mark}",
         call.id
     ))
 }

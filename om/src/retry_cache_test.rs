@@ -61,14 +61,14 @@ fn call(of: u8, id: u64, lowest_pending: u64) -> Call {
     }
 }
 
-/// A cache with its rows, fed as the log would.
-struct Fed {
+/// A cache and its rows, updated as the state machine would.
+struct Fixture {
     cache: RetryCache,
     db: Db,
     index: u64,
 }
 
-impl Fed {
+impl Fixture {
     fn new(max_clients: usize, max_bytes: usize) -> Self {
         Self {
             cache: RetryCache::with_limits(max_clients, max_bytes),
@@ -80,16 +80,17 @@ impl Fed {
     fn reply(&mut self, call: Call, response: &str) {
         self.index += 1;
         let response = Bytes::from(response.to_owned());
-        let changes = self.cache.remember(&call, self.index, response);
+        let changes = self.cache.insert(&call, self.index, response);
         self.db.write(changes);
     }
 
-    /// What is left of a restart.
+    /// Reloads the cache from its rows, and checks that it is unchanged.
     fn restart(&mut self) {
         let mut cache = RetryCache::with_limits(self.cache.max_clients, self.cache.max_bytes);
         cache.read(&self.db).unwrap();
         assert_eq!(cache.idle, self.cache.idle);
         assert_eq!(cache.by_index, self.cache.by_index);
+        assert_eq!(cache.by_size, self.cache.by_size);
         assert_eq!(cache.bytes, self.cache.bytes);
         self.cache = cache;
     }
@@ -104,87 +105,102 @@ impl Fed {
 }
 
 #[test]
-fn a_reply_is_kept_until_the_client_awaits_it_no_more_and_then_the_call_is_refused() {
-    let mut fed = Fed::new(10, 10_000);
-    fed.reply(call(1, 1, 1), "one");
-    fed.reply(call(1, 3, 1), "three");
-    assert_eq!(fed.find(1, 1).unwrap(), "one");
-    assert_eq!(fed.find(1, 2), None, "call 2 is on its way");
-    fed.reply(call(1, 4, 3), "four");
-    fed.restart();
-    assert!(fed.is_late(1, 1) && fed.is_late(1, 2));
-    assert_eq!(fed.find(1, 3).unwrap(), "three");
-    assert_eq!(fed.find(1, 5), None);
-    assert_eq!(fed.find(2, 1), None, "the mark is one client's");
+fn calls_below_the_low_water_mark_are_refused() {
+    let mut fixture = Fixture::new(10, 10_000);
+    fixture.reply(call(1, 1, 1), "one");
+    fixture.reply(call(1, 3, 1), "three");
+    assert_eq!(fixture.find(1, 1).unwrap(), "one");
+    assert_eq!(fixture.find(1, 2), None, "call 2 is in flight");
+    fixture.reply(call(1, 4, 3), "four");
+    fixture.restart();
+    assert!(fixture.is_late(1, 1) && fixture.is_late(1, 2));
+    assert_eq!(fixture.find(1, 3).unwrap(), "three");
+    assert_eq!(fixture.find(1, 5), None);
+    assert_eq!(fixture.find(2, 1), None, "the mark is per client");
 }
 
 #[test]
-fn a_call_that_says_that_it_is_not_awaited_itself_is_no_less_remembered() {
-    let mut fed = Fed::new(10, 10_000);
-    fed.reply(call(1, 5, u64::MAX), "five");
-    fed.restart();
-    assert_eq!(fed.find(1, 5).unwrap(), "five");
-    assert_eq!(fed.find(1, 6), None);
+fn the_mark_never_exceeds_the_current_call() {
+    let mut fixture = Fixture::new(10, 10_000);
+    fixture.reply(call(1, 5, u64::MAX), "five");
+    fixture.restart();
+    assert_eq!(fixture.find(1, 5).unwrap(), "five");
+    assert_eq!(fixture.find(1, 6), None);
 }
 
 #[test]
-fn of_too_many_bytes_the_oldest_are_dropped_and_their_calls_refused() {
-    let room = 3 * (100 + OVERHEAD);
-    let mut fed = Fed::new(10, room);
+fn a_full_cache_evicts_the_oldest_replies_and_refuses_their_calls() {
+    let capacity = 30 * (100 + OVERHEAD);
+    let mut fixture = Fixture::new(100, capacity);
     let response = "x".repeat(100);
-    for of in 1..=5 {
-        fed.reply(call(of, 7, 1), &response);
+    for of in 1..=33 {
+        fixture.reply(call(of, 7, 1), &response);
     }
-    fed.restart();
-    assert!(fed.is_late(1, 7) && fed.is_late(2, 7), "applied already");
-    assert_eq!(fed.find(3, 7).unwrap(), response);
-    assert_eq!(fed.find(1, 8), None);
-    fed.reply(call(6, 1, 1), &"y".repeat(10 * room));
-    fed.restart();
-    assert!(fed.is_late(5, 7));
-    assert_eq!(fed.find(6, 1).unwrap().len(), 10 * room);
+    fixture.restart();
+    assert!(
+        fixture.is_late(1, 7) && fixture.is_late(2, 7),
+        "applied already"
+    );
+    assert_eq!(fixture.find(3, 7).unwrap(), response);
+    assert_eq!(fixture.find(1, 8), None);
 }
 
 #[test]
-fn clients_without_a_session_are_forgotten_in_the_order_of_their_last_calls() {
-    let mut fed = Fed::new(2, 10_000);
+fn a_client_with_large_replies_evicts_only_its_own() {
+    for size in [1000, 100_000] {
+        let mut fixture = Fixture::new(10, 10_000);
+        fixture.reply(call(1, 1, 1), "awaited");
+        for id in 1..=50 {
+            fixture.reply(call(2, id, 1), &"x".repeat(size));
+            fixture.restart();
+            assert_eq!(fixture.find(2, id).unwrap().len(), size);
+            assert!(fixture.cache.bytes <= 10_000 + size + OVERHEAD);
+        }
+        assert_eq!(fixture.find(1, 1).unwrap(), "awaited");
+        assert!(fixture.is_late(2, 1));
+    }
+}
+
+#[test]
+fn the_least_recently_active_client_without_a_session_is_evicted() {
+    let mut fixture = Fixture::new(2, 10_000);
     let session = SessionRow {
         id: 77,
         client_id: client(1).to_vec().into(),
         ..Default::default()
     };
     let key = (tables::SESSION, tables::number_key(&[77]));
-    fed.db.0.insert(key.clone(), session.encode_to_vec());
-    fed.cache.session_opened(77, &client(1));
+    fixture.db.0.insert(key.clone(), session.encode_to_vec());
+    fixture.cache.session_opened(77, &client(1));
     for of in [1, 2, 3] {
-        fed.reply(call(of, 1, 1), "first");
-        fed.reply(call(of, 2, 2), "second");
+        fixture.reply(call(of, 1, 1), "first");
+        fixture.reply(call(of, 2, 2), "second");
     }
-    fed.reply(call(2, 3, 3), "third");
-    fed.reply(call(4, 1, 1), "first");
-    fed.restart();
-    assert!(fed.is_late(1, 1), "its session lives");
-    assert!(fed.is_late(2, 1), "it has called since");
-    assert_eq!(fed.find(3, 1), None, "forgotten");
-    fed.db.0.remove(&key);
-    fed.cache.session_closed(77);
-    fed.restart();
-    fed.reply(call(5, 1, 1), "first");
-    fed.restart();
-    assert_eq!((fed.find(1, 1), fed.find(2, 1)), (None, None));
-    assert_eq!(fed.db.rows(), 4, "two clients, a reply each");
+    fixture.reply(call(2, 3, 3), "third");
+    fixture.reply(call(4, 1, 1), "first");
+    fixture.restart();
+    assert!(fixture.is_late(1, 1), "its session lives");
+    assert!(fixture.is_late(2, 1), "it has called since");
+    assert_eq!(fixture.find(3, 1), None, "evicted");
+    fixture.db.0.remove(&key);
+    fixture.cache.session_closed(77);
+    fixture.restart();
+    fixture.reply(call(5, 1, 1), "first");
+    fixture.restart();
+    assert_eq!((fixture.find(1, 1), fixture.find(2, 1)), (None, None));
+    assert_eq!(fixture.db.rows(), 4, "two clients, a reply each");
 }
 
 #[test]
-fn a_client_with_many_replies_is_forgotten_piece_by_piece() {
-    let mut fed = Fed::new(1, usize::MAX);
-    let many = 3 * DROPS as u64;
-    (1..=many).for_each(|id| fed.reply(call(1, id, 1), "never awaited"));
+fn a_client_with_many_replies_is_evicted_incrementally() {
+    let mut fixture = Fixture::new(1, usize::MAX);
+    let many = 3 * MAX_DROPS as u64;
+    (1..=many).for_each(|id| fixture.reply(call(1, id, 1), "never awaited"));
     for of in 2..8 {
-        let before = fed.db.rows();
-        fed.reply(call(of, 1, 1), "first");
-        assert!(before <= fed.db.rows() + DROPS + 8);
-        fed.restart();
+        let before = fixture.db.rows();
+        fixture.reply(call(of, 1, 1), "first");
+        assert!(before <= fixture.db.rows() + MAX_DROPS + 8);
+        fixture.restart();
     }
-    assert_eq!(fed.db.rows(), 2);
+    assert_eq!(fixture.db.rows(), 2);
 }

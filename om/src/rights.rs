@@ -1,13 +1,15 @@
-//! What gives rights on the machines that mount a bucket: owner, set-uid and set-gid bits, capabilities, device files.
-//! An ordinary caller, whose certificate is its own, gives away no rights but its own. Callers that are trusted (root's
-//! certificate, administrators, this machine while security is off) have checked the rights of their users themselves.
+//! Protects the attributes that grant privileges on hosts that mount a bucket: owner, set-uid and set-gid bits,
+//! capabilities and device files.
+//!
+//! An ordinary (unprivileged) caller cannot grant more rights than it has. Trusted callers check their users'
+//! permissions themselves. These are root's certificate, administrators, and this host while security is off.
 
-use ozone_proto::namespace::batch_part::Change as Part;
+use ozone_common::caller::NOBODY;
+use ozone_proto::acl::is_acl;
 use ozone_proto::namespace::{CreateRequest, InodeKind, InodeRow, SetAttrRequest};
-use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{CallContext, KeyArgs, Status};
 
-use crate::apply::Asker;
+use crate::apply::Caller;
 use crate::error::{OmError, Result};
 use crate::namespace;
 
@@ -15,53 +17,45 @@ use crate::namespace;
 pub const PRIVILEGED: u32 = 0o6000;
 const SETGID: u32 = 0o2000;
 const GROUP_EXECUTE: u32 = 0o010;
-/// The extended attribute that gives a program capabilities.
+/// The extended attribute that holds the capabilities of an executable.
 const CAPABILITY: &[u8] = b"security.capability";
-/// Extended attributes that only root may set.
+/// Prefix of the extended attributes that only root may set.
 const TRUSTED: &[u8] = b"trusted.";
 
-/// Ids that an ordinary caller gives to what it makes.
+/// The ids that an ordinary caller may assign to new inodes.
 #[derive(Debug, Clone, Copy)]
 pub struct Owner<'a> {
+    user: &'a str,
     uid: u32,
     gid: u32,
     gids: &'a [u32],
 }
 
 impl<'a> Owner<'a> {
-    /// The caller of this context.
-    pub fn of(context: Option<&'a CallContext>) -> Self {
-        let nobody = ozone_common::caller::NOBODY;
+    /// Takes the ids from the call context. Missing ids default to `nobody`.
+    pub fn of(user: &'a str, context: Option<&'a CallContext>) -> Self {
         Self {
-            uid: context.and_then(|c| c.uid).unwrap_or(nobody),
-            gid: context.and_then(|c| c.gid).unwrap_or(nobody),
+            user,
+            uid: context.and_then(|c| c.uid).unwrap_or(NOBODY),
+            gid: context.and_then(|c| c.gid).unwrap_or(NOBODY),
             gids: context.map(|c| c.gids.as_slice()).unwrap_or_default(),
         }
     }
 
-    /// Makes the request ask for no owner and no mode that the caller may not give.
-    pub fn restrict(&self, body: &mut Body) {
-        match body {
-            Body::Create(r) => self.restrict_create(r),
-            Body::Batch(r) => {
-                for part in &mut r.parts {
-                    if let Some(Part::Create(r)) = &mut part.change {
-                        self.restrict_create(r);
-                    }
-                }
-            }
-            Body::CreateKeyRequest(r) => self.restrict_key(&mut r.key_args),
-            Body::CommitKeyRequest(r) => self.restrict_key(&mut r.key_args),
-            Body::PutKey(r) => self.restrict_key(&mut r.key_args),
-            Body::CopyKey(r) => self.restrict_key(&mut r.key_args),
-            Body::InitiateMultiPartUploadRequest(r) => self.restrict_key(&mut r.key_args),
-            Body::CommitMultiPartUploadRequest(r) => self.restrict_key(&mut r.key_args),
-            Body::CompleteMultiPartUploadRequest(r) => self.restrict_key(&mut r.key_args),
-            _ => {}
+    /// Refuses to create `objects` ("volumes" or "buckets") for an owner other than the caller.
+    pub(crate) fn check_name(&self, owner: Option<&str>, objects: &str) -> Result<()> {
+        if owner.is_none_or(|owner| owner == self.user) {
+            return Ok(());
         }
+        let message = format!(
+            "user {} may not create {objects} for other users",
+            self.user
+        );
+        Err(OmError::refused(Status::PermissionDenied, message))
     }
 
-    fn restrict_create(&self, request: &mut CreateRequest) {
+    /// Assigns the new inode to the caller, and clears set-uid and set-gid unless it is a directory.
+    pub(crate) fn restrict_create(&self, request: &mut CreateRequest) {
         request.uid = self.uid;
         request.gid = self.group(request.gid);
         if request.kind() != InodeKind::Directory {
@@ -69,7 +63,8 @@ impl<'a> Owner<'a> {
         }
     }
 
-    fn restrict_key(&self, args: &mut KeyArgs) {
+    /// Assigns the new key to the caller, and clears set-uid and set-gid.
+    pub(crate) fn restrict_key(&self, args: &mut KeyArgs) {
         args.owner_name = None;
         args.uid = args.uid.map(|_| self.uid);
         args.gid = args.gid.map(|gid| self.group(gid));
@@ -84,25 +79,25 @@ impl<'a> Owner<'a> {
     }
 }
 
-impl Asker {
-    /// Whether the caller may do everything.
+impl Caller {
+    /// Returns whether the caller is trusted and acts as root.
     pub fn is_root(&self) -> bool {
         self.uid == 0 && !self.ordinary
     }
 
-    /// Refuses to make what only root makes.
+    /// Refuses device files for an ordinary caller.
     pub fn check_new(&self, kind: InodeKind) -> Result<()> {
         let device = matches!(kind, InodeKind::CharDevice | InodeKind::BlockDevice);
         match self.ordinary && device {
             true => Err(OmError::refused(
                 Status::PermissionDenied,
-                "only root makes device files",
+                "only root may create device files",
             )),
             false => Ok(()),
         }
     }
 
-    /// Refuses a change of attributes that are not the caller's to give. `owner`: the user name of the inode's owner.
+    /// Refuses attribute changes that the caller may not make. `owner` is the user name of the inode's owner.
     pub fn check_change(
         &self,
         request: &SetAttrRequest,
@@ -124,23 +119,27 @@ impl Asker {
         if let Some(gid) = request.gid.filter(|gid| *gid != row.gid)
             && !(owns && in_group(gid))
         {
-            return denied("the group to one that is not the user's own");
+            return denied("the group without owning the file and being in that group");
         }
         if let Some(mode) = request.mode.map(|mode| mode & 0o7777) {
-            // Whoever writes to a file takes these bits from it.
+            // Any writer may clear set-uid and set-gid.
             let drops = mode | PRIVILEGED == row.mode | PRIVILEGED && mode & !row.mode == 0;
             if !owns && !drops {
-                return denied("the mode of what another user owns");
+                return denied("the mode of another user's file");
             }
+        }
+        let set = request.set_xattrs.iter().map(|x| &x.name);
+        if !owns && set.chain(&request.remove_xattrs).any(|name| is_acl(name)) {
+            return denied("the ACL of another user's file");
         }
         let privileged = |name: &[u8]| name == CAPABILITY || name.starts_with(TRUSTED);
         match request.set_xattrs.iter().any(|x| privileged(&x.name)) {
-            true => denied("attributes that give privileges"),
+            true => denied("privileged extended attributes"),
             false => Ok(()),
         }
     }
 
-    /// The mode that an inode gets which the caller asks to have `mode`.
+    /// Returns the mode to store. An ordinary caller can add set-uid and set-gid only to a directory.
     pub fn mode(&self, row: &InodeRow, mode: u32) -> u32 {
         let mode = mode & 0o7777;
         match self.ordinary && !namespace::is_dir(row) {
@@ -149,16 +148,16 @@ impl Asker {
         }
     }
 
-    /// Takes privileges from a file whose content an ordinary caller changes. Mounts do that themselves, as they know
-    /// which programs may keep them.
-    pub fn written(&self, row: &mut InodeRow) {
+    /// Clears the privileges of a file after a write by an ordinary caller. Trusted mounts do that themselves, because
+    /// they know which processes are exempt.
+    pub fn drop_privileges_on_write(&self, row: &mut InodeRow) {
         if self.ordinary {
             drop_privileges(row);
         }
     }
 }
 
-/// As the system does when a file is written to: set-gid without the right to execute means something else.
+/// Follows Linux: set-gid without group execute permission grants no privilege, and is kept.
 fn drop_privileges(row: &mut InodeRow) {
     let executable = row.mode & GROUP_EXECUTE != 0;
     row.mode &= !(PRIVILEGED & !SETGID);

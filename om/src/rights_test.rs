@@ -1,9 +1,12 @@
 #![allow(clippy::unwrap_used)]
 
+use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{BatchPart, BatchRequest, XAttr};
 use ozone_proto::om::PutKeyRequest;
+use ozone_proto::om::om_request::Body;
 
 use super::*;
+use crate::operation::WriteOperation;
 
 const CONTEXT: CallContext = CallContext {
     client_id: None,
@@ -27,12 +30,12 @@ fn create(kind: InodeKind) -> CreateRequest {
 }
 
 #[test]
-fn what_an_ordinary_caller_makes_is_its_own_and_has_no_privileges() {
+fn new_files_of_an_ordinary_caller_belong_to_it_and_have_no_privileges() {
     let context = CallContext {
         gids: vec![100, 200],
         ..CONTEXT
     };
-    let owner = Owner::of(Some(&context));
+    let owner = Owner::of("bilbo", Some(&context));
     let mut file = create(InodeKind::File);
     file.gid = 200;
     let part = BatchPart {
@@ -42,7 +45,7 @@ fn what_an_ordinary_caller_makes_is_its_own_and_has_no_privileges() {
     let mut batch = Body::Batch(BatchRequest { parts: vec![part] });
     owner.restrict_create(&mut file);
     assert_eq!((file.uid, file.gid, file.mode), (1000, 200, 0o1755));
-    owner.restrict(&mut batch);
+    batch.restrict(&owner).unwrap();
     let Body::Batch(BatchRequest { parts }) = batch else {
         panic!("no batch")
     };
@@ -61,17 +64,17 @@ fn what_an_ordinary_caller_makes_is_its_own_and_has_no_privileges() {
             ..Default::default()
         },
     });
-    owner.restrict(&mut key);
+    key.restrict(&owner).unwrap();
     let Body::PutKey(PutKeyRequest { key_args }) = key else {
         panic!("no key")
     };
-    let made = (key_args.owner_name, key_args.uid, key_args.mode);
-    assert_eq!(made, (None, Some(1000), Some(0o755)));
+    let created = (key_args.owner_name, key_args.uid, key_args.mode);
+    assert_eq!(created, (None, Some(1000), Some(0o755)));
 }
 
 #[test]
-fn an_ordinary_caller_changes_the_attributes_of_its_own_files_alone() {
-    let bilbo = Asker {
+fn an_ordinary_caller_changes_only_the_attributes_of_its_own_files() {
+    let bilbo = Caller {
         user: "bilbo".to_owned(),
         uid: 1000,
         gid: 100,
@@ -97,7 +100,7 @@ fn an_ordinary_caller_changes_the_attributes_of_its_own_files_alone() {
         ..Default::default()
     };
     assert!(check("bilbo", mode(0o700)) && !check("root", mode(0o777)));
-    assert!(check("root", mode(0o755)), "a write takes set-uid away");
+    assert!(check("root", mode(0o755)), "a write clears set-uid");
     assert!(!check("root", mode(0o6755)) && !check("root", mode(0o700)));
     assert!(check("bilbo", group(200)) && !check("bilbo", group(300)));
     assert!(!check("root", group(200)));
@@ -115,13 +118,13 @@ fn an_ordinary_caller_changes_the_attributes_of_its_own_files_alone() {
     };
     assert!(!check("bilbo", capability));
     assert_eq!(bilbo.mode(&row, 0o6711), 0o4711, "nothing is added");
-    let root = Asker::default();
+    let root = Caller::default();
     root.check_change(&chown, &row, "bilbo").unwrap();
     assert_eq!(root.mode(&row, 0o6711), 0o6711);
 }
 
 #[test]
-fn privileges_fall_when_an_ordinary_caller_writes() {
+fn a_write_by_an_ordinary_caller_clears_privileges() {
     let mut row = InodeRow {
         mode: 0o6755,
         xattrs: vec![XAttr {
@@ -130,12 +133,12 @@ fn privileges_fall_when_an_ordinary_caller_writes() {
         }],
         ..Default::default()
     };
-    Asker::default().written(&mut row);
+    Caller::default().drop_privileges_on_write(&mut row);
     assert_eq!((row.mode, row.xattrs.len()), (0o6755, 1));
-    let ordinary = Asker {
+    let ordinary = Caller {
         ordinary: true,
         ..Default::default()
     };
-    ordinary.written(&mut row);
+    ordinary.drop_privileges_on_write(&mut row);
     assert_eq!((row.mode, row.xattrs.len()), (0o755, 0));
 }

@@ -1,5 +1,5 @@
-//! Reading rows, from wherever they are: the live database, a batch that is being applied, a
-//! checkpoint. Everything that only looks is written against [`Rows`].
+//! One read interface for the live database, a batch that is being applied, and a checkpoint. All read-only code uses
+//! [`Rows`].
 
 use prost::Message;
 
@@ -9,7 +9,7 @@ use crate::tables::Table;
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// Something that rows can be read from.
+/// A source of rows.
 pub trait Rows {
     /// The value of `key`.
     fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>>;
@@ -24,10 +24,10 @@ pub trait Rows {
         limit: usize,
     ) -> Result<Vec<Row>>;
 
-    /// Rows whose key starts with `prefix` and is at most `at`, from the last one down, at most `limit`.
+    /// Up to `limit` rows whose key starts with `prefix` and is at most `at`, in descending order.
     fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>>;
 
-    /// Which snapshot's rows these are, 0 for those that are there now.
+    /// Returns the index of the snapshot that these rows belong to, or 0 for the live database.
     fn snapshot(&self) -> u64 {
         0
     }
@@ -72,7 +72,7 @@ impl<R: Rows + ?Sized> Rows for &R {
     }
 }
 
-/// Decodes a row, naming the table when it cannot be.
+/// Decodes a row. The error names the table.
 pub fn decode<M: Message + Default>(table: Table, bytes: &[u8]) -> Result<M> {
     M::decode(bytes).map_err(|e| OmError::Storage(format!("{}: undecodable row: {e}", table.0)))
 }

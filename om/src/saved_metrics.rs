@@ -1,5 +1,5 @@
-//! `omMetrics`, beside the database: what the OM holds, as JSON, for whoever looks while it does not run.
-//! Nothing is read from it here.
+//! Writes the key count as JSON to the file `omMetrics` beside the database, for offline inspection. The OM never reads
+//! the file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,12 +17,11 @@ use crate::server::blocking;
 use crate::state_machine::OmState;
 use crate::tables;
 
-/// Name of the file.
 pub const NAME: &str = "omMetrics";
 /// Buckets read at a time.
 const PAGE: usize = 1024;
 
-/// Writes the file.
+/// Writes the file periodically.
 #[derive(Clone)]
 pub struct SavedMetrics {
     state: Arc<OmState>,
@@ -32,7 +31,7 @@ pub struct SavedMetrics {
 }
 
 impl SavedMetrics {
-    /// Of the OM with its database in `dir`.
+    /// `dir` is the directory that contains the database.
     pub fn new(
         state: Arc<OmState>,
         (disk, dir): (Arc<dyn Disk>, &Path),
@@ -46,7 +45,7 @@ impl SavedMetrics {
         }
     }
 
-    /// Writes it as of now.
+    /// Atomically replaces the file with the current count.
     pub async fn save(&self) -> Result<()> {
         let this = self.clone();
         blocking(move || {
@@ -59,7 +58,7 @@ impl SavedMetrics {
     }
 }
 
-/// Names in all buckets: as in Ozone, directories count as keys.
+/// Returns the number of names in all buckets. As in Apache Ozone, directories count as keys.
 pub fn count_keys(rows: &impl Rows) -> Result<u64> {
     let (mut keys, mut after) = (0u64, None);
     loop {
@@ -97,7 +96,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_names_of_all_buckets_are_counted_beside_the_database() {
+    async fn the_saved_key_count_covers_all_buckets() {
         let dir = tempfile::tempdir().unwrap();
         let state = Arc::new(OmState::open(dir.path(), 1).unwrap());
         let store = state.store().unwrap();

@@ -1,25 +1,25 @@
-//! How the OM proves to others what it is.
+//! Certificate enrolment of the OM.
 
 use ozone_common::config::om_nodes;
 use ozone_common::version_file::VersionFile;
 use ozone_security::enrol::Enrolment;
 use ozone_security::identity::Role;
 use ozone_security::settings::{SecuritySettings, host_names};
-use ozone_security::signer::{Signer, Wanted};
+use ozone_security::signer::{CertificateSpec, Signer};
 use uuid::Uuid;
 
 use crate::error::{OmError, Result};
 use crate::layout::Layout;
 use crate::server::OmOptions;
 
-/// The property of the VERSION file that holds the number of the OM's certificate.
+/// The property of the VERSION file that holds the serial number of the OM's certificate.
 const SERIAL_PROPERTY: &str = "omCertSerialId";
 
 fn start(error: impl std::fmt::Display) -> OmError {
     OmError::Start(error.to_string())
 }
 
-/// The way of the OM with this id to its certificates. Asks the resolver: blocks.
+/// Builds the enrolment for the OM with this id. Blocks on name resolution.
 pub fn enrolment(options: &OmOptions, layout: &Layout, id: Uuid) -> Result<Enrolment> {
     let settings = SecuritySettings::from_config(&options.config).map_err(start)?;
     let own = om_nodes(&options.config).map_err(start)?;
@@ -29,7 +29,7 @@ pub fn enrolment(options: &OmOptions, layout: &Layout, id: Uuid) -> Result<Enrol
         .collect();
     let (disk, version) = (options.disk.clone(), layout.current());
     Ok(Enrolment {
-        wanted: Wanted {
+        wanted: CertificateSpec {
             role: Role::Om,
             id: id.to_string(),
             hosts: host_names(&listeners),

@@ -26,22 +26,25 @@ use uuid::Uuid;
 
 use crate::admins::Admins;
 use crate::background::{
-    EmptyTrash, Fold, OpenKeys, Reclaim, ReclaimSnapshots, SessionWatch, Uploads,
+    EmptyTrash, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions, SessionWatch,
+    UploadCleanup,
 };
 use crate::block_writer::BlockWriter;
 use crate::blocks::{Blocks, BlocksOptions};
+use crate::bootstrap;
 use crate::callers::Callers;
 use crate::cluster::{self, Cluster, ClusterWatch};
+use crate::delegations::Delegations;
+use crate::disk_space::DiskSpaceMonitor;
 use crate::error::{OmError, Result};
-use crate::founder;
-use crate::group::{self, Opening};
+use crate::group::{self, GroupOptions};
+use crate::inline_packing::worker::InlinePacker;
 use crate::layout::{ClusterIdentity, Layout};
 use crate::leader::Leader;
 use crate::leases::Leases;
 use crate::listeners::{listen, serve_http, serve_raft};
-use crate::opens::Opens;
-use crate::removals::Removals;
-use crate::room::RoomWatch;
+use crate::open_files::OpenFiles;
+use crate::pending_unlinks::PendingUnlinks;
 use crate::runner::Runner;
 use crate::saved_metrics::SavedMetrics;
 use crate::security::enrolment;
@@ -49,32 +52,27 @@ use crate::service::OmService;
 use crate::services::Services;
 pub use crate::settings::check_config;
 use crate::settings::{default_replication, namespace_cache, number, snapshot_settings};
-use crate::snapshots::jobs::Jobs;
-use crate::snapshots::reports::Reports;
+use crate::snapshots::diff::jobs::Jobs;
+use crate::snapshots::diff::store::ReportStore;
 use crate::state_machine::OmState;
 use crate::tokens::{KeyRefresh, Tokens};
 
-/// Keys of the directories of an OM.
-const DIRS: &[&str] = &[
+/// Config keys of the OM's directories.
+const DIR_KEYS: &[&str] = &[
     "ozone.metadata.dirs",
     "ozone.om.db.dirs",
     "ozone.om.ratis.storage.dir",
 ];
-/// How long a stopping listener waits for requests under way.
-const GRACE: Duration = Duration::from_secs(5);
+/// How long a stopping listener waits for requests in flight.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// What an OM is started with.
+/// The configuration and the injectable interfaces of an OM.
 #[derive(Clone)]
 pub struct OmOptions {
-    /// The configuration.
     pub config: Config,
-    /// Time.
     pub clock: Arc<dyn Clock>,
-    /// Chance.
     pub rng: Arc<dyn Rng>,
-    /// Network.
     pub net: Arc<dyn Net>,
-    /// Disk.
     pub disk: Arc<dyn Disk>,
 }
 
@@ -93,7 +91,7 @@ pub struct OmServer {
 /// Where an OM listens.
 #[derive(Debug, Clone, Copy)]
 pub struct OmAddresses {
-    /// Clients.
+    /// Client RPC.
     pub client: SocketAddr,
     /// `/prom` and `/health`.
     pub http: SocketAddr,
@@ -103,20 +101,17 @@ pub(crate) fn start(error: impl std::fmt::Display) -> OmError {
     OmError::Start(error.to_string())
 }
 
-/// Initialises the OM's directories for the cluster of its SCM, and gets a certificate there; run
-/// again, it keeps what is there.
+/// Initializes the OM's directories for the cluster of its SCM, and obtains a certificate. Idempotent. Returns the
+/// cluster id.
 pub fn init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
     Box::pin(async move {
         check_config(&options.config)?;
         let layout = Layout::from_config(&options.config)?;
-        let (disk, current, config) = (
-            options.disk.clone(),
-            layout.current(),
-            options.config.clone(),
-        );
+        let (disk, dirs, config) = (options.disk.clone(), layout.clone(), options.config.clone());
         let known = blocking(move || {
-            config.make_dirs(DIRS).map_err(start)?;
-            VersionFile::read(&*disk, &current).map_err(start)
+            dirs.check_not_older(&*disk)?;
+            config.create_dirs(DIR_KEYS).map_err(start)?;
+            VersionFile::read(&*disk, &dirs.current()).map_err(start)
         });
         let known = known.await?;
         let uuid = known.map_or_else(|| options.rng.uuid(), |known| known.uuid);
@@ -143,15 +138,15 @@ pub fn init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
 async fn open_state(
     options: &OmOptions,
     layout: &Layout,
-) -> Result<(VersionFile, OmState, Reports)> {
+) -> Result<(VersionFile, OmState, ReportStore)> {
     let (disk, layout) = (options.disk.clone(), layout.clone());
     let cache = BlockCache::new(namespace_cache(&options.config)?);
     let open_snapshots = number(&options.config, "ozone.om.snapshot.cache.max.size")?;
     let opened = blocking(move || {
         let version = layout.version(&*disk)?;
-        // Whoever has the database open has the directory to itself.
+        // Open the database first: its lock also protects the diff directory, which is cleared next.
         let state = OmState::open_with(&layout.data, open_snapshots, cache)?;
-        Ok((version, state, Reports::new(&layout.data)?))
+        Ok((version, state, ReportStore::new(&layout.data)?))
     });
     opened.await
 }
@@ -191,7 +186,7 @@ fn blocks(
 
 fn make_tokens(options: &OmOptions) -> Result<Arc<Tokens>> {
     let lifetime = options.config.get_duration("hdds.block.token.expiry.time");
-    let tokens = Tokens::new(options.clock.clone()).lasting(lifetime.map_err(start)?);
+    let tokens = Tokens::new(options.clock.clone()).with_lifetime(lifetime.map_err(start)?);
     Ok(Arc::new(tokens))
 }
 
@@ -202,15 +197,18 @@ impl OmServer {
             let mut host = None;
             let started = Self::start_on(options, &mut host).await;
             if let (Err(_), Some(host)) = (&started, host) {
-                // A group that is only dropped ends in the midst of its work.
+                // Dropping the host would abort its group in the middle of its work.
                 host.shutdown().await;
             }
             started
         })
     }
 
-    /// Starts it, and gives its Raft host to be shut down should something fail after that.
-    async fn start_on(options: OmOptions, made: &mut Option<Arc<RaftHost>>) -> Result<Self> {
+    /// Starts the OM. Stores the Raft host in `started_host`, so that the caller can shut it down after a failure.
+    async fn start_on(
+        options: OmOptions,
+        started_host: &mut Option<Arc<RaftHost>>,
+    ) -> Result<Self> {
         let started = options.clock.monotonic();
         check_config(&options.config)?;
         let layout = Layout::from_config(&options.config)?;
@@ -224,23 +222,23 @@ impl OmServer {
             connect: ChannelConnect::new(options.net.clone(), transport.client.clone()),
         });
         let host = host.map_err(start)?;
-        *made = Some(host.clone());
+        *started_host = Some(host.clone());
         let channels = Arc::new(Channels::new(options.net.clone(), transport.client.clone()));
         let tokens = make_tokens(&options)?;
         let cluster = Cluster::new(&layout.current(), &version, scm(&options.config)?);
         let cluster = Arc::new(cluster);
         let blocks = blocks(&options, &channels, (tokens.clone(), Some(cluster.clone())))?;
-        cluster::ask_at_start(&blocks).await?;
+        cluster::check_at_startup(&blocks).await?;
         let guard = |roles| Guard::new(&version.cluster_id, roles);
-        let place = (&options, &transport);
-        let raft = serve_raft(place, &host, guard(&[Role::Om])).await?;
-        let opening = Opening {
+        let context = (&options, &transport);
+        let raft = serve_raft(context, &host, guard(&[Role::Om])).await?;
+        let group_options = GroupOptions {
             layout: &layout,
             cluster_id: &version.cluster_id,
             address: raft.address(),
             disk,
         };
-        let group = group::open(opening, &host, state.clone()).await?;
+        let group = group::open(group_options, &host, state.clone()).await?;
 
         let refresh = KeyRefresh {
             channels: channels.clone(),
@@ -251,13 +249,16 @@ impl OmServer {
             state,
             group: group.clone(),
             blocks,
-            opens: Opens::default(),
-            removals: Removals::default(),
+            delegations: Delegations::default(),
+            open_files: OpenFiles::default(),
+            pending_unlinks: PendingUnlinks::default(),
             leases: Leases::new(options.clock.clone()),
             default_replication: default_replication(&options.config)?,
-            room: Arc::default(),
+            locks: crate::locks::Locks::default(),
+            disk_space: Arc::default(),
             snapshots: snapshot_settings(&options.config)?,
             diffs: Jobs::new(reports),
+            full_scans: Default::default(),
             clock: options.clock.clone(),
             rng: options.rng.clone(),
             admins: Admins::from_config(&options.config),
@@ -266,7 +267,7 @@ impl OmServer {
             .config
             .get_address("ozone.om.address")
             .map_err(start)?;
-        let listener = listen(place, "ozone.om.address", address.clone()).await?;
+        let listener = listen(context, "ozone.om.address", address.clone()).await?;
         let client_address = HostPort::new(address.host.clone(), listener.address().port());
         let services = Services {
             nodes: [(version.uuid, ("om".to_owned(), client_address))].into(),
@@ -277,15 +278,15 @@ impl OmServer {
         });
         let http = serve_http(&options, &group).await?;
 
-        group::lead(&leader, started).await?;
-        // They reclaim nothing that is open, which is known by now.
+        group::become_leader(&leader, started).await?;
+        // The workers start after the sessions are loaded, so that they reclaim no open file.
         let workers = background(&options, &layout, &runner, channels)?;
         workers.spawn(keeper);
         workers.spawn(refresh);
         workers.spawn(ClusterWatch(leader.clone()));
         let metrics = saved_metrics(&options, &layout, &leader)?;
         workers.spawn(metrics.clone());
-        founder::found(&leader).await?;
+        bootstrap::assign_root_owner(&leader).await?;
         let service = OzoneManagerServiceServer::new(OmService {
             runner: runner.clone(),
             guard: guard(&[Role::Client]),
@@ -307,16 +308,15 @@ impl OmServer {
         })
     }
 
-    /// Returns when this OM cannot go on and is to be stopped, with the reason: SCM, which could not be asked at the
-    /// start, has turned out to be of another cluster, or the log cannot be written any more.
-    pub async fn doomed(&self) -> OmError {
+    /// Waits for an error that requires a shutdown: SCM belongs to another cluster, or the Raft log cannot be written.
+    pub async fn fatal_error(&self) -> OmError {
         tokio::select! {
-            foreign = self.cluster.foreign() => foreign,
+            foreign = self.cluster.wait_for_mismatch() => foreign,
             failed = self.runner.leader.group.failed() => OmError::from(failed),
         }
     }
 
-    /// Where it listens.
+    /// Returns the bound addresses.
     pub fn addresses(&self) -> OmAddresses {
         OmAddresses {
             client: self.client.address(),
@@ -324,21 +324,16 @@ impl OmServer {
         }
     }
 
-    /// Looks for what was deleted at once, instead of at the next interval.
-    pub fn reclaim_now(&self) {
-        self.workers.wake("reclaim");
-    }
-
-    /// Stops: requests under way are answered, everything applied is flushed.
+    /// Completes the requests in flight, then stops and flushes the database.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.workers.shutdown().await;
-            self.client.shutdown(GRACE).await;
+            self.client.shutdown(SHUTDOWN_GRACE).await;
             self.host.shutdown().await;
-            self.raft.shutdown(GRACE).await;
+            self.raft.shutdown(SHUTDOWN_GRACE).await;
             self.http.shutdown().await;
             if let Err(error) = self.metrics.save().await {
-                tracing::warn!(%error, "the count of keys is not saved");
+                tracing::warn!(%error, "cannot save the key count to omMetrics");
             }
             let state = self.runner.leader.state.clone();
             let flushed = ozone_kv::blocking(move || state.store().and_then(|s| s.flush())).await;
@@ -352,11 +347,11 @@ impl OmServer {
 fn saved_metrics(options: &OmOptions, layout: &Layout, leader: &Leader) -> Result<SavedMetrics> {
     let key = "ozone.om.save.metrics.interval";
     let interval = options.config.get_duration(key).map_err(start)?;
-    let place = (options.disk.clone(), layout.data.as_path());
-    Ok(SavedMetrics::new(leader.state.clone(), place, interval))
+    let context = (options.disk.clone(), layout.data.as_path());
+    Ok(SavedMetrics::new(leader.state.clone(), context, interval))
 }
 
-/// What the leader does on its own.
+/// Starts the background workers.
 fn background(
     options: &OmOptions,
     layout: &Layout,
@@ -368,14 +363,18 @@ fn background(
     let interval = duration("ozone.block.deleting.service.interval")?;
     workers.spawn(SessionWatch {
         runner: runner.clone(),
-        looked: None,
+        last_check: None,
     });
-    workers.spawn(RoomWatch {
-        room: runner.leader.room.clone(),
+    workers.spawn(RetainedSessions {
+        runner: runner.clone(),
+        retention: duration("ozone.om.session.retention")?,
+    });
+    workers.spawn(DiskSpaceMonitor {
+        disk_space: runner.leader.disk_space.clone(),
         disk: options.disk.clone(),
         dirs: vec![layout.data.clone(), layout.raft.clone()],
     });
-    workers.spawn(Fold::new(runner.clone(), BlockWriter { channels }));
+    workers.spawn(InlinePacker::new(runner.clone(), BlockWriter { channels }));
     workers.spawn(Reclaim {
         runner: runner.clone(),
         interval,
@@ -385,12 +384,12 @@ fn background(
         runner: runner.clone(),
         interval: duration("ozone.snapshot.deleting.service.interval")?,
     });
-    workers.spawn(OpenKeys {
+    workers.spawn(OpenKeyCleanup {
         runner: runner.clone(),
         interval: duration("ozone.om.open.key.cleanup.service.interval")?,
         age: duration("ozone.om.open.key.expire.threshold")?,
     });
-    workers.spawn(Uploads {
+    workers.spawn(UploadCleanup {
         runner: runner.clone(),
         interval: duration("ozone.om.open.mpu.cleanup.service.interval")?,
         age: duration("ozone.om.open.mpu.expire.threshold")?,

@@ -1,24 +1,24 @@
-//! `OzoneManagerService/submitRequest`: every request of a client comes in here.
+//! `OzoneManagerService/submitRequest`: the entry point of all client requests.
 
 use std::sync::Arc;
 
+use ozone_proto::om::om_request::Body;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
 use ozone_proto::om::{OmRequest, OmResponse};
 use ozone_security::guard::Guard;
 use tonic::{Request, Response, Status};
 
 use crate::callers::Callers;
-use crate::reads;
+use crate::operation::Operation;
 use crate::runner::Runner;
-use crate::state_machine::response;
+use crate::state_machine::build_response;
 
-/// The service.
+/// The gRPC service for clients.
 pub struct OmService {
-    /// Answers.
     pub runner: Arc<Runner>,
-    /// Whom.
+    /// Checks the role and cluster in the peer's certificate.
     pub guard: Guard,
-    /// In whose name.
+    /// Verifies the user that a request claims.
     pub callers: Callers,
 }
 
@@ -35,17 +35,16 @@ impl OzoneManagerService for OmService {
             .callers
             .authenticate(caller.as_ref(), admins, &mut request);
         if let Err(error) = checked.await {
-            return Ok(Response::new(response(&request, Err(error))));
+            return Ok(Response::new(build_response(&request, Err(error))));
         }
-        // A look at a few rows may be cut short, and is not worth a task.
-        if request.body.as_ref().is_some_and(reads::is_look) {
+        if request.body.as_ref().is_some_and(Body::is_cancellable) {
             return Ok(Response::new(Box::pin(self.runner.run(request)).await));
         }
         let runner = self.runner.clone();
-        // In a task of its own: a client that goes away must not cut a change short half-way.
-        let answer = tokio::spawn(async move { runner.run(request).await }).await;
-        answer
+        // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
+        let response = tokio::spawn(async move { runner.run(request).await }).await;
+        response
             .map(Response::new)
-            .map_err(|e| Status::internal(format!("the request ended badly: {e}")))
+            .map_err(|e| Status::internal(format!("the request handler failed: {e}")))
     }
 }

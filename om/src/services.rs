@@ -1,4 +1,4 @@
-//! Where clients find the OMs.
+//! The client addresses of the OMs.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What the configuration says to an OM, where that is more than a value.
+//! Settings that the OM validates or derives from its configuration.
 
 use ozone_common::config::Config;
 use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
@@ -8,26 +8,25 @@ use crate::error::{OmError, Result};
 use crate::server::start;
 use crate::snapshots;
 
-/// The cache takes one part in so many of the machine's memory.
+/// The default cache size is the host's memory divided by this number.
 const CACHE_SHARE: u64 = 8;
-/// Bytes of the cache on a small machine.
-const LEAST_CACHE: u64 = 64 << 20;
+/// Lower limit of the default cache size, in bytes.
+const MIN_CACHE_BYTES: u64 = 64 << 20;
 
-/// Refuses a configuration that asks for what this version does not do, where not doing it would be
-/// dangerous.
+/// Refuses unsupported settings that would be dangerous to ignore.
 pub fn check_config(config: &Config) -> Result<()> {
     let key = "ozone.acl.enabled";
     match config.get_bool(key).map_err(start)? {
         true => Err(OmError::Start(format!(
-            "{}: {key} is true, and access control lists are not enforced by this version: everybody \
-             could do everything. Set it to false",
+            "{}: {key} is true, and access control lists are not enforced by this version: every user \
+             would have full access. Set it to false",
             config.source(key)
         ))),
         false => Ok(()),
     }
 }
 
-/// How data is kept where bucket and key say nothing.
+/// Returns the replication to use if neither the bucket nor the key sets one.
 pub(crate) fn default_replication(config: &Config) -> Result<Replication> {
     let text = config
         .get_str("ozone.server.default.replication")
@@ -36,9 +35,8 @@ pub(crate) fn default_replication(config: &Config) -> Result<Replication> {
         "1" | "ONE" => ReplicationFactor::One,
         "3" | "THREE" => ReplicationFactor::Three,
         other => {
-            let message = format!(
-                "ozone.server.default.replication is {other:?}: ONE or THREE would be right"
-            );
+            let message =
+                format!("ozone.server.default.replication is {other:?}: expected ONE or THREE");
             return Err(OmError::Start(message));
         }
     };
@@ -48,42 +46,41 @@ pub(crate) fn default_replication(config: &Config) -> Result<Replication> {
     })
 }
 
-/// A number that has to fit into `T`.
+/// Reads an integer setting, and fails if it does not fit into `T`.
 pub(crate) fn number<T: TryFrom<u64>>(config: &Config, key: &str) -> Result<T> {
     let value = config.get_int(key).map_err(start)?;
     T::try_from(value).map_err(|_| {
         let source = config.source(key);
         OmError::Start(format!(
-            "{source}: {key} is {value}: a smaller number would be right"
+            "{source}: {key} is {value}: the value is too large"
         ))
     })
 }
 
-/// Bytes of the cache of the namespace's database.
+/// Returns the size of the database's block cache in bytes.
 pub(crate) fn namespace_cache(config: &Config) -> Result<usize> {
     let key = "ozone.om.db.cache.size";
     let bytes = match config.get(key).filter(|value| !value.is_empty()) {
         Some(_) => config.get_size(key).map_err(start)?,
-        None => (memory() / CACHE_SHARE).max(LEAST_CACHE),
+        None => (memory() / CACHE_SHARE).max(MIN_CACHE_BYTES),
     };
     Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
-/// Bytes of memory that this machine, or the control group of this container, has; 0 when nothing says it.
+/// Returns the host's memory in bytes, capped by the cgroup limit; 0 if unknown.
 fn memory() -> u64 {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let limit = read("/sys/fs/cgroup/memory.max").trim().parse();
     total_memory(&read("/proc/meminfo")).min(limit.unwrap_or(u64::MAX))
 }
 
-/// What `/proc/meminfo` says of all memory, in bytes.
+/// Parses `MemTotal` of `/proc/meminfo`, in bytes.
 fn total_memory(info: &str) -> u64 {
     let line = info.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     let kib = line.and_then(|line| line.trim().strip_suffix("kB")?.trim().parse().ok());
     kib.map_or(0, |kib: u64| kib * 1024)
 }
 
-/// What may be done with snapshots.
 pub(crate) fn snapshot_settings(config: &Config) -> Result<snapshots::Settings> {
     let switch = |key| config.get_bool(key).map_err(start);
     Ok(snapshots::Settings {
@@ -105,7 +102,7 @@ mod tests {
             namespace_cache(&Config::from_pairs(pairs.iter().copied()).unwrap()).unwrap()
         };
         assert_eq!(cache(&[("ozone.om.db.cache.size", "1GB")]), 1 << 30);
-        assert!(cache(&[]) >= LEAST_CACHE as usize);
+        assert!(cache(&[]) >= MIN_CACHE_BYTES as usize);
         assert!(memory() > 0);
         let info = "MemTotal:       16384 kB\nMemFree:  1 kB\n";
         assert_eq!(total_memory(info), 16 << 20);

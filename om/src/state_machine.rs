@@ -1,15 +1,15 @@
-//! The OM as a replicated state machine: commands of the log, applied in order to `om.db`.
+//! The OM's replicated state machine, which applies the commands of the Raft log to `om.db`.
 //!
-//! The database runs without a write-ahead log of its own: the Raft log is that. A batch of commands
-//! becomes one atomic write which also holds the Raft position, so a crash loses whole batches, and
-//! the log replays them.
+//! The Raft log replaces RocksDB's write-ahead log. A batch of commands becomes one atomic write that includes the Raft
+//! position. A crash therefore loses only whole batches, which the log replays.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ozone_common::caller::NOBODY;
 use ozone_kv::{BlockCache, DbOptions, WriteTarget};
-use ozone_proto::namespace::SnapshotRow;
+use ozone_proto::namespace::{Change, SnapshotRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
@@ -17,18 +17,17 @@ use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError};
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 
-use crate::apply::{Asker, Batched, Given};
-use crate::error::{OmError, Result};
+use crate::apply::{Apply, BatchOverlay, Caller, CommandContext, TRIAL_INDEX, first_unused_id};
+use crate::error::{OmError, Result, refuse};
 use crate::leader::session_of;
+use crate::operation::{SnapshotStep, WriteOperation};
 use crate::ops;
 use crate::retry_cache::{Call, ClientId, RetryCache};
+use crate::revoke;
 use crate::rows::Rows;
 use crate::snapshots::{self, checkpoints::Checkpoints};
 use crate::store::{self, Store};
 use crate::tables;
-
-/// User and group of whoever does not say.
-const NOBODY: u32 = 65534;
 
 /// The replicated state of the OM.
 pub struct OmState {
@@ -36,9 +35,9 @@ pub struct OmState {
     store: RwLock<Option<Arc<Store>>>,
     dir: PathBuf,
     cache: BlockCache,
-    /// Locked for a moment at a time: requests look here while commands are applied.
+    /// Locked only briefly, because requests query the cache concurrently with apply.
     retry_cache: Mutex<RetryCache>,
-    /// What snapshots hold.
+    /// The checkpoints of bucket snapshots.
     pub checkpoints: Checkpoints,
 }
 
@@ -48,13 +47,13 @@ impl OmState {
         Self::open_with(dir, checkpoints, DbOptions::default().cache)
     }
 
-    /// The same, with a cache for what is read of the database.
+    /// Like [`open`](Self::open), with the given block cache.
     pub fn open_with(dir: &Path, checkpoints: usize, cache: BlockCache) -> Result<Self> {
         let store = Arc::new(Store::open(dir, cache.clone())?);
         let retry_cache = RetryCache::load(&*store)?;
         let checkpoints = Checkpoints::new(&dir.join(store::NAME), checkpoints);
         complete_last_snapshot(&store, &checkpoints)?;
-        checkpoints.sweep(&snapshots::kept(&*store)?)?;
+        checkpoints.sweep(&snapshots::needed_checkpoints(&*store)?)?;
         Ok(Self {
             checkpoints,
             store: RwLock::new(Some(store)),
@@ -64,14 +63,14 @@ impl OmState {
         })
     }
 
-    /// The database as it is now.
+    /// Returns the live database. Fails after an incomplete restore.
     pub fn store(&self) -> Result<Arc<Store>> {
         let store = self.store.read().clone();
         store.ok_or_else(|| OmError::Storage("the database is closed: restart the OM".into()))
     }
 
-    /// The reply that the request was given before. Refuses a late copy of a call that is awaited no more.
-    pub fn replied(&self, request: &OmRequest) -> Result<Option<Bytes>> {
+    /// Returns the request's reply from the retry cache. Refuses a call below its client's low-water mark.
+    pub fn cached_reply(&self, request: &OmRequest) -> Result<Option<Bytes>> {
         match call_of(request) {
             Some(call) => self.retry_cache.lock().find(&call),
             None => Ok(None),
@@ -80,8 +79,12 @@ impl OmState {
 
     fn apply_all(&self, commands: &[Command], position: &[u8]) -> Result<Vec<Bytes>> {
         let store = self.store()?;
+        debug_assert!(
+            indexes_grow(&store, commands)?,
+            "a command is applied twice or out of order"
+        );
         let mut rows = store.overlay();
-        let answers = commands
+        let responses = commands
             .iter()
             .map(|command| self.apply_one(command, &mut rows))
             .collect::<Result<Vec<_>>>()?;
@@ -98,25 +101,29 @@ impl OmState {
         store.write(rows)?;
         match commands.last().and_then(snapshot_step) {
             Some(SnapshotStep::Create) => complete_last_snapshot(&store, &self.checkpoints)?,
-            Some(SnapshotStep::Reclaim) => self.forget_reclaimed(&store)?,
+            Some(SnapshotStep::Reclaim) => self.remove_reclaimed_checkpoints(&store)?,
             None => {}
         }
-        Ok(answers)
+        Ok(responses)
     }
 
-    fn apply_one(&self, command: &Command, rows: &mut Batched) -> Result<Bytes> {
+    fn apply_one(&self, command: &Command, rows: &mut BatchOverlay) -> Result<Bytes> {
         let request = OmRequest::decode(command.data.clone())
             .map_err(|e| OmError::Storage(format!("undecodable command {}: {e}", command.index)))?;
-        match self.replied(&request) {
+        match self.cached_reply(&request) {
             Ok(None) => {}
-            Ok(Some(answer)) => return Ok(answer),
-            Err(late) => return Ok(response(&request, Err(late)).encode_to_vec().into()),
+            Ok(Some(response)) => return Ok(response),
+            Err(late) => return Ok(build_response(&request, Err(late)).encode_to_vec().into()),
         }
-        let answer = outcome_of(&request, &given_by(&request, command.index), rows)?;
-        let encoded = Bytes::from(answer.encode_to_vec());
+        let response = apply_request(&request, &command_context(&request, command.index), rows)?;
+        let encoded = Bytes::from(response.encode_to_vec());
+        if response.mispredicted() {
+            // The leader proposes the same call again.
+            return Ok(encoded);
+        }
         let mut cache = self.retry_cache.lock();
         if let Some(call) = call_of(&request) {
-            let changes = cache.remember(&call, command.index, encoded.clone());
+            let changes = cache.insert(&call, command.index, encoded.clone());
             for (key, value) in changes.put {
                 rows.put(tables::REPLY.0, key, value);
             }
@@ -124,74 +131,59 @@ impl OmState {
                 rows.delete(tables::REPLY.0, key);
             }
         }
-        match (&request.body, &answer.body) {
-            (Some(Body::OpenSession(_)), Some(Reply::OpenSession(opened))) => {
-                cache.session_opened(opened.session, client_of(&request));
-            }
-            (Some(Body::CloseSession(closed)), Some(_)) => cache.session_closed(closed.session),
-            _ => {}
+        if let (Some(body), Some(reply)) = (&request.body, &response.body) {
+            body.update_retry_cache(reply, client_of(&request), &mut cache);
         }
         Ok(encoded)
     }
 
-    /// Removes the checkpoints of snapshots that are gone, once that is durable: a crash in between must
-    /// not bring a snapshot back without its checkpoint.
-    fn forget_reclaimed(&self, store: &Store) -> Result<()> {
-        let kept = snapshots::kept(store)?;
-        if self.checkpoints.has_others(&kept)? {
+    /// Removes the checkpoints of reclaimed snapshots. Flushes first, so that a crash cannot restore a snapshot without
+    /// its checkpoint.
+    fn remove_reclaimed_checkpoints(&self, store: &Store) -> Result<()> {
+        let needed = snapshots::needed_checkpoints(store)?;
+        if self.checkpoints.has_others(&needed)? {
             store.flush()?;
-            self.checkpoints.sweep(&kept)?;
+            self.checkpoints.sweep(&needed)?;
         }
         Ok(())
     }
 }
 
-/// What is done with a snapshot behind a command.
-enum SnapshotStep {
-    Create,
-    Reclaim,
+/// Returns whether the log indexes grow strictly, starting above the last applied command.
+fn indexes_grow(store: &Store, commands: &[Command]) -> Result<bool> {
+    let last = store.get_raw(tables::TRANSACTION_INFO, tables::LAST_COMMAND_KEY)?;
+    let last = last.as_deref().and_then(tables::parse_number_key::<1>);
+    let new = commands.iter().map(|command| command.index);
+    let indexes = last.into_iter().flatten().chain(new);
+    Ok(indexes.is_sorted_by(|a, b| a < b))
 }
 
-/// Told by the body alone, by which the command is applied: what else a request says of its type may be anything.
-/// Decodes nothing but that: this is asked about every command.
+/// Looks only at the request body, as `apply` does: `cmd_type` comes from the client and is not validated.
+/// Decodes no field, because it runs for every command.
 fn snapshot_step(command: &Command) -> Option<SnapshotStep> {
-    let found = OnlySnapshots::decode(command.data.clone()).ok()?;
-    match (found.create, found.reclaim) {
-        (Some(_), _) => Some(SnapshotStep::Create),
-        (_, Some(_)) => Some(SnapshotStep::Reclaim),
-        (None, None) => None,
-    }
+    Body::peek_verb(&command.data)?.snapshot_step()
 }
 
-/// Two bodies of a request; everything else is skipped.
-#[derive(Clone, PartialEq, Message)]
-struct OnlySnapshots {
-    #[prost(bytes = "bytes", optional, tag = "112")]
-    create: Option<Bytes>,
-    #[prost(bytes = "bytes", optional, tag = "2031")]
-    reclaim: Option<Bytes>,
-}
-
-/// Makes the checkpoint of the last snapshot, if it is missing and nothing was applied since.
+/// Creates the checkpoint of the last snapshot, if it is missing and no command was applied since.
 fn complete_last_snapshot(store: &Store, checkpoints: &Checkpoints) -> Result<()> {
     let last = store.get::<SnapshotRow>(tables::META, tables::LAST_SNAPSHOT_KEY)?;
     let Some(row) = last else { return Ok(()) };
     let command = store.get_raw(tables::TRANSACTION_INFO, tables::LAST_COMMAND_KEY)?;
-    if command.as_deref() != Some(&row.index.to_be_bytes()) || checkpoints.has(&row)? {
+    if command.as_deref() != Some(&row.index.to_be_bytes()) || checkpoints.exists(&row)? {
         return Ok(());
     }
-    checkpoints.make(&store.db, &row)
+    checkpoints.create(&store.db, &row)
 }
 
-/// The client that makes a request, empty for the OM's own.
+/// Returns the client id; empty for the OM's own requests.
 pub fn client_of(request: &OmRequest) -> &Bytes {
-    static NOBODY: Bytes = Bytes::new();
+    static NO_CLIENT: Bytes = Bytes::new();
     let context = request.context.as_ref();
     let client = context.and_then(|context| context.client_id.as_ref());
-    client.unwrap_or(&NOBODY)
+    client.unwrap_or(&NO_CLIENT)
 }
 
-/// Which call of which client a request is; `None` for the OM's own.
+/// Returns the request's identity in the retry cache; `None` for the OM's own requests.
 pub fn call_of(request: &OmRequest) -> Option<Call> {
     let context = request.context.as_ref()?;
     Some(Call {
@@ -202,10 +194,18 @@ pub fn call_of(request: &OmRequest) -> Option<Call> {
 }
 
 /// Applies the body of a request, or refuses it.
-fn outcome_of(request: &OmRequest, given: &Given, rows: &mut Batched) -> Result<OmResponse> {
-    let applied = match &request.body {
-        Some(Body::Batch(batch)) => ops::batch::apply(batch, given, rows),
-        _ => given.apply(rows, |apply| ops::apply(request, apply)),
+fn apply_request(
+    request: &OmRequest,
+    command: &CommandContext,
+    rows: &mut BatchOverlay,
+) -> Result<OmResponse> {
+    let mut unrevoked = None;
+    let body = request.body.as_ref();
+    let applied = match body.and_then(|body| body.apply_parts(command, rows)) {
+        Some(applied) => applied,
+        None => command.apply(rows, |apply| {
+            apply_if_revoked(request, apply, &mut unrevoked)
+        }),
     };
     let (outcome, changes) = match applied {
         Ok((reply, changes)) => (Ok(reply), changes),
@@ -213,33 +213,84 @@ fn outcome_of(request: &OmRequest, given: &Given, rows: &mut Batched) -> Result<
         // A fault of this replica, not an outcome of the command.
         Err(fault) => return Err(fault),
     };
-    let mut answer = response(request, outcome);
-    answer.changes = changes;
-    Ok(answer)
+    let mut response = build_response(request, outcome);
+    response.mispredicted = unrevoked.is_some().then_some(true);
+    response.invalidations = unrevoked.unwrap_or(changes);
+    Ok(response)
 }
 
-/// What the operations of a command of the log are given.
-fn given_by(request: &OmRequest, index: u64) -> Given {
+/// Applies the request, unless it contradicts other leases than the leader has revoked: then `unrevoked` lists them.
+fn apply_if_revoked(
+    request: &OmRequest,
+    apply: &mut Apply<'_>,
+    unrevoked: &mut Option<Vec<Change>>,
+) -> Result<Reply> {
+    let Some(revoked) = request
+        .leader_context
+        .and_then(|decided| decided.revoked_digest)
+    else {
+        return ops::apply(request, apply);
+    };
+    let first_new = first_unused_id(apply)?;
+    let reply = ops::apply(request, apply)?;
+    let contradicted = revoke::contradicted(&apply.changes, first_new);
+    if contradicted.is_empty() || revoke::digest(&contradicted) == revoked {
+        return Ok(reply);
+    }
+    *unrevoked = Some(contradicted);
+    Err(refuse::invalid("the command contradicts leases"))
+}
+
+/// The leases that the request would contradict if it were applied now. Changes nothing.
+pub(crate) fn trial(request: &OmRequest, store: &Store) -> Result<Vec<Change>> {
+    let first_new = first_unused_id(store)?;
+    let response = apply_request(
+        request,
+        &command_context(request, TRIAL_INDEX),
+        &mut store.overlay(),
+    )?;
+    Ok(revoke::contradicted(&response.invalidations, first_new))
+}
+
+/// Whether the request, or each part of a batch, would be accepted now; a part without an entry would not.
+/// Changes nothing, and does not read the extents that the request removes.
+pub(crate) fn accepted(request: &OmRequest, store: &Store) -> Result<Vec<bool>> {
+    let command = CommandContext {
+        skip_holes: true,
+        ..command_context(request, TRIAL_INDEX)
+    };
+    let response = apply_request(request, &command, &mut store.overlay())?;
+    Ok(match (&request.body, &response.body) {
+        (Some(body), Some(reply)) => body.accepted_parts(reply),
+        _ => vec![false],
+    })
+}
+
+/// Builds the apply context of the command at `index`.
+fn command_context(request: &OmRequest, index: u64) -> CommandContext {
     let context = request.context.as_ref();
     let user = request.user_info.as_ref();
-    let decided = request.decided.unwrap_or_default();
-    Given {
+    let decided = request.leader_context.unwrap_or_default();
+    CommandContext {
         index,
         time_ns: decided.time_ns(),
         default_replication: decided.replication,
-        asker: Asker {
+        scanned_rows: 0.into(),
+        caller: Caller {
             user: user.map(|u| u.user_name().to_owned()).unwrap_or_default(),
             uid: context.and_then(|c| c.uid).unwrap_or(NOBODY),
             gid: context.and_then(|c| c.gid).unwrap_or(NOBODY),
             gids: context.map(|c| c.gids.clone()).unwrap_or_default(),
-            ordinary: decided.ordinary_caller(),
+            ordinary: decided.unprivileged_caller(),
         },
+        client: ClientId::try_from(&client_of(request)[..]).ok(),
         session: session_of(request),
+        skip_holes: false,
     }
 }
 
 /// The response to a request.
-pub fn response(
+pub fn build_response(
     request: &OmRequest,
     outcome: Result<ozone_proto::om::om_response::Body>,
 ) -> OmResponse {

@@ -10,7 +10,7 @@ use ozone_kv::{
     finish_swap, key_after,
 };
 
-use crate::apply::Batched;
+use crate::apply::BatchOverlay;
 use crate::error::{OmError, Result};
 use crate::rows::{Row, Rows};
 use crate::tables::{self, Table};
@@ -24,24 +24,24 @@ const QUEUES: &[Table] = &[
     tables::DELETED_DIRECTORY,
     tables::FREED_BLOCK,
     tables::REPLY,
-    tables::FOLD,
+    tables::SESSION_LOCK,
+    tables::PACKING_QUEUE,
     tables::SNAPSHOT_BLOCK,
     tables::CHANGE_LOG,
 ];
 
-/// Unflushed bytes that take longer to write than a flush takes at all.
-const MUCH: u64 = 8 << 20;
+/// Unflushed bytes above which the write time dominates the fixed cost of a flush.
+const FLUSH_THRESHOLD: u64 = 8 << 20;
 
-/// Between looks at whether readers are done with a database that is to be closed.
+/// Polling interval while [`Store::close`] waits for readers.
 const CLOSE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The open database.
 pub struct Store {
-    /// The database.
     pub db: Arc<Db>,
 }
 
-/// What the tables are for.
+/// Returns each table with its access pattern.
 pub(crate) fn specs() -> Vec<TableSpec> {
     let spec = |t: &Table| match QUEUES.contains(t) {
         true => TableSpec::queue(t.0),
@@ -50,7 +50,7 @@ pub(crate) fn specs() -> Vec<TableSpec> {
     tables::ALL.iter().map(spec).collect()
 }
 
-fn fault(error: KvError) -> OmError {
+pub(crate) fn fault(error: KvError) -> OmError {
     match error {
         KvError::NotInMemory => OmError::NotInMemory,
         error => OmError::Storage(error.to_string()),
@@ -58,7 +58,7 @@ fn fault(error: KvError) -> OmError {
 }
 
 impl Store {
-    /// Opens `<dir>/om.db`, or makes it. What is read of it is kept in `cache`.
+    /// Opens or creates `<dir>/om.db`, with `cache` as its block cache.
     pub fn open(dir: &Path, cache: BlockCache) -> Result<Self> {
         let path = dir.join(NAME);
         finish_swap(&RealDisk, &path).map_err(fault)?;
@@ -70,7 +70,7 @@ impl Store {
         Ok(Self { db: Arc::new(db) })
     }
 
-    /// Waits until nobody else uses the database, and closes it.
+    /// Blocks until all other references are dropped, then closes the database.
     pub fn close(self: Arc<Self>) {
         let mut store = self;
         loop {
@@ -88,22 +88,22 @@ impl Store {
         }
     }
 
-    /// Changes to collect and then [write](Self::write).
-    pub fn overlay(&self) -> Batched {
+    /// Returns an overlay that collects changes for [`write`](Self::write).
+    pub fn overlay(&self) -> BatchOverlay {
         Overlay::new(self.db.clone())
     }
 
-    /// Writes the changes as one.
-    pub fn write(&self, changes: Batched) -> Result<()> {
+    /// Writes the changes atomically. They are durable only after a flush.
+    pub fn write(&self, changes: BatchOverlay) -> Result<()> {
         self.db.write(&changes.into_batch(), false).map_err(fault)
     }
 
-    /// The rows as of now, whatever is written meanwhile.
+    /// Returns a view that later writes do not affect.
     pub fn view(&self) -> View<'_> {
         View(self.db.snapshot())
     }
 
-    /// The same, without waiting for the disk: what is not in memory is [`OmError::NotInMemory`].
+    /// Like [`view`](Self::view), but reads that need the disk fail with [`OmError::NotInMemory`].
     pub fn view_in_memory(&self) -> View<'_> {
         View(self.db.snapshot_in_memory())
     }
@@ -113,22 +113,29 @@ impl Store {
         self.db.flush().map_err(fault)
     }
 
-    /// Flushes, where that takes long enough to be worth doing beforehand.
-    pub fn flush_much(&self) -> Result<()> {
+    /// Flushes if at least [`FLUSH_THRESHOLD`] bytes are unflushed.
+    pub fn flush_if_large(&self) -> Result<()> {
         match self.db.unflushed().map_err(fault)? {
-            MUCH.. => self.flush(),
+            FLUSH_THRESHOLD.. => self.flush(),
             _ => Ok(()),
         }
     }
 
-    /// A hard-linked copy at `path`.
+    /// Creates a hard-linked copy at `path`.
     pub fn checkpoint(&self, path: &Path) -> Result<()> {
         self.db.checkpoint(path).map_err(fault)
     }
 }
 
-/// The rows as of one moment: what several of them say together is true.
+/// A consistent point-in-time view of the database.
 pub struct View<'a>(Snapshot<'a>);
+
+impl View<'_> {
+    /// Calls `visit` with every key and value of `table`, in key order, without filling the block cache.
+    pub fn for_each(&self, table: Table, visit: impl FnMut(&[u8], &[u8])) -> Result<()> {
+        self.0.for_each(table.0, visit).map_err(fault)
+    }
+}
 
 impl Rows for View<'_> {
     fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
@@ -170,18 +177,18 @@ impl Rows for Store {
     }
 }
 
-/// Puts the database `new` in the place of `<dir>/om.db`, which is closed. After a crash half-way, the
-/// next [`Store::open`] finishes it or takes it back.
+/// Replaces the closed database `<dir>/om.db` with `new`. After a crash, the next [`Store::open`] completes the swap or
+/// rolls it back.
 pub fn swap_in(dir: &Path, new: &Path) -> Result<()> {
     ozone_kv::swap_in(&RealDisk, &dir.join(NAME), new).map_err(fault)
 }
 
-/// The value of a key in any view.
+/// Implements [`Rows::get_raw`] for any view.
 pub fn get(view: &impl ReadView, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
     view.get(table.0, key).map_err(fault)
 }
 
-/// Rows after a key in any view.
+/// Implements [`Rows::scan`] for any view.
 pub fn scan(
     view: &impl ReadView,
     table: Table,
@@ -193,7 +200,7 @@ pub fn scan(
     view.scan(table.0, prefix, &from, limit).map_err(fault)
 }
 
-/// Rows from a key down in any view.
+/// Implements [`Rows::scan_back`] for any view.
 pub fn scan_back(
     view: &impl ReadView,
     table: Table,

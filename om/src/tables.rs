@@ -1,7 +1,7 @@
-//! The OM's tables: names and key forms are Apache Ozone's, values are the rows of `namespace.proto`.
+//! The OM's tables. Names and key formats follow Apache Ozone; the values are the rows of `namespace.proto`.
 //!
-//! Ids inside text keys are decimal. Names are the last part of a key and may hold any byte but `/`
-//! and NUL, so a key's parts can always be told apart.
+//! Ids in text keys are decimal. A name is the last part of its key and may contain any byte except `/` and NUL, so
+//! keys parse unambiguously.
 
 /// A column family of `om.db`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,7 +16,7 @@ macro_rules! tables {
 }
 
 tables! {
-    /// `#<what>` -> one-off values: counters, the root directory, the layout version.
+    /// `#<name>` -> singleton values: counters, the root directory, the last snapshot.
     META = "metaTable";
     /// `#TRANSACTIONINFO` -> the Raft position of everything in the database.
     TRANSACTION_INFO = "transactionInfoTable";
@@ -32,6 +32,9 @@ tables! {
     DIRECTORY = "directoryTable";
     /// `/<volumeId>/<bucketId>/<directoryId>` -> PlaceRow
     DIRECTORY_ID = "directoryIdTable";
+    /// object id, bucket id (8 bytes each, big endian) -> InodeRef of a bucket (under bucket id 0),
+    /// or of an inode in a bucket with directories
+    LOCATION = "placeTable";
     /// `/<volumeId>/<bucketId>/<parentId>/<name>` -> InodeRow of anything else
     FILE = "fileTable";
     /// `/<volume>/<bucket>/<key>` -> InodeRow of a key of an object-store bucket
@@ -40,16 +43,17 @@ tables! {
     INODE = "inodeTable";
     /// `/<volumeId>/<bucketId>/<objectId>` -> OrphanRow
     ORPHAN = "orphanTable";
-    /// session id, object id (8 bytes each, big endian) -> the key in orphanTable
+    /// session id, object id, bucket id (8 bytes each, big endian) -> the key in orphanTable
     SESSION_ORPHAN = "sessionOrphanTable";
-    /// object id, segment number (8 bytes each, big endian) -> ExtentSegment
+    /// bucket id, object id, segment number (8 bytes each, big endian) -> ExtentSegment
     EXTENT = "extentTable";
-    /// object id, inline id (8 bytes each, big endian) -> the bytes
+    /// bucket id, object id, inline id (8 bytes each, big endian) -> the bytes
     INLINE = "inlineTable";
-    /// 0, due time in ms, object id (8 bytes each, big endian) -> empty; and 1, object id -> FoldRow
-    FOLD = "inlineFoldTable";
-    /// container, local id, object id (8 bytes each, big endian) -> BlockRefRow; and where only
-    /// snapshots still see the reference, its birth after these -> empty
+    /// 0, due time in ms, bucket id, object id (8 bytes each, big endian) -> empty;
+    /// and 1, bucket id, object id -> FoldRow
+    PACKING_QUEUE = "inlineFoldTable";
+    /// container, local id, bucket id, object id (8 bytes each, big endian) -> BlockRefRow. A reference that only
+    /// snapshots hold appends its birth index to the key, and has an empty value.
     BLOCK_REF = "blockRefTable";
     /// `/<volume>/<bucket>/<snapshot>` -> SnapshotRow
     SNAPSHOT_INFO = "snapshotInfoTable";
@@ -57,12 +61,13 @@ tables! {
     SNAPSHOT = "snapshotIndexTable";
     /// bucket id, index (8 bytes each, big endian) -> SnapshotRow of a deleted snapshot
     SNAPSHOT_DELETED = "snapshotDeletedTable";
-    /// bucket id, index of the newest snapshot that sees it, birth, container, local id, object id
-    /// (8 bytes each, big endian) -> empty: what only snapshots still refer to
+    /// bucket id, index of the newest snapshot with the reference, birth index, container, local id, object id (8 bytes
+    /// each, big endian) -> BlockRefRow of a reference that only snapshots hold
     SNAPSHOT_BLOCK = "snapshotBlockTable";
-    /// bucket id, index of a command (8 bytes each, big endian), then what it changed -> empty
+    /// bucket id, log index (8 bytes each, big endian), changed name or inode -> empty
     CHANGE_LOG = "changeLogTable";
-    /// object id, directory id (8 bytes each, big endian), name -> empty: the names in inodeTable's rows
+    /// bucket id, object id, directory id (8 bytes each, big endian), name -> empty: the names of the inodes in
+    /// inodeTable
     LINK = "linkTable";
     /// session, container, local id (8 bytes each, big endian) -> OpenBlockRow; and once more under
     /// session 0, to be found by block
@@ -81,8 +86,14 @@ tables! {
     MULTIPART_PARTS = "multipartPartsTable";
     /// `<access id>` -> S3SecretRow
     S3_SECRET = "s3SecretTable";
+    /// session id (8 bytes, big endian) -> SessionRow of the successor of an expired session
+    RETAINED_SESSION = "retainedSessionTable";
     /// session id (8 bytes, big endian) -> SessionRow
     SESSION = "sessionTable";
+    /// bucket id, object id (8 bytes each, big endian) -> FileLocksRow; with object id 0 -> BucketLocksRow
+    LOCK = "lockTable";
+    /// session id, bucket id, object id or 0 for a delegation (8 bytes each, big endian) -> empty
+    SESSION_LOCK = "sessionLockTable";
     /// client id (16 bytes) -> ReplyClientRow; client id, call id (8 bytes, big endian) -> ReplyRow
     REPLY = "replyTable";
 }
@@ -96,7 +107,7 @@ pub const ROOT_KEY: &[u8] = b"#ROOT";
 
 /// Key in [`TRANSACTION_INFO`] of the index of the last command.
 pub const LAST_COMMAND_KEY: &[u8] = b"#LASTCOMMAND";
-/// Key in [`META`] of the row of the snapshot that was made last.
+/// Key in [`META`] of the row of the most recently created snapshot.
 pub const LAST_SNAPSHOT_KEY: &[u8] = b"#LASTSNAPSHOT";
 /// Key in [`META`] of the number of snapshots.
 pub const SNAPSHOTS_KEY: &[u8] = b"#SNAPSHOTS";
@@ -116,7 +127,7 @@ pub fn volume_id_key(volume: u64) -> Vec<u8> {
     format!("/{volume}").into_bytes()
 }
 
-/// Key of anything that an id inside a bucket names, and of a bucket by `object` alone.
+/// Key of an inode, by ids.
 pub fn id_key(volume: u64, bucket: u64, object: u64) -> Vec<u8> {
     format!("/{volume}/{bucket}/{object}").into_bytes()
 }
@@ -126,7 +137,7 @@ pub fn bucket_id_key(volume: u64, bucket: u64) -> Vec<u8> {
     format!("/{volume}/{bucket}").into_bytes()
 }
 
-/// Prefix of everything that a directory holds, in [`DIRECTORY`] and [`FILE`].
+/// Prefix of a directory's entries, in [`DIRECTORY`] and [`FILE`].
 pub fn children_prefix(volume: u64, bucket: u64, parent: u64) -> Vec<u8> {
     format!("/{volume}/{bucket}/{parent}/").into_bytes()
 }
@@ -138,24 +149,23 @@ pub fn child_key(volume: u64, bucket: u64, parent: u64, name: &[u8]) -> Vec<u8> 
     key
 }
 
-/// The bucket in a key of [`id_key`].
+/// Parses the bucket id of an [`id_key`].
 pub fn bucket_of_id_key(key: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(key).ok()?;
     text.split('/').nth(2)?.parse().ok()
 }
 
-/// What [`child_key`] was made of.
+/// The parts of a [`child_key`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChildKey<'k> {
-    /// The bucket.
+    /// Bucket id.
     pub bucket: u64,
-    /// The directory.
+    /// Object id of the directory.
     pub parent: u64,
-    /// The name in it.
     pub name: &'k [u8],
 }
 
-/// Takes a key of [`child_key`] apart.
+/// Parses a [`child_key`].
 pub fn parse_child_key(key: &[u8]) -> Option<ChildKey<'_>> {
     let mut parts = key.strip_prefix(b"/")?.splitn(4, |byte| *byte == b'/');
     let mut number = || std::str::from_utf8(parts.next()?).ok()?.parse().ok();
@@ -173,7 +183,7 @@ pub fn number_key(numbers: &[u64]) -> Vec<u8> {
     numbers.iter().flat_map(|n| n.to_be_bytes()).collect()
 }
 
-/// Reads the numbers of such a key back; `None` when its length is another.
+/// Parses a [`number_key`]; `None` if it does not have `N` numbers.
 pub fn parse_number_key<const N: usize>(key: &[u8]) -> Option<[u64; N]> {
     if key.len() != N * 8 {
         return None;
@@ -185,19 +195,15 @@ pub fn parse_number_key<const N: usize>(key: &[u8]) -> Option<[u64; N]> {
     Some(numbers)
 }
 
-/// Key of a block that nothing refers to since a moment, milliseconds of log time.
+/// Key of a freed block. `freed_ms` is the log time at which it lost its last reference.
 pub fn freed_block_key(freed_ms: i64, [container, local]: [u64; 2]) -> Vec<u8> {
     let time = u64::try_from(freed_ms).unwrap_or(0);
     number_key(&[time, container, local])
 }
 
-/// Container and local id of such a key. Those of earlier versions have no time, and lie before all others.
+/// Parses the container and local id of a [`freed_block_key`].
 pub fn block_of_freed_key(key: &[u8]) -> Option<[u64; 2]> {
-    let key = match key.len() {
-        24 => &key[8..],
-        _ => key,
-    };
-    parse_number_key::<2>(key)
+    parse_number_key(key).map(|[_, container, local]| [container, local])
 }
 
 /// Key of an open key.
@@ -227,7 +233,7 @@ pub fn part_key(upload: &str, number: u32) -> Vec<u8> {
     key
 }
 
-/// Key of a remembered reply.
+/// Key of a reply in the retry cache.
 pub fn reply_key(client: &[u8], call: u64) -> Vec<u8> {
     let mut key = client.to_vec();
     key.extend_from_slice(&call.to_be_bytes());

@@ -1,5 +1,5 @@
-//! Block tokens: what the OM gives to clients so that datanodes answer them. They are signed with
-//! the key that SCM replicates and hands to OMs and datanodes alike.
+//! Block tokens, which authorize clients at datanodes. The OM signs them with a secret key that SCM replicates and
+//! distributes to OMs and datanodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +18,13 @@ use uuid::Uuid;
 
 use crate::error::{OmError, Result};
 
-/// How long a token is good where nobody says otherwise.
-const LIFETIME: Duration = Duration::from_secs(24 * 3600);
-/// Between looks for new keys. A key is used for a day, so that a look may fail many times.
-const REFRESH: Duration = Duration::from_secs(600);
-/// The same while there is none yet.
-const FIRST_REFRESH: Duration = Duration::from_millis(100);
-/// Longest block that a read token speaks of: readers do not write.
+/// Default lifetime of a token.
+const DEFAULT_LIFETIME: Duration = Duration::from_secs(24 * 3600);
+/// Interval between key refreshes. A key is used for a day, so many refreshes may fail without harm.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
+/// Refresh interval while there is no usable key.
+const INITIAL_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+/// The length limit in a read token. The limit only affects writes.
 const ANY_LENGTH: u64 = u64::MAX;
 
 /// Signs tokens.
@@ -35,21 +35,21 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// No keys yet.
+    /// Creates a signer without keys; [`KeyRefresh`] supplies them.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             keys: KeyStore::new(SecretKeys::new([])),
             clock,
-            lifetime: LIFETIME,
+            lifetime: DEFAULT_LIFETIME,
         }
     }
 
-    /// Tokens that are good for `lifetime`.
-    pub fn lasting(self, lifetime: Duration) -> Self {
+    /// Sets the lifetime of new tokens.
+    pub fn with_lifetime(self, lifetime: Duration) -> Self {
         Self { lifetime, ..self }
     }
 
-    /// Whether tokens can be made.
+    /// Returns whether a signing key is available.
     pub fn ready(&self) -> bool {
         self.keys.keys().current(self.clock.wall_ms()).is_some()
     }
@@ -79,7 +79,7 @@ impl Tokens {
         let now = self.clock.wall_ms();
         let keys = self.keys.keys();
         let key = keys.current(now).ok_or_else(|| {
-            OmError::Scm("no key to sign block tokens with has come from SCM yet".into())
+            OmError::Scm("no signing key for block tokens has been received yet".into())
         })?;
         let lifetime = u64::try_from(self.lifetime.as_millis()).unwrap_or(u64::MAX);
         let secret = BlockTokenSecret {
@@ -96,18 +96,17 @@ impl Tokens {
     }
 }
 
-/// Fetches the keys from SCM, again and again.
+/// Fetches the secret keys from SCM periodically.
 pub struct KeyRefresh {
-    /// Connections.
     pub channels: Arc<Channels>,
-    /// `host:port` of SCM's security service, each of them; any knows the keys.
+    /// `host:port` of the security service of each SCM. Any of them can supply the keys.
     pub scm: Vec<String>,
-    /// Where the keys go.
+    /// Receives the keys.
     pub tokens: Arc<Tokens>,
 }
 
 impl KeyRefresh {
-    /// The keys of the first SCM that answers; the last failure when none does.
+    /// Returns the keys from the first SCM that replies, or else the last error.
     async fn fetch(&self) -> Result<GetSecretKeysResponse, WorkError> {
         let mut failure = "no SCM is configured".into();
         for scm in &self.scm {
@@ -139,9 +138,9 @@ impl Worker for KeyRefresh {
         });
         self.tokens.keys.replace(SecretKeys::new(keys));
         Ok(Next::After(if self.tokens.ready() {
-            REFRESH
+            REFRESH_INTERVAL
         } else {
-            FIRST_REFRESH
+            INITIAL_REFRESH_INTERVAL
         }))
     }
 }

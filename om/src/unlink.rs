@@ -1,25 +1,26 @@
-//! What becomes of an inode that loses a name: shared by unlink, rename over a file, and keys that
-//! are overwritten or deleted.
+//! Removal of a name from an inode. Shared by unlink, rename over a file, and the overwriting and deletion of keys.
 
-use ozone_proto::namespace::{DeletedRow, DirRef, InodeKind, InodeRow, Keep, OrphanRow};
+use ozone_proto::namespace::{DeletedRow, DirRef, InodeKind, InodeRow, OpenHolders, OrphanRow};
 
 use crate::apply::Apply;
-use crate::block_refs::Holder;
+use crate::block_refs::Referrer;
 use crate::error::Result;
-use crate::namespace::{self, Found, Level, ROW_VERSION, Slot, layout};
+use crate::file_id::FileId;
+use crate::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, layout};
 use crate::rows::Rows;
-use crate::{links, tables};
+use crate::{links, retained_sessions, tables};
 
-/// Takes the name `name` in `dir` from the inode `found` (not a directory) and returns the inode's
-/// row as it is now. With its last name gone, the inode goes to be reclaimed, or stays for the
-/// sessions that have it open. `keep` says which, if it is about this inode; if something else had the
-/// name when the leader looked, the inode stays for every session until that says otherwise.
+/// Removes the entry `name` of `dir`, whose inode `found` is not a directory. Returns the updated row.
+///
+/// After its last name, the inode is queued for reclamation, or becomes an orphan of the sessions in `keep`. If `keep`
+/// does not refer to this inode, the name changed after the leader prepared the command. The inode then becomes an
+/// orphan of all sessions.
 pub fn drop_name(
     apply: &mut Apply<'_>,
     dir: &DirRef,
     name: &[u8],
-    found: Found,
-    keep: Option<&Keep>,
+    found: StoredInode,
+    keep: Option<&OpenHolders>,
 ) -> Result<InodeRow> {
     let Level::Bucket { volume, bucket, .. } = namespace::level(dir) else {
         return Ok(found.row);
@@ -28,11 +29,16 @@ pub fn drop_name(
     apply.delete(table, &row_key);
     apply.name_changed(dir, name);
     let mut row = found.row;
+    let file = FileId::of(dir, &row);
     if is_shared(&found.slot) {
-        links::remove(apply, row.object_id, dir.parent_id, name);
+        links::remove(apply, file, dir.parent_id, name);
     }
     apply.inode_changed(row.object_id);
-    row.nlink = row.nlink.saturating_sub(1);
+    apply.adjust_nlink(&mut row, -1);
+    debug_assert!(
+        row.nlink == 0 || is_shared(&found.slot),
+        "{file:?} has several names but is not in inodeTable"
+    );
     row.ctime_ns = apply.time_ns;
     if row.nlink > 0 {
         apply.account(dir, -1, 0)?;
@@ -40,18 +46,19 @@ pub fn drop_name(
         return Ok(row);
     }
     apply.account(dir, -1, -replicated(&row, row.allocated as i64))?;
-    let mut death = apply.removed;
+    namespace::locations::remove(apply, row.object_id, dir);
+    let mut death = apply.removal_index;
     if let Slot::Row {
         table: tables::INODE,
         key,
     } = &found.slot
     {
         apply.delete(tables::INODE, key);
-        // Another of its names may have gone later than the directory that this one was in.
+        // Another hard link may have been removed after this entry's directory was deleted.
         death = death.max(row.update_id);
     }
     let keep_for = match keep.filter(|keep| keep.object_id == row.object_id) {
-        Some(keep) => those_left(apply, &keep.sessions)?,
+        Some(keep) => existing_sessions(apply, &keep.sessions)?,
         None => all_sessions(apply)?,
     };
     if keep_for.is_empty() {
@@ -65,6 +72,7 @@ pub fn drop_name(
         bucket_id: bucket,
         inode: Some(row.clone()),
         sessions: keep_for.clone(),
+        linkable: false,
         death,
     };
     let key = tables::id_key(volume, bucket, row.object_id);
@@ -72,19 +80,18 @@ pub fn drop_name(
     for session in keep_for {
         apply.put_raw(
             tables::SESSION_ORPHAN,
-            &session_orphan_key(session, row.object_id),
+            &session_orphan_key(session, file),
             key.clone(),
         );
     }
     Ok(row)
 }
 
-/// Those that did not end after the leader looked: nobody would release anything for them.
-fn those_left(apply: &Apply<'_>, sessions: &[u64]) -> Result<Vec<u64>> {
+/// Filters out the sessions that ended after the command was prepared: they would never release the orphan.
+fn existing_sessions(apply: &Apply<'_>, sessions: &[u64]) -> Result<Vec<u64>> {
     let mut left = Vec::with_capacity(sessions.len());
     for session in sessions {
-        let key = tables::number_key(&[*session]);
-        if apply.get_raw(tables::SESSION, &key)?.is_some() {
+        if retained_sessions::exists(apply, *session)? {
             left.push(*session);
         }
     }
@@ -99,18 +106,33 @@ fn all_sessions(apply: &Apply<'_>) -> Result<Vec<u64>> {
     Ok(ids.map(|[id]| id).collect())
 }
 
-/// `bytes` of a file, times the copies that are kept of them.
+/// Returns `bytes` multiplied by the file's replication factor.
 pub fn replicated(row: &InodeRow, bytes: i64) -> i64 {
     let copies = row.replication.as_ref().map_or(1, |r| r.factor.max(1));
     bytes.saturating_mul(i64::from(copies))
 }
 
-/// Key by which a session's orphans are found.
-pub fn session_orphan_key(session: u64, object: u64) -> Vec<u8> {
-    tables::number_key(&[session, object])
+/// Key by which a session's orphans are found. The bucket comes last, because sessions release files by object id.
+pub fn session_orphan_key(session: u64, file: FileId) -> Vec<u8> {
+    tables::number_key(&[session, file.object, file.bucket])
 }
 
-/// Whether the inode's row is not its name's.
+/// Returns the file of a [`session_orphan_key`].
+pub fn parse_session_orphan_key(key: &[u8]) -> Option<FileId> {
+    tables::parse_number_key(key).map(|[_, object, bucket]| FileId { bucket, object })
+}
+
+/// Returns the session's orphans with this object id, at most one for each bucket.
+pub fn session_orphans(rows: &impl Rows, session: u64, object: u64) -> Result<Vec<FileId>> {
+    let prefix = tables::number_key(&[session, object]);
+    let found = rows.scan(tables::SESSION_ORPHAN, &prefix, None, usize::MAX)?;
+    Ok(found
+        .iter()
+        .filter_map(|(key, _)| parse_session_orphan_key(key))
+        .collect())
+}
+
+/// Returns whether the inode is stored in `inodeTable`, apart from its names.
 fn is_shared(slot: &Slot) -> bool {
     matches!(
         slot,
@@ -121,8 +143,8 @@ fn is_shared(slot: &Slot) -> bool {
     )
 }
 
-/// Which file `slot` is, as far as snapshots see it.
-pub fn holder(apply: &Apply<'_>, dir: &DirRef, slot: &Slot) -> Result<Holder> {
+/// Returns the file with the log index up to which snapshots contain it. For an orphan, that is its unlink.
+pub fn referrer(apply: &Apply<'_>, file: FileId, slot: &Slot) -> Result<Referrer> {
     let until = match slot {
         Slot::Orphan(key) => {
             let orphan: Option<OrphanRow> = apply.get(tables::ORPHAN, key)?;
@@ -130,15 +152,13 @@ pub fn holder(apply: &Apply<'_>, dir: &DirRef, slot: &Slot) -> Result<Holder> {
         }
         _ => apply.index,
     };
-    let bucket = dir.bucket_id;
-    Ok(Holder { bucket, until })
+    Ok(Referrer { file, until })
 }
 
-/// The death of what was never in the tree: before the first snapshot.
-pub const NEVER_SEEN: u64 = 1;
+/// The death index of an inode that was never in the tree. It precedes every snapshot.
+pub const NEVER_LINKED: u64 = 1;
 
-/// Queues an inode without a name for the background to take apart. Snapshots made after the command
-/// `death` do not show it.
+/// Queues an unlinked inode for the background purge. Snapshots created after the log index `death` do not contain it.
 pub fn reclaim(apply: &mut Apply<'_>, volume: u64, bucket: u64, row: InodeRow, death: u64) {
     let key = tables::id_key(volume, bucket, row.object_id);
     let table = match namespace::kind(&row) {
@@ -156,10 +176,9 @@ pub fn reclaim(apply: &mut Apply<'_>, volume: u64, bucket: u64, row: InodeRow, d
     apply.put(table, &key, &deleted);
 }
 
-/// `session` gives up an inode, if it holds one without a name; with its last holder gone, such an
-/// inode is reclaimed.
-pub fn release_orphan(apply: &mut Apply<'_>, session: u64, object: u64) -> Result<()> {
-    let held = session_orphan_key(session, object);
+/// Releases the session's hold on an orphan, if any. The last release queues the inode for reclamation.
+pub fn release_orphan(apply: &mut Apply<'_>, session: u64, file: FileId) -> Result<()> {
+    let held = session_orphan_key(session, file);
     let Some(key) = apply.get_raw(tables::SESSION_ORPHAN, &held)? else {
         return Ok(());
     };
@@ -167,6 +186,10 @@ pub fn release_orphan(apply: &mut Apply<'_>, session: u64, object: u64) -> Resul
     let Some(mut orphan) = apply.get::<OrphanRow>(tables::ORPHAN, &key)? else {
         return Ok(());
     };
+    debug_assert!(
+        apply.is_trial() || orphan.sessions.contains(&session),
+        "orphan {file:?} does not list its session {session}"
+    );
     orphan.sessions.retain(|s| *s != session);
     if !orphan.sessions.is_empty() {
         apply.put(tables::ORPHAN, &key, &orphan);

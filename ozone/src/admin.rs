@@ -1,7 +1,8 @@
-//! `ozone admin cert`: certificates for users, and for servers that are to join. Run on an SCM's
-//! host: whoever can read the authority's key there may ask for anybody.
+//! `ozone admin`. The `cert` commands issue certificates for users and joining servers. They run on an SCM host: read
+//! access to the CA key there allows issuing a certificate for any identity.
 
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -16,51 +17,50 @@ use crate::output;
 #[derive(Args)]
 pub(crate) struct AdminArgs {
     #[command(subcommand)]
-    what: What,
+    command: AdminCommand,
 }
 
 #[derive(Subcommand)]
-enum What {
-    /// Certificates.
+enum AdminCommand {
+    /// Issues certificates. Run this on the host of a running SCM.
     #[command(subcommand)]
-    Cert(Cert),
+    Cert(CertCommand),
 }
 
 #[derive(Subcommand)]
-enum Cert {
-    /// Writes a file with which a user asks the cluster (ozone.security.client.certificate.file).
+enum CertCommand {
+    /// Issues a user certificate, for ozone.security.client.certificate.file.
     Client {
-        /// The user; root may ask for everybody, as a mount for all users of a machine has to.
+        /// User name. A mount that serves several users needs root, which may act as any user.
         user: String,
-        /// Holds the private key: to be read by the user alone.
+        /// Output file. It contains the private key, so only the user should be able to read it.
         file: PathBuf,
-        /// How long it is good for, such as 30d; as long as hdds.x509.default.duration if not given.
+        /// Validity period, such as 30d. Default: hdds.x509.default.duration.
         #[arg(long, value_parser = parse_duration)]
         valid: Option<Duration>,
     },
-    /// Writes a file with which servers get their first certificate
-    /// (ozone.security.join.certificate.file).
+    /// Issues a certificate with which new servers enroll, for ozone.security.join.certificate.file.
     Join {
-        /// Holds a private key: whoever has it may be a server of the cluster.
+        /// Output file. Keep it secret: its private key lets any host join the cluster as a server.
         file: PathBuf,
-        /// What the servers may be.
-        #[arg(long = "as", value_delimiter = ',', default_values_t = [Joining::Om, Joining::Datanode])]
-        kinds: Vec<Joining>,
-        /// How long it is good for.
+        /// Server roles that may enroll, separated by commas.
+        #[arg(long = "as", value_delimiter = ',', default_values_t = [ServerRole::Om, ServerRole::Datanode])]
+        kinds: Vec<ServerRole>,
+        /// Validity period, such as 12h.
         #[arg(long, value_parser = parse_duration, default_value = "1d")]
         valid: Duration,
     },
 }
 
-/// What a joining server may be.
+/// The role of a joining server.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Joining {
+enum ServerRole {
     Om,
     Datanode,
     Scm,
 }
 
-impl std::fmt::Display for Joining {
+impl std::fmt::Display for ServerRole {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Om => "om",
@@ -70,32 +70,38 @@ impl std::fmt::Display for Joining {
     }
 }
 
-/// Runs the command.
-pub(crate) async fn run(args: AdminArgs, config: Config) -> Result<(), String> {
-    let What::Cert(cert) = args.what;
+pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
+    match args.command {
+        AdminCommand::Cert(cert) => run_cert(cert, config)
+            .await
+            .map_or_else(crate::fail, |()| ExitCode::SUCCESS),
+    }
+}
+
+async fn run_cert(cert: CertCommand, config: Config) -> Result<(), String> {
     let options = ScmOptions::new(config);
-    let (whom, valid, file) = match cert {
-        Cert::Client { user, file, valid } => (CertificateFor::User(user), valid, file),
-        Cert::Join { file, kinds, valid } => {
+    let (subject, valid, file) = match cert {
+        CertCommand::Client { user, file, valid } => (CertificateFor::User(user), valid, file),
+        CertCommand::Join { file, kinds, valid } => {
             let kinds = kinds.iter().map(|kind| kind.to_string().to_uppercase());
             (CertificateFor::Servers(kinds.collect()), Some(valid), file)
         }
     };
-    issue(&options, whom, valid, &file).await?;
+    issue(&options, subject, valid, &file).await?;
     output::line(format_args!(
-        "{} is written: keep it secret",
+        "wrote {}: it contains a private key, keep it secret",
         file.display()
     ))
 }
 
-/// Has the running SCM certify somebody, and writes the bundle.
+/// Requests a certificate from the running SCM and writes the bundle to `file`.
 pub(crate) async fn issue(
     options: &ScmOptions,
-    whom: CertificateFor,
+    subject: CertificateFor,
     valid: Option<Duration>,
     file: &Path,
 ) -> Result<(), String> {
-    ozone_scm::issue(options, whom, valid, file)
+    ozone_scm::issue(options, subject, valid, file)
         .await
         .map_err(text)
 }

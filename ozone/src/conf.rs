@@ -12,15 +12,15 @@ use crate::output;
 #[derive(Args)]
 pub(crate) struct GetconfArgs {
     #[command(subcommand)]
-    what: What,
+    command: GetconfCommand,
 }
 
 #[derive(Subcommand)]
-enum What {
-    /// Prints the value of a key.
+enum GetconfCommand {
+    /// Prints the value of a configuration key.
     #[command(name = "confKey", alias = "-confKey")]
     ConfKey {
-        /// The key.
+        /// Configuration key, such as ozone.om.address.
         key: String,
     },
     /// Prints the hosts of the OMs.
@@ -29,21 +29,22 @@ enum What {
     /// Prints the hosts of the SCMs.
     #[command(name = "storagecontainermanagers", alias = "-storagecontainermanagers")]
     StorageContainerManagers,
-    /// Prints every key that is known, with its value.
+    /// Prints all known keys and their values.
     #[command(name = "list")]
     List,
 }
 
-/// Runs the command.
 pub(crate) fn run(args: &GetconfArgs, config: &Config) -> ExitCode {
-    let printed = match &args.what {
-        What::ConfKey { key } => match config.get(key) {
+    let printed = match &args.command {
+        GetconfCommand::ConfKey { key } => match config.get(key) {
             Some(value) => output::line(value),
             None => Err(format!("Configuration {key} is missing.")),
         },
-        What::OzoneManagers => om_nodes(config).map_err(text).and_then(print_hosts),
-        What::StorageContainerManagers => scm_nodes(config).map_err(text).and_then(print_hosts),
-        What::List => config
+        GetconfCommand::OzoneManagers => om_nodes(config).map_err(text).and_then(print_hosts),
+        GetconfCommand::StorageContainerManagers => {
+            scm_nodes(config).map_err(text).and_then(print_hosts)
+        }
+        GetconfCommand::List => config
             .iter()
             .try_for_each(|(key, value)| output::line(format_args!("{key}={value}"))),
     };

@@ -1,4 +1,4 @@
-//! The servers as processes of their own: `ozone scm`, `ozone om`, `ozone datanode`, `ozone s3g`.
+//! Standalone servers: `ozone scm`, `ozone om`, `ozone datanode` and `ozone s3g`.
 
 use clap::Args;
 use ozone_client::{Client, ClientConfig};
@@ -19,10 +19,10 @@ use crate::{output, signals};
 /// Arguments of `ozone scm`.
 #[derive(Args)]
 pub(crate) struct ScmArgs {
-    /// Makes the directories, the cluster id and the certificate authority, and ends.
+    /// Creates the storage directories, the cluster id and the certificate authority, then exits.
     #[arg(long)]
     init: bool,
-    /// With --init: the id of the cluster, instead of a new one.
+    /// Cluster id for --init. Default: a new id.
     #[arg(long, requires = "init", value_name = "CID")]
     clusterid: Option<String>,
 }
@@ -30,12 +30,12 @@ pub(crate) struct ScmArgs {
 /// Arguments of `ozone om`.
 #[derive(Args)]
 pub(crate) struct OmArgs {
-    /// Makes the directories for the cluster of the running SCM, and ends.
+    /// Creates the storage directories, then exits. SCM must be running, because it provides the cluster id.
     #[arg(long)]
     init: bool,
 }
 
-/// What an OM is started with on this machine.
+/// Returns OM options with the real clock, network and disk.
 pub(crate) fn om_options(config: Config) -> OmOptions {
     OmOptions {
         config,
@@ -50,22 +50,25 @@ pub(crate) fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// Where an OM finds SCM.
+/// The configuration key with the SCM address that the OM uses.
 const SCM_KEY: &str = "ozone.scm.block.client.address";
-/// After this long without an answer a command says what it waits for.
-const SILENCE: Duration = Duration::from_secs(2);
+/// How long a command waits for a server before it prints a notice.
+const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
-/// Waits for `work`; calls `announce` when that takes a while.
-pub(crate) async fn announced<T>(work: impl Future<Output = T>, announce: impl FnOnce()) -> T {
+/// Awaits `work`, and calls `announce` once if it takes longer than [`NOTICE_DELAY`].
+pub(crate) async fn with_wait_notice<T>(
+    work: impl Future<Output = T>,
+    announce: impl FnOnce(),
+) -> T {
     tokio::pin!(work);
     tokio::select! {
         done = &mut work => return done,
-        () = tokio::time::sleep(SILENCE) => announce(),
+        () = tokio::time::sleep(NOTICE_DELAY) => announce(),
     }
     work.await
 }
 
-/// Runs on a thread that may block.
+/// Runs `work` on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, String> {
@@ -75,22 +78,23 @@ pub(crate) async fn blocking<T: Send + 'static>(
 /// `ozone scm`.
 pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<(), String> {
     if args.init {
-        let made = blocking(move || ozone_scm::init(&config, args.clusterid.as_deref())).await?;
+        let initialized =
+            blocking(move || ozone_scm::init(&config, args.clusterid.as_deref())).await?;
         return output::line(format_args!(
             "SCM initialization succeeded. Current cluster id: {}",
-            made.map_err(text)?.cluster_id
+            initialized.map_err(text)?.cluster_id
         ));
     }
     let server = ScmServer::start(ScmOptions::new(config))
         .await
         .map_err(text)?;
     server.wait_ready().await.map_err(text)?;
-    let told = tokio::select! {
-        told = signals::stop() => told,
-        doomed = server.doomed() => Err(text(doomed)),
+    let result = tokio::select! {
+        result = signals::stop() => result,
+        error = server.fatal_error() => Err(text(error)),
     };
     server.shutdown().await;
-    told
+    result
 }
 
 /// `ozone om`.
@@ -103,25 +107,25 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<(), String> {
         ));
     }
     let server = OmServer::start(options).await.map_err(text)?;
-    let told = tokio::select! {
-        told = signals::stop() => told,
-        doomed = server.doomed() => Err(text(doomed)),
+    let result = tokio::select! {
+        result = signals::stop() => result,
+        error = server.fatal_error() => Err(text(error)),
     };
     server.shutdown().await;
-    told
+    result
 }
 
-/// Initialises an OM, and says so when it has to wait for SCM.
+/// Initializes the OM's storage and returns the cluster id. Prints a notice while SCM is unreachable.
 async fn init_om(options: &OmOptions) -> Result<String, String> {
     let scm = scm_addresses(&options.config, SCM_KEY).map_err(text)?;
     let announce = || {
         let scm = scm.join(", ");
         eprintln!("ozone: waiting for SCM at {scm} ({SCM_KEY}): is it running there?");
     };
-    let cluster = announced(ozone_om::server::init(options), announce).await;
+    let cluster = with_wait_notice(ozone_om::server::init(options), announce).await;
     cluster.map_err(|error| match error {
         OmError::Scm(_) => format!(
-            "{error}: an OM is initialised while SCM runs: start `ozone scm`, or correct {SCM_KEY}"
+            "{error}: SCM must be running to initialize an OM: start `ozone scm`, or correct {SCM_KEY}"
         ),
         other => other.to_string(),
     })
@@ -152,7 +156,7 @@ pub(crate) async fn s3g(config: Config) -> Result<(), String> {
     let client = Client::connect(client).await.map_err(text)?;
     let started = S3Server::start(&config, &*TcpNet::shared(), client.clone()).await;
     let server = started.map_err(text)?;
-    tracing::info!(address = %server.address(), "the S3 gateway answers");
+    tracing::info!(address = %server.address(), "S3 gateway is listening");
     signals::stop().await?;
     server.shutdown().await;
     client.close().await;

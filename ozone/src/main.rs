@@ -22,13 +22,13 @@ use ozone_cli::{FreonArgs, FsArgs, S3Args, ShArgs};
 use ozone_common::config::{Config, ConfigSources};
 use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
 
-/// Buffers of mebibytes come and go with every large copy: the C library's allocator keeps them.
+/// Large copies allocate and free many MiB-sized buffers, which glibc's allocator does not return to the system.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Exit code of a command that could not do its work, as Ozone's.
+/// Exit code of a failed command, as in Apache Ozone.
 const FAILED: u8 = 255;
-/// Exit code where no command is given, as Ozone's.
+/// Exit code for a missing subcommand, as in Apache Ozone.
 const NO_COMMAND: u8 = 1;
 
 #[derive(Parser)]
@@ -39,14 +39,25 @@ const NO_COMMAND: u8 = 1;
     about = "A POSIX filesystem and an object store over the same bytes"
 )]
 struct Args {
-    /// Configuration file, instead of $OZONE_CONF_DIR/ozone-site.xml.
-    #[arg(long, global = true, value_name = "FILE")]
+    /// Configuration file. Default: $OZONE_CONF_DIR/ozone-site.xml.
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Global options",
+        value_name = "FILE"
+    )]
     conf: Option<PathBuf>,
-    /// Sets a configuration key, over file and environment. May be given several times.
-    #[arg(long = "set", short = 'D', global = true, value_name = "KEY=VALUE")]
+    /// Sets a configuration key, overriding the file and the environment. May be repeated.
+    #[arg(
+        long = "set",
+        short = 'D',
+        global = true,
+        help_heading = "Global options",
+        value_name = "KEY=VALUE"
+    )]
     sets: Vec<String>,
-    /// Logs as JSON, one object a line.
-    #[arg(long, global = true)]
+    /// Writes logs as JSON, one object per line.
+    #[arg(long, global = true, help_heading = "Global options")]
     log_json: bool,
     #[command(subcommand)]
     command: Option<Command>,
@@ -54,41 +65,41 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs a whole cluster in this process, and mounts it.
+    /// Runs a complete cluster in one process, and optionally mounts it.
     Up(up::UpArgs),
-    /// Mounts the namespace of a cluster.
+    /// Mounts a cluster as a POSIX filesystem.
     Mount(mount::MountArgs),
-    /// Stays when the process of a mount is killed, until nobody waits for it.
+    /// Fails the pending FUSE requests of a killed mount process, so that it can exit.
     #[command(name = ozone_fs::guard::COMMAND, hide = true)]
     MountGuard {
-        /// The process.
+        /// Process id of the mount.
         parent: i32,
     },
     /// Writes man pages and shell completions.
     #[command(hide = true)]
     GenerateDocs {
-        /// Created if missing.
+        /// Output directory, created if missing.
         dir: PathBuf,
     },
-    /// Runs a Storage Container Manager.
+    /// Runs a Storage Container Manager (SCM), which manages datanodes and replication.
     Scm(daemon::ScmArgs),
-    /// Runs an Ozone Manager.
+    /// Runs an Ozone Manager (OM), which stores the namespace.
     Om(daemon::OmArgs),
-    /// Runs a datanode.
+    /// Runs a datanode, which stores data blocks.
     Datanode,
     /// Runs an S3 gateway.
     S3g,
-    /// What operators do.
+    /// Runs administrative commands.
     Admin(admin::AdminArgs),
-    /// Volumes, buckets and keys.
+    /// Manages volumes, buckets, keys and snapshots.
     #[command(alias = "shell")]
     Sh(ShArgs),
-    /// The namespace as Hadoop's shell shows it; -help says more.
+    /// Runs Hadoop filesystem shell commands. See `ozone fs -help`.
     #[command(disable_help_flag = true)]
     Fs(FsArgs),
-    /// Secrets of S3's users.
+    /// Manages the secret keys of S3 users.
     S3(S3Args),
-    /// Load tests.
+    /// Runs load tests.
     Freon(FreonArgs),
     /// Prints configuration values.
     Getconf(conf::GetconfArgs),
@@ -96,15 +107,15 @@ enum Command {
     Version,
 }
 
-/// How long work that was not waited for may take to end.
-const LINGER: Duration = Duration::from_secs(2);
+/// How long background tasks get to finish at exit.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
     let line: Vec<OsString> = std::env::args_os().collect();
-    if mount_helper::is_called(&line) {
+    if mount_helper::is_invoked(&line) {
         return mount_helper::run(line);
     }
-    let args = Args::parse_from(words(line));
+    let args = Args::parse_from(escape_fs_args(line));
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -113,13 +124,12 @@ fn main() -> ExitCode {
         Err(error) => return fail(format_args!("cannot start threads: {error}")),
     };
     let code = runtime.block_on(run(args));
-    runtime.shutdown_timeout(LINGER);
-    leave(code)
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    exit_now(code)
 }
 
-/// The command line, with `--` after `fs`: the words behind it are Hadoop's, whose options have one dash and would
-/// be taken for options of this program.
-fn words(mut words: Vec<OsString>) -> Vec<OsString> {
+/// Inserts `--` after `fs`. Hadoop's options have a single dash, so clap would otherwise parse them as its own.
+fn escape_fs_args(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut at = 1;
     while let Some(word) = words.get(at).and_then(|word| word.to_str()) {
         at += match word {
@@ -135,11 +145,11 @@ fn words(mut words: Vec<OsString>) -> Vec<OsString> {
     words
 }
 
-/// Ends the process at once. Returning from `main` would take RocksDB's globals down under threads that
-/// still close a database, and such a thread aborts the process; everything that matters is on disk.
+/// Exits without running exit handlers. Those would destroy RocksDB's globals while a thread may still be closing a
+/// database, which aborts the process. All durable state is already on disk.
 #[allow(unsafe_code)]
-fn leave(code: ExitCode) -> ! {
-    // What cannot be written now could not be written at a return either.
+fn exit_now(code: ExitCode) -> ! {
+    // A normal return from `main` ignores this error too.
     let _ = std::io::stdout().flush();
     let status = (0..=u8::MAX).find(|status| ExitCode::from(*status) == code);
     let status = i32::from(status.unwrap_or(FAILED));
@@ -154,8 +164,8 @@ async fn run(mut args: Args) -> ExitCode {
     };
     if let Command::MountGuard { parent } = command {
         let guarded = ozone_fs::guard::guard(parent).await;
-        // At once: a thread waits for requests that do not come.
-        leave(guarded.map_or(ExitCode::from(FAILED), |()| ExitCode::SUCCESS));
+        // Skip the runtime's shutdown: a thread is still blocked reading FUSE requests.
+        exit_now(guarded.map_or(ExitCode::from(FAILED), |()| ExitCode::SUCCESS));
     }
     if let Command::GenerateDocs { dir } = &command {
         let written = generate_docs::run(Args::command(), dir);
@@ -194,7 +204,7 @@ async fn run(mut args: Args) -> ExitCode {
             }
             let outcome = match log(Some(dir.join("ozone.log"))) {
                 Ok(()) => up::run(up, config).await,
-                Err(error) => Err(up::no_log(&error)),
+                Err(error) => Err(up::explain_log_error(&error)),
             };
             outcome.map_err(|error| up::explain(&dir, error))
         }
@@ -202,7 +212,7 @@ async fn run(mut args: Args) -> ExitCode {
         Command::Fs(fs) => return ozone_cli::run_fs(fs, &config).await,
         Command::S3(s3) => return ozone_cli::run_s3(s3, &config).await,
         Command::Freon(freon) => return ozone_cli::run_freon(freon, &config).await,
-        Command::Admin(admin) => admin::run(admin, config).await,
+        Command::Admin(admin) => return admin::run(admin, config).await,
         Command::Getconf(getconf) => return conf::run(&getconf, &config),
         Command::Version => version::print(),
         daemon => match log(None) {
@@ -234,14 +244,14 @@ mod tests {
 
     use super::*;
 
-    fn shielded(line: &str) -> String {
-        let words = words(line.split(' ').map(OsString::from).collect());
+    fn escaped(line: &str) -> String {
+        let words = escape_fs_args(line.split(' ').map(OsString::from).collect());
         let words = words.iter().map(|word| word.to_string_lossy());
         words.collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn what_stands_behind_fs_is_not_for_this_program() {
+    fn arguments_after_fs_are_escaped() {
         for (line, expected) in [
             ("ozone fs -D a=b -ls", "ozone fs -- -D a=b -ls"),
             (
@@ -252,7 +262,7 @@ mod tests {
             ("ozone sh volume create fs", "ozone sh volume create fs"),
             ("ozone", "ozone"),
         ] {
-            assert_eq!(shielded(line), expected);
+            assert_eq!(escaped(line), expected);
         }
     }
 
@@ -262,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_tells_its_version() {
+    fn every_command_prints_the_version() {
         for line in [
             "--version",
             "-V",
@@ -274,8 +284,8 @@ mod tests {
             "om -V",
         ] {
             let words = ["ozone"].into_iter().chain(line.split(' '));
-            let told = Args::try_parse_from(words).err().map(|error| error.kind());
-            assert_eq!(told, Some(ErrorKind::DisplayVersion), "{line}");
+            let error_kind = Args::try_parse_from(words).err().map(|error| error.kind());
+            assert_eq!(error_kind, Some(ErrorKind::DisplayVersion), "{line}");
         }
     }
 }

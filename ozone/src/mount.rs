@@ -1,4 +1,4 @@
-//! `ozone mount`: the namespace of a cluster as a directory.
+//! `ozone mount`: serves a cluster as a FUSE filesystem.
 
 use std::path::PathBuf;
 use std::pin::pin;
@@ -10,28 +10,34 @@ use ozone_common::config::{Config, HostPort};
 use ozone_fs::MountOptions;
 use tokio::time::timeout;
 
-use crate::daemon::announced;
+use crate::daemon::with_wait_notice;
 use crate::{mount_helper, signals};
 
-/// How long it goes on with mounting when it is told to stop.
-const MOUNTING: Duration = Duration::from_secs(2);
+/// How long a mount in progress gets to complete after a stop signal.
+const MOUNT_GRACE: Duration = Duration::from_secs(2);
 
-/// Port of an OM where none is given.
+/// Default port of the OM.
 const OM_PORT: u16 = 9862;
 
 /// Arguments of `ozone mount`.
 #[derive(Args)]
 pub(crate) struct MountArgs {
-    /// The OMs: host[:port], separated by commas.
+    /// OM addresses as host[:port], separated by commas. The default port is 9862.
     om: String,
-    /// An empty directory.
+    /// Empty directory to mount on.
     mountpoint: PathBuf,
-    /// Mount options, as mount(8) takes them.
-    #[arg(short = 'o', value_name = "OPTIONS")]
+    #[arg(short = 'o', help = options_help(), value_name = "OPTIONS")]
     options: Vec<String>,
 }
 
-/// Mounts, and stays until told to stop or unmounted.
+pub(crate) fn options_help() -> String {
+    format!(
+        "Comma-separated mount options: {}. May be repeated",
+        ozone_fs::SUPPORTED_OPTIONS
+    )
+}
+
+/// Mounts the filesystem and serves it until a stop signal or an unmount.
 pub(crate) async fn run(args: MountArgs, config: Config) -> Result<(), String> {
     let mut client = ClientConfig::from_config(&config).map_err(|e| e.to_string())?;
     client.om = args
@@ -53,32 +59,32 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<(), String> {
     }
     client.om_deadline = options.om_deadline();
     let client = connect(client).await?;
-    // Whoever sees that it is mounted may stop it in the same moment.
-    let mut signals = signals::Stop::watch()?;
+    // Install the handlers first: a signal may arrive as soon as the mount is visible.
+    let mut signals = signals::StopSignals::watch()?;
     let mut mounting = pin!(ozone_fs::mount(client.clone(), &args.mountpoint, options));
-    let (mounted, told) = tokio::select! {
+    let (mounted, stop_requested) = tokio::select! {
         mounted = &mut mounting => (mounted, false),
-        () = signals.told() => match timeout(MOUNTING, mounting).await {
+        () = signals.recv() => match timeout(MOUNT_GRACE, mounting).await {
             Ok(mounted) => (mounted, true),
-            Err(_) => return Err("told to stop before it was mounted".to_owned()),
+            Err(_) => return Err("interrupted before the mount completed".to_owned()),
         },
     };
     let mounted = mounted.map_err(|e| e.to_string())?;
-    let told = told || !mount_helper::report_mounted();
-    let told = async {
-        if !told {
-            signals.told().await;
+    let stop_requested = stop_requested || !mount_helper::report_mounted();
+    let stop = async {
+        if !stop_requested {
+            signals.recv().await;
         }
     };
     let ended = tokio::select! {
         ended = mounted.wait() => ended.map_err(|e| e.to_string()),
-        () = told => signals::unmount(&mounted, &mut signals).await,
+        () = stop => signals::unmount(&mounted, &mut signals).await,
     };
     client.close().await;
     ended
 }
 
-/// Connects, and says so when it has to wait for that: an OM may be started later than its mounts.
+/// Connects, and prints a notice while the OM is unreachable. An OM may start later than its mounts.
 async fn connect(config: ClientConfig) -> Result<Client, String> {
     let (servers, limit) = (
         config.om.join(", "),
@@ -90,6 +96,6 @@ async fn connect(config: ClientConfig) -> Result<Client, String> {
             limit.as_secs()
         );
     };
-    let connected = announced(Client::connect(config), announce).await;
+    let connected = with_wait_notice(Client::connect(config), announce).await;
     connected.map_err(|e| e.to_string())
 }

@@ -22,12 +22,12 @@ use ozone_fs::{MountError, MountOptions, guard};
 
 /// The program's name, by which mount(8) finds it.
 const NAME: &str = "mount.ozone";
-/// In the environment of an `ozone mount` that reports to the helper.
-const REPORT: &str = "OZONE_MOUNT_HELPER";
+/// Environment variable that is set for an `ozone mount` started by the helper.
+const HELPER_ENV: &str = "OZONE_MOUNT_HELPER";
 /// Configuration of the packages, used unless `conf=` or `OZONE_CONF_DIR` names another one.
 const SITE_FILE: &str = "/etc/ozone/ozone-site.xml";
 
-/// Log level of a mount unless `-v` or the environment asks for more: mount(8) is silent when all is well.
+/// Default log level, without `-v` or an override in the environment. mount(8) is silent on success.
 const QUIET: &str = "warn,fuser::mnt=error";
 
 /// Exit codes of mount(8): wrong usage, a system error, and a failed mount.
@@ -35,7 +35,7 @@ const USAGE: u8 = 1;
 const SYSTEM: u8 = 2;
 const FAILED: u8 = 32;
 
-/// Flags that mount(8) passes on and that change nothing here. [`MountOptions`] ignores the more common ones.
+/// Flags from mount(8) that have no effect here. [`MountOptions`] ignores the more common ones.
 const IGNORED: [&str; 11] = [
     "group",
     "nogroup",
@@ -56,24 +56,24 @@ const IGNORED: [&str; 11] = [
     name = NAME,
     version,
     about = "Mounts the namespace of an Ozone cluster for mount(8)",
-    after_help = "A line of /etc/fstab:\n\n\
+    after_help = "Example /etc/fstab entry:\n\n\
                   om1:9862 /mnt/ozone ozone _netdev,nofail 0 0"
 )]
 pub(crate) struct HelperArgs {
-    /// The OMs: host[:port], separated by commas.
+    /// OM addresses as host[:port], separated by commas. The default port is 9862.
     source: String,
-    /// An empty directory.
+    /// Empty directory to mount on.
     directory: PathBuf,
-    /// Ignore options that are not understood.
+    /// Ignore unknown or invalid options.
     #[arg(short = 's')]
     sloppy: bool,
-    /// Check the options, and mount nothing.
+    /// Check the options without mounting.
     #[arg(short = 'f')]
     fake: bool,
-    /// Accepted, without effect: there is no /etc/mtab to write.
+    /// Ignored: /etc/mtab is never written.
     #[arg(short = 'n')]
     _no_mtab: bool,
-    /// Print the command that mounts, and log more.
+    /// Print the mount command and enable verbose logging.
     #[arg(short = 'v')]
     verbose: bool,
     /// Mount read-only, as -o ro does.
@@ -85,23 +85,22 @@ pub(crate) struct HelperArgs {
     /// Mount in the mount namespace of this file, such as /proc/PID/ns/mnt.
     #[arg(short = 'N', value_name = "NAMESPACE")]
     namespace: Option<PathBuf>,
-    /// Accepted, without effect: the type is always fuse.ozone.
+    /// Ignored: the type is always fuse.ozone.
     #[arg(short = 't', value_name = "TYPE")]
     _type: Option<String>,
-    /// Options of `ozone mount`, conf=FILE for the configuration file, and log=FILE for messages after the mount,
-    /// which are dropped otherwise unless systemd runs the mount.
+    /// Options of `ozone mount`, plus conf=FILE (configuration file) and log=FILE (log of the running mount). Without
+    /// log=FILE, the log goes to the journal under systemd and is discarded otherwise.
     #[arg(short = 'o', value_name = "OPTIONS")]
     options: Vec<String>,
 }
 
-/// Why nothing was mounted.
 #[derive(Debug, thiserror::Error)]
 enum HelperError {
     #[error(transparent)]
     Option(#[from] MountError),
-    #[error("{what}: {source}")]
-    System { what: String, source: io::Error },
-    #[error("nothing is mounted: `ozone mount` ended with {0}")]
+    #[error("{context}: {source}")]
+    System { context: String, source: io::Error },
+    #[error("mount failed: `ozone mount` terminated with {0}")]
     NotMounted(ExitStatus),
 }
 
@@ -115,14 +114,14 @@ impl HelperError {
     }
 }
 
-fn system(what: impl Display) -> impl FnOnce(io::Error) -> HelperError {
-    let what = what.to_string();
-    move |source| HelperError::System { what, source }
+fn system(context: impl Display) -> impl FnOnce(io::Error) -> HelperError {
+    let context = context.to_string();
+    move |source| HelperError::System { context, source }
 }
 
 /// Whether the command line is for the helper. The guard of a mount is not: it runs under the name of the executable,
 /// which is `mount.ozone` where that is a copy instead of a link.
-pub(crate) fn is_called(words: &[OsString]) -> bool {
+pub(crate) fn is_invoked(words: &[OsString]) -> bool {
     let program = words.first().and_then(|word| Path::new(word).file_name());
     let is_guard = words.get(1).is_some_and(|word| word == guard::COMMAND);
     program == Some(OsStr::new(NAME)) && !is_guard
@@ -133,7 +132,7 @@ pub(crate) fn run(words: Vec<OsString>) -> ExitCode {
     let args = match HelperArgs::try_parse_from(words) {
         Ok(args) => args,
         Err(error) => {
-            // The exit code tells as much where nothing can be printed.
+            // If printing fails, the exit code still reports the error.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { USAGE } else { 0 });
         }
@@ -166,7 +165,7 @@ fn mount(args: &HelperArgs) -> Result<(), HelperError> {
     let mut child = command
         .spawn()
         .map_err(system("cannot start `ozone mount`"))?;
-    // Closes this process's copy of the write end, or the pipe would not end with the child.
+    // Close this copy of the write end, so that the read sees EOF when the child exits.
     drop(command);
     if mounted.read_exact(&mut [0]).is_ok() {
         return Ok(());
@@ -190,7 +189,7 @@ fn installed_site_file() -> Option<PathBuf> {
     (!named && installed.exists()).then(|| installed.to_owned())
 }
 
-/// The options of all `-o`.
+/// The merged options of all `-o` arguments.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Options {
     /// `conf=FILE`.
@@ -233,15 +232,15 @@ impl Options {
         }
         command.args(["mount", "-o", &self.mount.join(","), "--", &args.source]);
         command.arg(absolute(&args.directory)?);
-        command.current_dir("/").env(REPORT, "1");
+        command.current_dir("/").env(HELPER_ENV, "1");
         if !args.verbose && std::env::var_os(LOG_LEVEL_ENV).is_none() {
             command.env(LOG_LEVEL_ENV, QUIET);
         }
         Ok(command)
     }
 
-    /// Where `ozone mount` logs after the mount. Without `log=FILE` that is the journal, if systemd runs the mount. The
-    /// helper's standard error is no place for it: `mount 2>&1 | cat` would wait until the filesystem is unmounted.
+    /// Returns the log destination of the running mount. Without `log=FILE` it is the journal, if systemd runs the
+    /// mount. Any other stderr must not be inherited: `mount 2>&1 | cat` would block until the unmount.
     fn log(&self) -> Result<Stdio, HelperError> {
         match &self.log {
             Some(path) => {
@@ -261,15 +260,15 @@ fn stderr_is_journal() -> bool {
         .is_ok_and(|stderr| journal == format!("{}:{}", stderr.dev(), stderr.ino()))
 }
 
-/// Called by `ozone mount` once the filesystem is mounted: detaches the process from the helper that started it, if one
-/// did. Returns false if the helper has ended meanwhile, so that the mount is not wanted any more.
+/// Reports a successful mount to the helper that started this process, if any, and detaches from it. Returns false if
+/// the helper has exited, in which case the caller must unmount.
 pub(crate) fn report_mounted() -> bool {
-    if std::env::var_os(REPORT).is_none() {
+    if std::env::var_os(HELPER_ENV).is_none() {
         return true;
     }
     let detached = detach();
     if let Err(error) = &detached {
-        tracing::warn!(%error, "mount.ozone does not wait for the mount any more: unmounting");
+        tracing::warn!(%error, "cannot report the mount to mount.ozone: unmounting");
     }
     detached.is_ok()
 }
@@ -299,19 +298,19 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_the_program_selects_the_helper_but_not_for_the_guard() {
-        let is_called = |line: &str| {
+    fn program_name_selects_the_helper_except_for_the_guard() {
+        let is_invoked = |line: &str| {
             let words: Vec<_> = line.split(' ').map(OsString::from).collect();
-            is_called(&words)
+            is_invoked(&words)
         };
-        assert!(is_called("/sbin/mount.ozone om /mnt"));
-        assert!(is_called("mount.ozone"));
-        assert!(!is_called("/usr/bin/ozone mount om /mnt"));
-        assert!(!is_called("/sbin/mount.ozone mount-guard 17"));
+        assert!(is_invoked("/sbin/mount.ozone om /mnt"));
+        assert!(is_invoked("mount.ozone"));
+        assert!(!is_invoked("/usr/bin/ozone mount om /mnt"));
+        assert!(!is_invoked("/sbin/mount.ozone mount-guard 17"));
     }
 
     #[test]
-    fn arguments_are_taken_as_mount_passes_them() {
+    fn parses_the_arguments_of_mount() {
         HelperArgs::command().debug_assert();
         let all = args("om1,om2:9862 /mnt -sfnv -o rw,_netdev -t fuse.ozone -N /proc/7/fd/3");
         assert_eq!(all.source, "om1,om2:9862");
@@ -322,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_fstab_are_accepted_and_options_of_the_mount_passed_on() {
+    fn accepts_fstab_options_and_forwards_mount_options() {
         let fstab =
             "-o defaults,_netdev,nofail,noauto,user=bilbo,group,x-systemd.automount,comment=a";
         let command = |line: &str| {

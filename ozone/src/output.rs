@@ -1,4 +1,4 @@
-//! Standard output. `println!` panics where it cannot be written: on a full disk, or where nobody reads any more.
+//! Fallible standard output. `println!` panics on a full disk or a closed pipe.
 
 use std::fmt::Display;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Waiting to be told to stop, and stopping a mount.
+//! Stop signals and the shutdown of a mount.
 
 use std::time::Duration;
 
@@ -6,31 +6,31 @@ use ozone_fs::{MountError, MountedFs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
 
-/// How long what is not committed may take, before a mount is taken from the programs that use it.
-const LAST_COMMIT: Duration = Duration::from_secs(5);
-/// How long those programs may take to end, once it is out of the tree.
-const LAST_CLOSE: Duration = Duration::from_secs(5);
+/// Timeout for committing buffered data during a forced unmount.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long applications get to close their files after the mount is detached.
+const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Between attempts to unmount what programs still use.
-const RETRY: Duration = Duration::from_millis(500);
+/// Interval between attempts to unmount a busy filesystem.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Hears Ctrl-C and SIGTERM from when it is made; before, they end the process at once.
-pub(crate) struct Stop {
+/// Handlers for SIGINT and SIGTERM. Until they are installed, either signal kills the process.
+pub(crate) struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
 }
 
-impl Stop {
+impl StopSignals {
     pub(crate) fn watch() -> Result<Self, String> {
-        let watch = |kind| signal(kind).map_err(|e| format!("cannot watch signals: {e}"));
+        let watch = |kind| signal(kind).map_err(|e| format!("cannot install signal handlers: {e}"));
         Ok(Self {
             interrupt: watch(SignalKind::interrupt())?,
             terminate: watch(SignalKind::terminate())?,
         })
     }
 
-    /// Returns once one of them has come.
-    pub(crate) async fn told(&mut self) {
+    /// Waits for the next signal.
+    pub(crate) async fn recv(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
@@ -38,17 +38,17 @@ impl Stop {
     }
 }
 
-/// Returns at Ctrl-C or SIGTERM.
+/// Waits for SIGINT or SIGTERM.
 pub(crate) async fn stop() -> Result<(), String> {
-    Stop::watch()?.told().await;
+    StopSignals::watch()?.recv().await;
     Ok(())
 }
 
-/// Unmounts once the last program has left. Nobody tells when that is.
-async fn last_user(mounted: &MountedFs) -> Result<(), MountError> {
+/// Unmounts once the filesystem is no longer busy. Polls, because the kernel sends no notification.
+async fn unmount_when_idle(mounted: &MountedFs) -> Result<(), MountError> {
     loop {
-        // By somebody else it may be unmounted at any time.
-        if let Ok(ended) = timeout(RETRY, mounted.wait()).await {
+        // Another process may unmount it at any time.
+        if let Ok(ended) = timeout(RETRY_INTERVAL, mounted.wait()).await {
             return ended;
         }
         match mounted.unmount().await {
@@ -58,38 +58,39 @@ async fn last_user(mounted: &MountedFs) -> Result<(), MountError> {
     }
 }
 
-/// Unmounts. While programs use the mount, says so and waits for them; told to stop again, takes the
-/// mount from them, with everything written so far committed; fails if that could not be done.
-pub(crate) async fn unmount(mounted: &MountedFs, signals: &mut Stop) -> Result<(), String> {
+/// Unmounts, and waits while the filesystem is busy. A second signal triggers [`force_unmount`].
+pub(crate) async fn unmount(mounted: &MountedFs, signals: &mut StopSignals) -> Result<(), String> {
     let unmounted = async {
         match mounted.unmount().await {
             Err(error) if !matches!(error, MountError::Lost(_)) => {
-                eprintln!("ozone: {error}; stopping once more takes it from them");
-                last_user(mounted).await
+                eprintln!(
+                    "ozone: {error}; stopping once more (Ctrl-C or SIGTERM) forces the unmount"
+                );
+                unmount_when_idle(mounted).await
             }
             ended => ended,
         }
     };
     tokio::select! {
         ended = unmounted => ended.map_err(|error| error.to_string()),
-        () = signals.told() => take_away(mounted).await,
+        () = signals.recv() => force_unmount(mounted).await,
     }
 }
 
-/// Takes a mount from the programs that use it, with everything committed that can be; fails if something could not.
-pub(crate) async fn take_away(mounted: &MountedFs) -> Result<(), String> {
-    // Whether that was done in time is of no matter once the last program has gone: it is done again then.
-    let _ = timeout(LAST_COMMIT, mounted.sync()).await;
-    if let Ok(ended) = timeout(LAST_CLOSE, mounted.detach()).await {
+/// Commits buffered data and detaches a busy mount. Fails if any data could not be committed.
+pub(crate) async fn force_unmount(mounted: &MountedFs) -> Result<(), String> {
+    // A timeout is harmless here: the data is committed again after the last close.
+    let _ = timeout(SYNC_TIMEOUT, mounted.sync()).await;
+    if let Ok(ended) = timeout(DETACH_TIMEOUT, mounted.detach()).await {
         return ended.map_err(|error| error.to_string());
     }
-    // With what they have written since.
-    let committed = timeout(LAST_COMMIT, mounted.sync()).await.unwrap_or(false);
+    // Commit the writes that arrived since the first sync.
+    let committed = timeout(SYNC_TIMEOUT, mounted.sync()).await.unwrap_or(false);
     let path = mounted.path();
     match committed {
         true => {
             eprintln!(
-                "ozone: {} is unmounted; programs may still have files of it open, and are not waited for",
+                "ozone: {} is unmounted; exiting although processes may still have files open there",
                 path.display()
             );
             Ok(())

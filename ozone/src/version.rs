@@ -2,14 +2,15 @@
 
 use crate::output;
 
-/// Prints what this binary is.
+/// Prints the version and build information.
 pub(crate) fn print() -> Result<(), String> {
     output::line(format_args!(
-        "Ozone (Rust) {}\nRevision: {}\nLayout versions: OM {}\nPlatform: {}-{}",
+        "Ozone (Rust) {}\nRevision: {}\nLayout versions: OM {}\nPlatform: {}-{}\nDebug assertions: {}",
         env!("CARGO_PKG_VERSION"),
         env!("OZONE_REVISION"),
         ozone_om::layout::LAYOUT_VERSION,
         std::env::consts::OS,
-        std::env::consts::ARCH
+        std::env::consts::ARCH,
+        if cfg!(debug_assertions) { "on" } else { "off" }
     ))
 }

@@ -1,4 +1,4 @@
-//! What the id of a bucket says: how the bucket keeps its names. So whoever has a place in it knows.
+//! A bucket's id encodes its layout, so a [`DirRef`] determines the layout without a lookup.
 
 use crate::namespace::DirRef;
 
@@ -6,7 +6,7 @@ use crate::namespace::DirRef;
 pub const OBJECT_STORE: u64 = 1 << 47;
 
 impl DirRef {
-    /// Whether it is in an object-store bucket, whose names are whole keys.
+    /// Whether the directory is in an object-store bucket, where names are whole keys.
     pub fn is_object_store(&self) -> bool {
         self.bucket_id & OBJECT_STORE != 0
     }

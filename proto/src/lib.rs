@@ -1,7 +1,7 @@
-//! The messages of the cluster, generated at build time from `protos/`.
+//! The protobuf messages of the cluster, generated at build time from `protos/`.
 //!
-//! What an Apache Ozone client sends has Ozone's service names, field numbers and enum values
-//! (packages `hadoop.*`); what only this system's own parts say to each other is in `ozone.*`.
+//! The `hadoop.*` packages have Apache Ozone's service names, field numbers and enum values. The `ozone.*` packages are
+//! specific to this system.
 
 #[allow(
     missing_docs,
@@ -39,15 +39,18 @@ mod generated {
     }
 }
 
+pub mod acl;
+pub mod address;
 pub mod bucket;
-pub mod place;
+mod lock;
+mod verbs;
 
 pub use generated::hadoop::hdds;
 /// Client to OM (`hadoop.ozone`).
 pub use generated::hadoop::ozone as om;
-/// Client to the datanode of its machine.
+/// The short-circuit protocol between a client and a datanode on the same host.
 pub use generated::ozone::local;
 /// The OM's table rows and POSIX operations.
 pub use generated::ozone::namespace;
-/// SCM with datanodes and OM.
+/// The internal protocols of SCM and datanodes.
 pub use generated::ozone::scm;

@@ -1,12 +1,12 @@
-//! What an Apache Ozone client and this system say to each other has Ozone's names, numbers and types.
+//! Checks that the `hadoop.*` packages keep Apache Ozone's names, numbers and types.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Numbers from here on are this system's own.
-const OURS: i32 = 2000;
+/// Field and enum numbers from here on are extensions.
+const FIRST_EXTENSION: i32 = 2000;
 
 /// One line for each field, enum value and call of Ozone's packages.
 fn described() -> BTreeSet<String> {
@@ -34,7 +34,11 @@ fn described() -> BTreeSet<String> {
                 let values = kind.value.iter().map(|v| (v.name(), v.number()));
                 lines.extend(numbered(&name, values));
             }
-            for field in message.field.iter().filter(|field| field.number() < OURS) {
+            for field in message
+                .field
+                .iter()
+                .filter(|field| field.number() < FIRST_EXTENSION)
+            {
                 let kind = match field.type_name() {
                     "" => field.r#type().as_str_name(),
                     name => name,
@@ -46,9 +50,9 @@ fn described() -> BTreeSet<String> {
         for service in &file.service {
             for call in &service.method {
                 let (name, method) = (service.name(), call.name());
-                let asked = message(call.input_type(), call.client_streaming());
-                let answered = message(call.output_type(), call.server_streaming());
-                lines.insert(format!("/{package}.{name}/{method} {asked} {answered}"));
+                let request = message(call.input_type(), call.client_streaming());
+                let response = message(call.output_type(), call.server_streaming());
+                lines.insert(format!("/{package}.{name}/{method} {request} {response}"));
             }
         }
     }
@@ -66,8 +70,8 @@ fn numbered<'a>(
     name: &str,
     values: impl Iterator<Item = (&'a str, i32)>,
 ) -> impl Iterator<Item = String> {
-    let theirs = values.filter(|(_, number)| *number < OURS);
-    theirs.map(move |(value, number)| format!("{name}.{value} = {number}"))
+    let standard = values.filter(|(_, number)| *number < FIRST_EXTENSION);
+    standard.map(move |(value, number)| format!("{name}.{value} = {number}"))
 }
 
 #[test]

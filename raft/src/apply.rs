@@ -1,4 +1,4 @@
-//! Between openraft's state machine and ours: batches, positions and snapshots.
+//! Adapts a [`StateMachine`] to openraft: batching, the applied position, and snapshots.
 
 mod thread;
 
@@ -13,22 +13,22 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 
-use self::thread::MachineThread;
+use self::thread::ApplyThread;
 use crate::machine::{ApplyBatch, Command, StateMachine};
 use crate::snapshot::{SnapshotDir, SnapshotFiles};
 use crate::types::{LogId, Membership, SnapshotMeta, StoredMembership, Types};
 use crate::wire;
 use crate::{RaftError, StateMachineError};
 
-/// Commands applied in one atomic write, at most.
-const BATCH_COMMANDS: usize = 4096;
-/// Bytes of commands applied in one atomic write, about.
-const BATCH_BYTES: usize = 4 << 20;
+/// Maximum number of entries in one atomic write.
+const MAX_BATCH_ENTRIES: usize = 4096;
+/// Soft limit on the command bytes in one atomic write.
+const MAX_BATCH_BYTES: usize = 4 << 20;
 
-/// Without files when it only says how far the state is durable.
+/// A snapshot without files only records how far the state is durable.
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<Types, Option<SnapshotFiles>>;
 
-/// How far a state machine is.
+/// The last applied entry and the membership at that entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) applied: Option<LogId>,
@@ -54,7 +54,7 @@ impl Position {
         })
     }
 
-    /// Index after the last applied entry.
+    /// Returns the index after the last applied entry.
     pub(crate) fn next(&self) -> u64 {
         self.applied.map_or(0, |id| id.index() + 1)
     }
@@ -67,37 +67,37 @@ impl Position {
     }
 }
 
-/// What the adapter and its snapshot builders share.
+/// State shared by the adapter and its snapshot builders.
 #[derive(Default)]
 struct Progress {
     position: Position,
-    /// Durable up to here; `None` until the first flush of this process.
+    /// The durable position; `None` until this process has flushed once.
     flushed: Option<Position>,
 }
 
 struct Shared {
     machine: Arc<dyn StateMachine>,
-    thread: MachineThread,
+    thread: ApplyThread,
     progress: Mutex<Progress>,
     /// Index after the last applied entry.
     applied: watch::Sender<u64>,
-    copies: SnapshotDir,
-    /// Whether the state was that of a formed group when it was opened.
+    snapshot_dir: SnapshotDir,
+    /// Whether the state machine had a stored position when it was opened.
     marked: bool,
 }
 
-/// A state machine as openraft sees it.
+/// Implements openraft's state machine traits on top of a [`StateMachine`].
 #[derive(Clone)]
 pub(crate) struct Adapter(Arc<Shared>);
 
 impl Adapter {
-    /// Starts the thread of the machine and asks it how far it is.
+    /// Starts the apply thread and loads the stored position.
     pub(crate) async fn start(
         machine: Arc<dyn StateMachine>,
-        copies: SnapshotDir,
+        snapshot_dir: SnapshotDir,
         name: &str,
     ) -> Result<Self, RaftError> {
-        let thread = MachineThread::start(name).map_err(StateMachineError::from)?;
+        let thread = ApplyThread::start(name).map_err(StateMachineError::from)?;
         let loading = machine.clone();
         let loaded = thread
             .run(move || loading.load())
@@ -119,7 +119,7 @@ impl Adapter {
             thread,
             progress,
             applied,
-            copies,
+            snapshot_dir,
             marked,
         })))
     }
@@ -128,13 +128,12 @@ impl Adapter {
         self.0.progress.lock().position.clone()
     }
 
-    /// Whether the state was found to be that of a group that was formed.
+    /// Returns whether the state was already [marked](Self::mark) when it was opened.
     pub(crate) fn has_mark(&self) -> bool {
         self.0.marked
     }
 
-    /// From now on the state is, durably, that of a group that was formed: it has a position, if
-    /// only the one before everything.
+    /// Durably marks the state as part of an initialized group, by storing a position even if nothing is applied yet.
     pub(crate) async fn mark(&self) -> io::Result<()> {
         let position = self.position();
         self.call(move |shared| {
@@ -144,19 +143,18 @@ impl Adapter {
         .await
     }
 
-    /// Where copies of the state are received.
-    pub(crate) fn copies(&self) -> &SnapshotDir {
-        &self.0.copies
+    pub(crate) fn snapshot_dir(&self) -> &SnapshotDir {
+        &self.0.snapshot_dir
     }
 
-    /// Returns once the entry at `index` is applied, or the machine is gone.
+    /// Waits until the entry at `index` is applied.
     pub(crate) async fn wait_applied(&self, index: u64) {
         let mut applied = self.0.applied.subscribe();
         // The sender lives as long as this adapter.
         let _ = applied.wait_for(|next| *next > index).await;
     }
 
-    /// Everything applied so far is durable when this returns.
+    /// Makes all applied entries durable and returns their position.
     pub(crate) async fn flush(&self) -> io::Result<Position> {
         self.call(|shared| {
             let position = shared.progress.lock().position.clone();
@@ -167,7 +165,7 @@ impl Adapter {
         .await
     }
 
-    /// Runs `call` on the thread of the machine.
+    /// Runs `call` on the apply thread.
     async fn call<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Shared) -> Result<T, StateMachineError> + Send + 'static,
@@ -203,8 +201,18 @@ impl Shared {
         &self,
         commands: &[Command],
         position: Position,
-        waiting: Vec<Waiting>,
+        waiting: Vec<PendingReply>,
     ) -> Result<(), StateMachineError> {
+        debug_assert!(
+            commands.is_sorted_by(|a, b| a.index < b.index),
+            "commands must be applied in log order"
+        );
+        debug_assert!(
+            commands
+                .last()
+                .is_none_or(|last| last.index < position.next()),
+            "the position must cover the whole batch"
+        );
         let encoded = position.encode();
         let replies = self.machine.apply(ApplyBatch {
             commands,
@@ -212,13 +220,13 @@ impl Shared {
         })?;
         if replies.len() != commands.len() {
             let (got, want) = (replies.len(), commands.len());
-            let message = format!("apply gave {got} replies to {want} commands");
+            let message = format!("apply returned {got} replies for {want} commands");
             return Err(StateMachineError::new(message));
         }
         let next = position.next();
         self.progress.lock().position = position;
         self.applied.send_replace(next);
-        for Waiting { responder, command } in waiting {
+        for PendingReply { responder, command } in waiting {
             if let Some(reply) = command.and_then(|at| replies.get(at)) {
                 responder.send(reply.clone());
             }
@@ -227,17 +235,16 @@ impl Shared {
     }
 }
 
-/// A proposer that waits for the reply to the command at that place of the batch, or (none) for
-/// an entry of Raft's own.
-struct Waiting {
+/// A proposer waiting for its reply. `command` indexes the batch's commands, and is `None` for a Raft-internal entry.
+struct PendingReply {
     responder: ApplyResponder<Types>,
     command: Option<usize>,
 }
 
-/// Entries gathered for one atomic write.
+/// Entries collected for one atomic write.
 struct Batch {
     commands: Vec<Command>,
-    responders: Vec<Waiting>,
+    responders: Vec<PendingReply>,
     position: Position,
 }
 
@@ -250,14 +257,14 @@ impl Batch {
         }
     }
 
-    /// Takes an entry in; returns the bytes of its command.
+    /// Adds an entry and returns the size of its command in bytes.
     fn push(&mut self, (entry, responder): EntryResponder<Types>) -> usize {
         let id = entry.log_id;
         self.position.applied = Some(id);
         let (mut bytes, mut command) = (0, None);
         match entry.payload {
             EntryPayload::Blank => {}
-            EntryPayload::Membership(membership) => self.note_members(id, membership),
+            EntryPayload::Membership(membership) => self.set_membership(id, membership),
             EntryPayload::Normal(data) => {
                 bytes = data.0.len();
                 command = Some(self.commands.len());
@@ -270,12 +277,12 @@ impl Batch {
             }
         }
         if let Some(responder) = responder {
-            self.responders.push(Waiting { responder, command });
+            self.responders.push(PendingReply { responder, command });
         }
         bytes
     }
 
-    fn note_members(&mut self, at: LogId, membership: Membership) {
+    fn set_membership(&mut self, at: LogId, membership: Membership) {
         self.position.membership = StoredMembership::new(Some(at), membership);
     }
 }
@@ -299,7 +306,7 @@ impl RaftStateMachine<Types> for Adapter {
             bytes_in += batch.push(entry);
             entries_in += 1;
             let ends = |last| self.0.machine.ends_batch(last);
-            let is_full = entries_in >= BATCH_COMMANDS || bytes_in >= BATCH_BYTES;
+            let is_full = entries_in >= MAX_BATCH_ENTRIES || bytes_in >= MAX_BATCH_BYTES;
             if is_full || batch.commands.last().is_some_and(ends) {
                 let next = Batch::after(batch.position.clone());
                 self.apply_batch(std::mem::replace(&mut batch, next))
@@ -324,7 +331,8 @@ impl RaftStateMachine<Types> for Adapter {
     ) -> Result<(), io::Error> {
         let expected = meta.last_log_id;
         self.call(move |shared| {
-            let files = snapshot.ok_or_else(|| StateMachineError::new("a copy without files"))?;
+            let files =
+                snapshot.ok_or_else(|| StateMachineError::new("the snapshot has no files"))?;
             shared.machine.restore(files.dir())?;
             let loaded = shared
                 .machine
@@ -333,7 +341,8 @@ impl RaftStateMachine<Types> for Adapter {
             let position = Position::decode(&loaded)?;
             if position.applied != expected {
                 let got = position.applied;
-                let message = format!("restored state is at {got:?}, the copy was of {expected:?}");
+                let message =
+                    format!("restored state is at {got:?}, but the snapshot is at {expected:?}");
                 return Err(StateMachineError::new(message));
             }
             let next = position.next();
@@ -347,14 +356,14 @@ impl RaftStateMachine<Types> for Adapter {
         .await
     }
 
-    /// Asked for when a member needs the files: they are made now, of the state as it is now, and
-    /// only if a snapshot was taken (or received) at all.
+    /// Called when a follower needs a snapshot. Checkpoints the current state on demand, provided that a snapshot has
+    /// been built or installed before.
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         if self.0.progress.lock().flushed.is_none() {
             return Ok(None);
         }
         self.call(|shared| {
-            let files = shared.copies.create("out")?;
+            let files = shared.snapshot_dir.create("out")?;
             shared.machine.checkpoint(files.dir())?;
             let meta = shared.progress.lock().position.meta();
             Ok(Some(Snapshot {
@@ -369,7 +378,7 @@ impl RaftStateMachine<Types> for Adapter {
 impl RaftSnapshotBuilder<Types> for Adapter {
     type SnapshotData = Option<SnapshotFiles>;
 
-    /// Taking a snapshot is a flush: after it, the log before it is not needed here any more.
+    /// Building a snapshot only flushes the state machine, which allows the log to be purged.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let position = self.flush().await?;
         Ok(Snapshot {

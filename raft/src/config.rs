@@ -1,4 +1,4 @@
-//! What a host and a group are told.
+//! Configuration of hosts and groups.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,24 +12,24 @@ use crate::connect::{Connect, PlainConnect};
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Peer {
-    /// Id of the process that is the member; the same in every group.
+    /// Node id of the member's process; the same in every group.
     pub id: Uuid,
-    /// `host:port` of its Raft listener.
+    /// `host:port` of the member's Raft listener.
     pub address: String,
 }
 
-/// What one process is told.
+/// Per-process configuration.
 #[derive(Clone)]
 pub struct HostConfig {
-    /// Id of this process as a member of groups. It must outlive restarts, and never be given to a
-    /// process that lost its logs.
+    /// This process's member id. Must be stable across restarts, and must never be reused by a process that lost its
+    /// logs.
     pub node_id: Uuid,
-    /// How connections to other members come about.
+    /// Opens connections to other members.
     pub connect: Arc<dyn Connect>,
 }
 
 impl HostConfig {
-    /// A host that talks plain TCP.
+    /// Returns a configuration that uses plaintext TCP.
     pub fn new(node_id: Uuid) -> Self {
         Self {
             node_id,
@@ -38,40 +38,39 @@ impl HostConfig {
     }
 }
 
-/// What one group is told.
+/// Per-group configuration.
 #[derive(Clone)]
 pub struct GroupConfig {
     /// Id of the group, the same on every member.
     pub group_id: Uuid,
-    /// The group lives in the directory of its id in here.
+    /// The group stores its files in `<storage_dir>/<group_id>`.
     pub storage_dir: PathBuf,
-    /// Members to start with. Every member may be started with the same list; once the log holds
-    /// anything, the list is ignored. Empty: a member to be, which waits for a leader to add it.
+    /// Initial members; ignored once the log is not empty. All members may start with the same list. With an empty
+    /// list, this member waits for a leader to add it.
     pub members: Vec<Peer>,
-    /// Timing and storage.
     pub options: RaftOptions,
 }
 
-/// Timing and storage of a group.
+/// Timing and storage options of a group.
 #[derive(Debug, Clone)]
 pub struct RaftOptions {
-    /// Between heartbeats of an idle leader.
+    /// Heartbeat interval of an idle leader.
     pub heartbeat: Duration,
-    /// Least silence of the leader before a member stands for election.
+    /// Minimum election timeout.
     pub election_min: Duration,
-    /// Most silence before that. Also how long a leader may serve reads on its lease.
+    /// Maximum election timeout, and the length of the leader's read lease.
     pub election_max: Duration,
-    /// How long a proposal waits for its answer.
+    /// How long a proposal waits for its reply.
     pub propose_timeout: Duration,
-    /// Size of a log file, which is allocated at once.
+    /// Size of a log segment. Segments are preallocated.
     pub segment_bytes: u64,
-    /// Entries applied between two flushes of the state machine, after which the log may be cut.
-    /// `None`: never, the log is kept whole.
+    /// Number of applied entries between flushes of the state machine. A flush allows the log to be purged; `None`
+    /// keeps the whole log.
     pub flush_after_entries: Option<u64>,
-    /// Entries kept although flushed, so that a member that was away for a moment catches up from
-    /// the log instead of a copy of the state.
+    /// Number of flushed entries to retain, so that a briefly absent member catches up from the log instead of a
+    /// snapshot.
     pub retain_entries: u64,
-    /// Bytes of recent entries held in memory for followers and for apply.
+    /// Size of the cache of recent entries, used for replication and apply.
     pub cache_bytes: usize,
     /// The disk that holds the log.
     pub disk: Arc<dyn Disk>,

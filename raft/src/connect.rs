@@ -1,5 +1,5 @@
-//! How a host reaches the listener of another. The seam exists so that identity (mTLS) and tests
-//! (partitions) can be put in without the network code knowing.
+//! Connections between hosts. The interface is injectable, so that mTLS and test partitions need no support in the
+//! network code.
 
 use std::fmt;
 use std::io;
@@ -12,24 +12,22 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::config::Peer;
 
-/// How long a connection may take to come about.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Makes connections to other members.
+/// Opens connections to other members.
 pub trait Connect: Send + Sync + fmt::Debug + 'static {
-    /// A channel to `peer` that connects when first used and reconnects by itself. It is made once
-    /// per address and shared by all groups.
+    /// Returns a channel to `peer` that connects lazily and reconnects automatically. Called once per address; all
+    /// groups share the channel.
     fn channel(&self, peer: &Peer) -> io::Result<Channel>;
 }
 
-/// Connections with the identity of the process.
+/// Connects with the process's identity.
 #[derive(Debug)]
 pub struct ChannelConnect(Channels);
 
 impl ChannelConnect {
-    /// Over `net`, showing `identity`.
     pub fn new(net: Arc<dyn Net>, identity: ClientIdentity) -> Arc<Self> {
-        let channels = Channels::new(net, identity).with_connect_limit(CONNECT_LIMIT);
+        let channels = Channels::new(net, identity).with_connect_timeout(CONNECT_TIMEOUT);
         Arc::new(Self(channels))
     }
 }
@@ -41,7 +39,7 @@ impl Connect for ChannelConnect {
     }
 }
 
-/// TCP without encryption or identity.
+/// Connects over TCP without encryption or authentication.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PlainConnect;
 
@@ -51,7 +49,7 @@ impl Connect for PlainConnect {
         let endpoint = Endpoint::from_shared(format!("http://{}", peer.address)).map_err(bad)?;
         Ok(endpoint
             .tcp_nodelay(true)
-            .connect_timeout(CONNECT_LIMIT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .initial_stream_window_size(8 << 20)
             .initial_connection_window_size(32 << 20)
             .http2_keep_alive_interval(Duration::from_secs(5))

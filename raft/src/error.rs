@@ -1,4 +1,4 @@
-//! What can go wrong, in terms a caller can act on.
+//! Errors of this crate.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,117 +7,108 @@ use uuid::Uuid;
 
 use crate::config::Peer;
 
-/// Result of this crate.
 pub type Result<T, E = RaftError> = std::result::Result<T, E>;
 
 /// Failure of a group or of the host that runs it.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftError {
-    /// This member does not lead. Nothing was accepted: ask `leader`, or look for one.
-    #[error("not the leader of the group{}", hint(.leader))]
-    NotLeader {
-        /// Who leads, where known.
-        leader: Option<Peer>,
-    },
-    /// The command was accepted, then another leader took over before the answer was known. It may
-    /// or may not take effect: ask again there, in a way that the state machine recognises.
-    #[error("leadership was lost while the command was under way{}", hint(.leader))]
-    LeaderChanged {
-        /// Who leads, where known.
-        leader: Option<Peer>,
-    },
+    /// This member is not the leader. The request had no effect: retry at `leader`, or find the leader.
+    #[error("not the leader of the group{}", leader_hint(.leader))]
+    NotLeader { leader: Option<Peer> },
+    /// Leadership changed after the command was accepted, so it may or may not take effect. A retry at the new leader
+    /// must be idempotent.
+    #[error("leadership was lost while the command was in flight{}", leader_hint(.leader))]
+    LeaderChanged { leader: Option<Peer> },
     /// The group is being closed.
     #[error("the group is shutting down")]
     ShuttingDown,
-    /// The group stopped for good on this member: its log or its state machine failed. A restart of
-    /// the process is needed, after the cause is removed.
+    /// The log or the state machine failed, and the group has stopped on this member. Fix the cause and restart the
+    /// process.
     #[error(
-        "the group stopped on this member: {0}: mend what caused it (room on its disk, or a disk that fails), and \
-         start again"
+        "the group stopped on this member: {0}: fix the cause (such as a full or failing disk) and start again"
     )]
     Fatal(String),
-    /// No answer in time. A command may still take effect.
-    #[error("no answer within {0:?}")]
+    /// The request timed out. A command may still take effect.
+    #[error("timed out after {0:?}")]
     Timeout(Duration),
-    /// The command is larger than a log entry may be.
-    #[error("command of {size} bytes, at most {limit} are possible")]
-    TooLarge {
-        /// Bytes of the command.
-        size: usize,
-        /// Bytes that an entry may have.
-        limit: usize,
-    },
-    /// A group of that id is open in this process already.
-    #[error("group {0} is open already")]
+    /// The command exceeds the maximum entry size. Both values are in bytes.
+    #[error("command of {size} bytes exceeds the limit of {limit} bytes")]
+    TooLarge { size: usize, limit: usize },
+    /// This process already has a group with this id open.
+    #[error("group {0} is already open")]
     AlreadyOpen(Uuid),
-    /// Members that make no sense together.
-    #[error("members of the group: {0}")]
+    /// The member list or membership change is invalid.
+    #[error("invalid Raft membership: {0}")]
     Members(String),
-    /// Options that make no sense together.
-    #[error("options of the group: {0}")]
+    /// The options are inconsistent.
+    #[error("invalid Raft options: {0}")]
     Options(String),
-    /// The log on disk is damaged beyond what a crash explains.
+    /// The log has damage that a crash cannot explain.
     #[error(
-        "{}: corrupt at offset {offset}: {reason}: bytes that were on disk have changed: check the disk, \
-         and put the file back from a backup", file.display()
+        "{}: corrupt at offset {offset}: {reason}: check the disk and restore the file from a backup", file.display()
     )]
     Corrupt {
-        /// File that is damaged.
         file: PathBuf,
-        /// Where, in bytes from its start.
+        /// Byte offset of the damage in `file`.
         offset: u64,
-        /// What was found.
         reason: String,
     },
-    /// The log lacks entries that it had, and with them what was acknowledged.
+    /// The log is in an older or newer format. It is not damaged, and must not be discarded.
     #[error(
-        "{}: {}: what is missing was acknowledged, and is nowhere else: mount the log's disk, or set \
-         the directory back to where it was; from a backup, put state and log back together",
-        dir.display(), lost(*.last, *.applied)
+        "{}: the Raft log has format version {found}, but this release supports only version {supported}; the log \
+         was not changed: start the release that wrote it, and to change releases, copy the data to a new cluster",
+        dir.display()
+    )]
+    UnsupportedFormat {
+        dir: PathBuf,
+        found: u8,
+        supported: u8,
+    },
+    /// Acknowledged entries are missing from the log.
+    #[error(
+        "{}: {}: acknowledged entries are missing: mount the log's disk, configure \
+         its previous directory, or restore both state and log from the same backup",
+        dir.display(), describe_log_end(*.last, *.applied)
     )]
     LogLost {
         /// Directory of the group.
         dir: PathBuf,
-        /// Last entry found, if any.
+        /// Index of the last entry in the log.
         last: Option<u64>,
-        /// Last entry that the state has, if any.
+        /// Index of the last entry applied to the state.
         applied: Option<u64>,
     },
-    /// The state lacks what the log has let go of.
+    /// The state lacks entries that have been purged from the log.
     #[error(
-        "{}: the log begins after entry {purged}, but the state that belongs to it {}: what is between was in \
-         the state alone: mount the state's disk, or set its directory back to where it was; from a backup, \
-         put state and log back together", dir.display(), at(*.applied)
+        "{}: the log begins after entry {purged}, but its state machine {}: the purged entries cannot \
+         be replayed: mount the state's disk, configure its previous directory, or restore \
+         both state and log from the same backup", dir.display(), describe_state(*.applied)
     )]
     StateLost {
         /// Directory of the group.
         dir: PathBuf,
-        /// No longer in the log up to here.
+        /// Index of the last purged entry.
         purged: u64,
-        /// Last entry that the state has, if any.
+        /// Index of the last entry applied to the state.
         applied: Option<u64>,
     },
-    /// The log is that of other members.
+    /// The log belongs to a group that does not include this member.
     #[error(
-        "{}: this is the log of member {}, and this member is {me}: put back the directory that holds its \
+        "{}: the log belongs to member {}, but this member is {me}: restore the directory that holds its \
          identity, or mount the disk of its own log", dir.display(), names(.members)
     )]
     NotAMember {
         /// Directory of the group.
         dir: PathBuf,
-        /// This member.
         me: Uuid,
-        /// Those whose log it is.
+        /// The voters according to the log.
         members: Vec<Uuid>,
     },
-    /// The disk refused.
+    /// A disk operation failed.
     #[error("{}: {action}: {source}", path.display())]
     Io {
-        /// What was tried.
         action: &'static str,
-        /// On what.
         path: PathBuf,
-        /// Why not.
         source: std::io::Error,
     },
     /// The state machine failed.
@@ -125,25 +116,25 @@ pub enum RaftError {
     StateMachine(#[from] crate::StateMachineError),
 }
 
-fn hint(leader: &Option<Peer>) -> String {
+fn leader_hint(leader: &Option<Peer>) -> String {
     leader
         .as_ref()
-        .map(|peer| format!(", {} at {} is", peer.id, peer.address))
+        .map(|peer| format!("; the leader is {} at {}", peer.id, peer.address))
         .unwrap_or_default()
 }
 
-fn lost(last: Option<u64>, applied: Option<u64>) -> String {
+fn describe_log_end(last: Option<u64>, applied: Option<u64>) -> String {
     let log = last.map_or("the log has no entry".to_owned(), |last| {
         format!("the log ends with entry {last}")
     });
     let state = match applied {
-        None => "tells of a log that was begun".to_owned(),
-        some => at(some),
+        None => "shows that a log existed".to_owned(),
+        some => describe_state(some),
     };
-    format!("{log}, but the state that belongs to it {state}")
+    format!("{log}, but its state machine {state}")
 }
 
-fn at(applied: Option<u64>) -> String {
+fn describe_state(applied: Option<u64>) -> String {
     applied.map_or("is empty".to_owned(), |applied| {
         format!("is applied up to entry {applied}")
     })
@@ -154,7 +145,7 @@ fn names(members: &[Uuid]) -> String {
     names.join(", ")
 }
 
-/// Makes an error of the disk one of the group, with what was tried on what.
+/// Returns a function that wraps an I/O error with the failed action and its path.
 pub(crate) fn io_error(
     action: &'static str,
     path: &std::path::Path,

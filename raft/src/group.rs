@@ -1,8 +1,8 @@
 //! The handle of one replicated state machine on this member.
 
 mod barrier;
-mod belongs;
-mod form;
+mod consistency;
+mod open;
 mod status;
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tonic::Status;
 use uuid::Uuid;
 
 use self::barrier::Barriers;
-pub(crate) use self::form::Shared;
+pub(crate) use self::open::Shared;
 pub use self::status::{GroupStatus, Leadership, LogPosition};
 use crate::apply::Adapter;
 use crate::log::LogStore;
@@ -32,10 +32,10 @@ use crate::{Peer, RaftError, RaftOptions, Result};
 
 pub(crate) type Raft = openraft::Raft<Types, Adapter>;
 
-/// Bytes that a command may have.
+/// Maximum size of a command.
 pub const MAX_COMMAND_BYTES: usize = 16 << 20;
 
-/// One group on this member.
+/// This member's replica of a Raft group.
 pub struct Group {
     id: Uuid,
     me: MemberId,
@@ -45,15 +45,15 @@ pub struct Group {
     connections: Arc<Connections>,
     options: RaftOptions,
     leadership: watch::Receiver<Leadership>,
-    silence: Option<Silence>,
+    vote_holdoff: Option<VoteHoldoff>,
     barriers: Barriers,
     tasks: Vec<AbortHandle>,
 }
 
-/// What a restarted member owes the leader that it followed before: it promised not to vote for
-/// another while that leader may serve reads on its lease, and a restart forgets when that was.
+/// A period after a restart in which this member votes only for its previous leader. That leader may still hold a read
+/// lease, and the restart has lost the lease's start time.
 #[derive(Debug, Clone, Copy)]
-struct Silence {
+struct VoteHoldoff {
     until: Instant,
     leader: MemberId,
 }
@@ -65,16 +65,25 @@ impl Drop for Group {
 }
 
 impl Group {
-    /// Id of the group.
     pub fn id(&self) -> Uuid {
         self.id
     }
 
-    /// Replicates a command and returns the reply of its apply.
+    /// Replicates a command and returns the state machine's reply.
     ///
-    /// [`RaftError::NotLeader`] and [`RaftError::TooLarge`] mean that nothing happened. After
-    /// [`RaftError::LeaderChanged`] and [`RaftError::Timeout`] the command may still take effect.
+    /// After [`RaftError::NotLeader`] and [`RaftError::TooLarge`] the command had no effect. After
+    /// [`RaftError::LeaderChanged`] and [`RaftError::Timeout`] it may still take effect.
     pub fn propose(&self, data: Bytes) -> BoxFuture<'_, Result<Bytes>> {
+        Box::pin(async move {
+            let limit = self.options.propose_timeout;
+            tokio::time::timeout(limit, self.propose_without_timeout(data))
+                .await
+                .unwrap_or(Err(RaftError::Timeout(limit)))
+        })
+    }
+
+    /// Like [`propose`](Self::propose), but waits for as long as this member is the leader.
+    pub fn propose_without_timeout(&self, data: Bytes) -> BoxFuture<'_, Result<Bytes>> {
         Box::pin(async move {
             if data.len() > MAX_COMMAND_BYTES {
                 return Err(RaftError::TooLarge {
@@ -82,40 +91,37 @@ impl Group {
                     limit: MAX_COMMAND_BYTES,
                 });
             }
-            let limit = self.options.propose_timeout;
-            tokio::time::timeout(limit, self.propose_when_leading(data))
-                .await
-                .unwrap_or(Err(RaftError::Timeout(limit)))
+            self.propose_when_leading(data).await
         })
     }
 
     async fn propose_when_leading(&self, data: Bytes) -> Result<Bytes> {
-        let give_up = Instant::now() + self.options.election_max;
-        let mut pause = Duration::from_millis(1);
+        let deadline = Instant::now() + self.options.election_max;
+        let mut backoff = Duration::from_millis(1);
         loop {
             let refusal = match self.raft.client_write(CommandData(data.clone())).await {
                 Ok(response) => return Ok(response.data),
                 Err(refusal) => refusal,
             };
-            // A leader that was elected just now accepts nothing until a majority has answered it.
+            // A newly elected leader rejects writes until a quorum has acknowledged it.
             let fresh = matches!(
                 &refusal,
                 CoreError::APIError(ClientWriteError::ForwardToLeader(f))
                     if f.reason == ForwardReason::LeaseExpired
             );
-            if !fresh || Instant::now() > give_up {
+            if !fresh || Instant::now() > deadline {
                 return Err(self.write_error(refusal));
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(20));
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(Duration::from_millis(20));
         }
     }
 
-    /// Returns once this member has applied everything that was answered anywhere before the call,
-    /// so that a read of the local state that follows is linearizable.
+    /// Waits until this member has applied every command acknowledged before the call. A subsequent read of the local
+    /// state is linearizable.
     ///
-    /// On a leader it costs no message to others while its lease is valid; a follower asks the
-    /// leader. Calls that come together share the work.
+    /// A leader with a valid lease sends no messages; a follower requests a read index from the leader. Concurrent
+    /// calls share one barrier.
     pub fn read_barrier(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let limit = self.options.election_max * 2;
@@ -125,8 +131,8 @@ impl Group {
         })
     }
 
-    /// Returns once it is certain that this member leads, or led when this was called. Unlike a
-    /// [barrier](Self::read_barrier) it waits for nothing to be applied.
+    /// Confirms that this member was the leader at the time of the call. Unlike a [barrier](Self::read_barrier), it
+    /// does not wait for entries to be applied.
     pub fn confirm_leader(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let limit = self.options.election_max * 2;
@@ -140,7 +146,7 @@ impl Group {
         })
     }
 
-    /// Hands leadership to another member; returns when it leads.
+    /// Transfers leadership to `to` and waits until that member is the leader.
     pub fn transfer_leadership(&self, to: Uuid) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             if !self.is_leader() {
@@ -149,7 +155,7 @@ impl Group {
                 });
             }
             if !self.status().members.iter().any(|member| member.id == to) {
-                return Err(RaftError::Members(format!("{to} is no member")));
+                return Err(RaftError::Members(format!("{to} is not a member")));
             }
             self.raft
                 .trigger()
@@ -168,12 +174,14 @@ impl Group {
         })
     }
 
-    /// Makes `members` the voters of the group, in two steps of joint consensus; returns when that
-    /// is committed and the new ones have caught up. To be called on the leader.
+    /// Replaces the voters with `members` by joint consensus. Returns when new members have caught up and the change is
+    /// committed. Must be called on the leader.
     pub fn change_members(&self, members: Vec<Peer>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             if members.is_empty() {
-                return Err(RaftError::Members("a group needs members".into()));
+                return Err(RaftError::Members(
+                    "a group needs at least one member".into(),
+                ));
             }
             let status = self.status();
             let known = |id: Uuid| {
@@ -226,50 +234,50 @@ impl Group {
         &self.raft
     }
 
-    pub(crate) fn copies(&self) -> &SnapshotDir {
-        self.adapter.copies()
+    pub(crate) fn snapshot_dir(&self) -> &SnapshotDir {
+        self.adapter.snapshot_dir()
     }
 
-    /// Refuses to vote while the leader followed before the restart may serve reads on its lease,
-    /// unless it is that leader who asks, or has handed over.
+    /// Rejects a vote request while the leader from before the restart may hold a read lease, unless that leader is the
+    /// candidate or has transferred leadership.
     pub(crate) fn check_may_vote(&self, request: &VoteRequest<Types>) -> Result<(), Status> {
-        let Some(silence) = &self.silence else {
+        let Some(vote_holdoff) = &self.vote_holdoff else {
             return Ok(());
         };
         let candidate = request.vote.leader_id.voted_for;
         if request.leadership_transfer
-            || candidate == silence.leader
-            || Instant::now() >= silence.until
+            || candidate == vote_holdoff.leader
+            || Instant::now() >= vote_holdoff.until
         {
             return Ok(());
         }
         Err(Status::unavailable(
-            "restarted moments ago, the lease of the leader may still run",
+            "not voting right after a restart: the previous leader's lease may still be valid",
         ))
     }
 
-    /// Stops the group. What was applied is flushed, so that the next start replays nothing; if that
-    /// fails, only the log has it.
+    /// Stops the group and flushes the state machine, so that the next start replays nothing. If the flush fails, the
+    /// log still has the entries.
     ///
-    /// `all`: whatever its log has is applied first, whether it was committed or not.
+    /// With `all`, first applies the rest of the log, including uncommitted entries.
     pub(crate) async fn close(&self, all: bool) -> Result<()> {
         self.tasks.iter().for_each(AbortHandle::abort);
         if let Err(cause) = self.raft.shutdown().await {
-            tracing::error!(group = %self.id, %cause, "the group ended badly");
+            tracing::error!(group = %self.id, %cause, "Raft group did not shut down cleanly");
         }
         if all {
             let applied = self.apply_rest().await;
-            applied.map_err(|cause| RaftError::Fatal(format!("log not applied: {cause}")))?;
+            applied.map_err(|cause| RaftError::Fatal(format!("cannot apply the log: {cause}")))?;
         }
         let flushed = self.adapter.flush().await;
         if let Err(cause) = &flushed {
-            tracing::error!(group = %self.id, %cause, "state not flushed at the end");
+            tracing::error!(group = %self.id, %cause, "cannot flush the state machine at shutdown");
         }
         if let Err(cause) = self.log.drain().await {
-            tracing::error!(group = %self.id, %cause, "log not drained at the end");
+            tracing::error!(group = %self.id, %cause, "cannot finish log writes at shutdown");
         }
         let done = flushed.map(drop);
-        done.map_err(|cause| RaftError::Fatal(format!("state not flushed: {cause}")))
+        done.map_err(|cause| RaftError::Fatal(format!("cannot flush the state machine: {cause}")))
     }
 
     async fn apply_rest(&self) -> std::io::Result<()> {

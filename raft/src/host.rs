@@ -1,4 +1,4 @@
-//! What the groups of one process share.
+//! The host: resources shared by all groups of a process.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -17,13 +17,13 @@ use crate::types::MemberId;
 use crate::wire;
 use crate::{Group, GroupConfig, HostConfig, Peer, RaftError, Result, StateMachine};
 
-/// The groups of a process by id; `None` while one is being opened.
+/// The groups of a process by id. The value is `None` while the group is being opened.
 pub(crate) struct Registry {
     node_id: Uuid,
     groups: RwLock<HashMap<Uuid, Option<Arc<Group>>>>,
-    /// Those that could not be opened, so that nobody takes their members for gone.
+    /// Groups that failed to open or close. Peers must not conclude that this member has left them.
     broken: RwLock<HashSet<Uuid>>,
-    /// All groups of this member are open, so that one that is not was left.
+    /// Set once all existing groups are open. From then on, an unknown group is one that this member has left.
     complete: AtomicBool,
 }
 
@@ -32,11 +32,11 @@ impl Registry {
         self.groups.read().get(&id).cloned().flatten()
     }
 
-    /// The group that a message is for, if the message is for this process at all.
+    /// Returns the group that a message addresses. Fails if the message is for another process.
     pub(crate) fn route(&self, group: &[u8], to: &[u8]) -> Result<Arc<Group>, Status> {
         let (group, to) = (wire::read_id(group)?, wire::read_id(to)?);
         if to != self.node_id {
-            let message = format!("meant for member {to}, this is {}", self.node_id);
+            let message = format!("request is for member {to}, but this is {}", self.node_id);
             return Err(Status::failed_precondition(message));
         }
         if let Some(opened) = self.opened(group) {
@@ -54,17 +54,18 @@ impl Registry {
     }
 }
 
-/// What becomes of a group that is closed on this member. Its log stays in either case.
+/// How a group is closed on this member. Both modes keep the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
-    /// It is opened again later.
+pub enum CloseMode {
+    /// The group will be reopened later.
     Pause,
-    /// This member leaves it, and may not know yet which of its entries are committed: the whole log is applied. The state
-    /// then has all that was acknowledged, and perhaps more, which has to be harmless to the state machine.
+    /// This member leaves the group. It may not know which entries are committed, so it applies the whole log. The
+    /// state then includes every acknowledged command in that log and possibly uncommitted ones, which the state
+    /// machine must tolerate.
     Abandon,
 }
 
-/// All groups of one process.
+/// Runs all groups of one process.
 pub struct RaftHost {
     registry: Arc<Registry>,
     connections: Arc<Connections>,
@@ -72,7 +73,6 @@ pub struct RaftHost {
 }
 
 impl RaftHost {
-    /// A host without groups.
     pub fn new(config: HostConfig) -> Result<Arc<Self>> {
         let HostConfig { node_id, connect } = config;
         Ok(Arc::new(Self {
@@ -87,22 +87,23 @@ impl RaftHost {
         }))
     }
 
-    /// Id of this process as a member of groups.
+    /// Returns this process's member id.
     pub fn node_id(&self) -> Uuid {
         self.registry.node_id
     }
 
-    /// The service that other members talk to, to be added to a tonic router.
+    /// Returns the gRPC service for other members, to be added to a tonic router.
     pub fn service(self: &Arc<Self>) -> RaftServiceServer {
         RaftService::server(self.registry.clone())
     }
 
-    /// All groups that were here before are open: from now on others are told that one that is not was left.
-    pub fn note_complete(&self) {
+    /// Declares that all existing groups are open. From now on, the host reports an unknown group to peers as one that
+    /// it has left.
+    pub fn mark_all_groups_open(&self) {
         self.registry.complete.store(true, Ordering::Release);
     }
 
-    /// Opens a group that was here before, or takes part in a new one.
+    /// Opens an existing group or joins a new one.
     pub fn open_group(
         self: &Arc<Self>,
         config: GroupConfig,
@@ -112,7 +113,7 @@ impl RaftHost {
             let id = config.group_id;
             match self.registry.groups.write().entry(id) {
                 Entry::Occupied(_) => return Err(RaftError::AlreadyOpen(id)),
-                Entry::Vacant(place) => place.insert(None),
+                Entry::Vacant(slot) => slot.insert(None),
             };
             let shared = Shared {
                 me: MemberId(self.node_id()),
@@ -135,23 +136,23 @@ impl RaftHost {
         })
     }
 
-    /// Tells where a member is by now. Logs keep the address with which it joined; this one is used
-    /// instead, in every group, until the process ends.
+    /// Overrides a member's address in all groups until the process exits. Logs keep the address with which the member
+    /// joined.
     pub fn relocate(&self, peer: Peer) {
         self.connections.relocate(peer);
     }
 
-    /// The member where it was last said to be.
+    /// Returns `peer` with its latest known address.
     pub fn locate(&self, peer: &Peer) -> Peer {
         self.connections.locate(peer)
     }
 
-    /// An open group.
+    /// Returns the group if it is open.
     pub fn group(&self, id: Uuid) -> Option<Arc<Group>> {
         self.registry.opened(id)
     }
 
-    /// Ids of the open groups.
+    /// Returns the ids of the open groups.
     pub fn group_ids(&self) -> Vec<Uuid> {
         let groups = self.registry.groups.read();
         groups
@@ -161,20 +162,20 @@ impl RaftHost {
             .collect()
     }
 
-    /// Stops a group on this member after a flush of its state machine. Fine when it is not open.
-    pub fn close_group(&self, id: Uuid, end: End) -> BoxFuture<'_, Result<()>> {
+    /// Stops a group on this member and flushes its state machine. Does nothing if the group is not open.
+    pub fn close_group(&self, id: Uuid, end: CloseMode) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let Some(group) = self.registry.opened(id) else {
                 return Ok(());
             };
-            let flushed = group.close(end == End::Abandon).await;
-            if end == End::Abandon && flushed.is_err() {
+            let flushed = group.close(end == CloseMode::Abandon).await;
+            if end == CloseMode::Abandon && flushed.is_err() {
                 self.registry.broken.write().insert(id);
             }
             self.registry.groups.write().remove(&id);
             match end {
-                End::Pause => Ok(()),
-                End::Abandon => flushed,
+                CloseMode::Pause => Ok(()),
+                CloseMode::Abandon => flushed,
             }
         })
     }
@@ -186,10 +187,10 @@ impl RaftHost {
             let closing = self
                 .group_ids()
                 .into_iter()
-                .map(|id| self.close_group(id, End::Pause));
+                .map(|id| self.close_group(id, CloseMode::Pause));
             for closed in futures::future::join_all(closing).await {
                 if let Err(cause) = closed {
-                    tracing::error!(%cause, "a group did not close");
+                    tracing::error!(%cause, "cannot close Raft group");
                 }
             }
         })

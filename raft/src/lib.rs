@@ -1,17 +1,15 @@
-//! Raft, once, for everything: OM, SCM and every pipeline of datanodes are state machines behind
-//! one small port, [`StateMachine`].
+//! The shared Raft layer: the OM, SCM and every datanode pipeline implement one small trait, [`StateMachine`].
 //!
-//! A process has one [`RaftHost`]: one network service, one connection per other process, a few
-//! fsync threads per disk. A host runs many [`Group`]s. What it promises:
+//! A process has one [`RaftHost`]: one network service, one connection per peer process, and a few fsync threads per
+//! disk. A host runs many [`Group`]s. Guarantees:
 //!
-//! - A proposal that was answered is on disk on a majority and survives any crash of a minority.
-//! - One fsync covers all entries of a group that wait for it; groups on one disk are fsynced at the
-//!   same time.
-//! - The log is cut only past what the state machine has flushed, so a state machine needs no
-//!   write-ahead log of its own.
+//! - An acknowledged proposal is on disk on a quorum and survives any crash of a minority.
+//! - One fsync covers all waiting entries of a group (group commit). Groups on one disk are fsynced concurrently.
+//! - The log is purged only up to the state machine's last flush, so a state machine needs no write-ahead log of its
+//!   own.
 //! - [`Group::read_barrier`] makes local reads linearizable.
 //!
-//! openraft is known to this crate alone; `docs/adr/0001-openraft-0.10.md` says why that version.
+//! Only this crate depends on openraft; `docs/adr/0001-openraft-0.10.md` explains the choice of version.
 
 mod apply;
 mod config;
@@ -30,6 +28,7 @@ pub use config::{GroupConfig, HostConfig, Peer, RaftOptions};
 pub use connect::{ChannelConnect, Connect, PlainConnect};
 pub use error::{RaftError, Result};
 pub use group::{Group, GroupStatus, Leadership, LogPosition, MAX_COMMAND_BYTES};
-pub use host::{End, RaftHost};
+pub use host::{CloseMode, RaftHost};
+pub use log::check_log_format;
 pub use machine::{ApplyBatch, Command, StateMachine, StateMachineError};
 pub use net::{RaftService, RaftServiceServer};

@@ -1,10 +1,8 @@
-//! The log on disk: segmented files that are allocated ahead, group commit, and recovery.
+//! The on-disk log: preallocated segments, group commit, and recovery.
 //!
-//! `<group>/current/` holds closed segments (`log_<first>-<last>`), the one being written
-//! (`log_inprogress_<first>`), `raft-meta` (vote, and how far the log was purged) and
-//! `raft-meta.conf` (the membership last seen, for operators). The next segment is zero-filled in
-//! advance under the name `segment.next`, so that an fsync of entries touches no metadata of the
-//! filesystem.
+//! `<group>/current/` holds the closed segments (`log_<first>-<last>`), the active segment (`log_inprogress_<first>`),
+//! `raft-meta` (format version, vote and purge point) and `raft-meta.conf` (the latest membership, for operators). The
+//! next segment is zero-filled in advance as `segment.next`, so that an fsync of entries writes no filesystem metadata.
 
 mod conf;
 mod flusher;
@@ -21,4 +19,8 @@ mod writer;
 mod tests;
 
 pub(crate) use flusher::Flushers;
+pub use meta::check_log_format;
 pub(crate) use store::{LogOptions, LogStore};
+
+/// Name of the log's directory within the directory of its group.
+pub(crate) const DIR_NAME: &str = "current";

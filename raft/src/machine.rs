@@ -1,8 +1,8 @@
-//! The port of the crate: what a state machine must offer to be replicated.
+//! The interface that a replicated state machine implements.
 //!
-//! It is small and synchronous on purpose. A state machine knows nothing of Raft beyond an opaque
-//! position that it stores beside its state; the adapter calls it from one thread of its own per
-//! group, so calls never overlap and may block on disk.
+//! It is deliberately small and synchronous. A state machine sees nothing of Raft but an opaque position, which it
+//! stores with its state. Each group calls its state machine from one dedicated thread, so calls never overlap and may
+//! block on disk.
 
 use std::error::Error;
 use std::path::Path;
@@ -12,11 +12,10 @@ use bytes::Bytes;
 /// One committed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// Place in the log; grows, with gaps where the log holds entries of Raft's own.
+    /// Log index. Strictly increasing, with gaps for Raft-internal entries.
     pub index: u64,
     /// Term of the leader that proposed it.
     pub term: u64,
-    /// What was proposed.
     pub data: Bytes,
 }
 
@@ -30,8 +29,8 @@ pub struct ApplyBatch<'a> {
     pub position: &'a [u8],
 }
 
-/// A fault of the machine (disk, corruption), never the outcome of a command: outcomes are replies.
-/// The group stops on it, because its replica can no longer be trusted to equal the others.
+/// A failure of the state machine itself (I/O, corruption). A rejected command is a reply, not an error. The group
+/// stops on this error, because the replica may have diverged.
 #[derive(Debug, thiserror::Error)]
 #[error("state machine: {0}")]
 pub struct StateMachineError(#[source] Box<dyn Error + Send + Sync>);
@@ -54,34 +53,32 @@ impl From<std::io::Error> for StateMachineError {
 /// All methods may block; the adapter calls them on a dedicated thread, never on async threads, and
 /// never two at once.
 pub trait StateMachine: Send + Sync + 'static {
-    /// The last position stored by [`apply`](Self::apply) or contained in what was last
-    /// [restored](Self::restore), or `None` when new.
+    /// Returns the position stored by the last [`apply`](Self::apply) or [`restore`](Self::restore), or `None` for a
+    /// new state.
     ///
-    /// After a crash it may be an older one, as long as the state is that old too: the log replays
-    /// what came after.
+    /// After a crash the position may be older, provided that the state matches it. The log replays the rest.
     fn load(&self) -> Result<Option<Vec<u8>>, StateMachineError>;
 
     /// Applies committed commands in order and returns one reply per command.
     ///
-    /// State and position change together or not at all. Nothing needs to be durable yet. The result
-    /// depends on nothing but the state and the commands.
+    /// State and position must change atomically, but need not be durable yet. The result must be deterministic: it
+    /// depends only on the state and the commands.
     fn apply(&self, batch: ApplyBatch<'_>) -> Result<Vec<Bytes>, StateMachineError>;
 
-    /// Whether nothing that follows `command` may be applied in one write with it: the machine does
-    /// something with the state as it is right after this command.
+    /// Returns whether `command` must be the last of its batch, because the state machine needs the state as of exactly
+    /// this command.
     fn ends_batch(&self, _command: &Command) -> bool {
         false
     }
 
-    /// Everything applied so far is durable when this returns. The log may then forget it.
+    /// Makes all applied commands durable. The log may then purge them.
     fn flush(&self) -> Result<(), StateMachineError>;
 
     /// Writes a self-contained copy of the state and its position (say a hard-linked checkpoint)
     /// into the existing, empty directory `dir`.
     fn checkpoint(&self, dir: &Path) -> Result<(), StateMachineError>;
 
-    /// Replaces all state by what [`checkpoint`](Self::checkpoint) of another member wrote, now in
-    /// `dir`, durably. A crash in the midst leaves either the old or the new state. `dir` may be
-    /// moved from and is removed afterwards.
+    /// Durably replaces the state with another member's [`checkpoint`](Self::checkpoint) in `dir`. A crash must leave
+    /// either the old or the new state. The implementation may move files out of `dir`, which is removed afterwards.
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError>;
 }

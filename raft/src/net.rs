@@ -1,5 +1,4 @@
-//! Talking to other members: one connection per process, shared by all groups, and one service that
-//! serves all groups.
+//! The Raft transport. All groups share one service and one connection per peer process.
 
 mod client;
 mod receive;

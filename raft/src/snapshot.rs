@@ -1,4 +1,4 @@
-//! A copy of a state machine as files in a directory, made for a member that is too far behind.
+//! Raft snapshots: checkpoints of a state machine, sent to members that are too far behind for the log.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ozone_common::disk::{Disk, create_dir_durably};
 use uuid::Uuid;
 
-/// The directory of a copy; removed with the last handle.
+/// The directory of one snapshot. Dropping the last handle removes it.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotFiles(Arc<Owned>);
 
@@ -20,7 +20,7 @@ struct Owned {
 impl Drop for Owned {
     fn drop(&mut self) {
         if let Err(cause) = self.disk.remove_dir_all(&self.dir) {
-            tracing::warn!(dir = %self.dir.display(), %cause, "copy of the state not removed");
+            tracing::warn!(dir = %self.dir.display(), %cause, "cannot remove Raft snapshot directory");
         }
     }
 }
@@ -31,8 +31,7 @@ impl SnapshotFiles {
     }
 }
 
-/// `<group>/snapshot/`: where copies lie while they are sent or received. Nothing in it outlives
-/// the process.
+/// `<group>/snapshot/`: holds snapshots while they are sent or received. Emptied at every start.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotDir {
     pub(crate) disk: Arc<dyn Disk>,
@@ -52,7 +51,7 @@ impl SnapshotDir {
         Ok(Self { disk, dir })
     }
 
-    /// A new, empty directory.
+    /// Creates an empty directory for one snapshot.
     pub(crate) fn create(&self, purpose: &str) -> io::Result<SnapshotFiles> {
         let dir = self.dir.join(format!("{purpose}-{}", Uuid::new_v4()));
         self.disk.create_dir_all(&dir)?;

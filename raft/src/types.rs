@@ -1,4 +1,4 @@
-//! openraft's types as this crate fills them in.
+//! This crate's type configuration for openraft.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::LogPosition;
 
-/// Who a member is. The whole UUID, so that no table of numbers has to be agreed on.
+/// A member's id. Using the full UUID avoids having to agree on numeric ids.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct MemberId(pub(crate) Uuid);
 

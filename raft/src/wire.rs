@@ -1,4 +1,4 @@
-//! The messages between members, and how openraft's types go over to them and back.
+//! Protobuf messages between members, and conversions to and from openraft's types.
 
 #[allow(clippy::all, clippy::too_many_lines, unreachable_pub, missing_docs)]
 mod generated {
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::types::{self, CommandData, MemberId};
 
-/// A message that is not what a member would send.
+/// A malformed message. The string names the invalid part.
 #[derive(Debug, thiserror::Error)]
 #[error("malformed {0}")]
 pub(crate) struct WireError(pub(crate) &'static str);
@@ -46,7 +46,7 @@ pub(crate) fn write_vote(vote: &types::Vote) -> Vote {
     }
 }
 
-/// A vote that must be there.
+/// Decodes a required vote.
 pub(crate) fn read_vote(vote: Option<Vote>) -> Result<types::Vote, WireError> {
     let vote = vote.ok_or(WireError("vote"))?;
     let node = MemberId(read_id(&vote.node)?);
@@ -95,7 +95,7 @@ pub(crate) fn write_stored(m: &types::StoredMembership) -> StoredMembership {
     }
 }
 
-/// A membership with its place in the log, which must be there.
+/// Decodes a required membership and its log id.
 pub(crate) fn read_stored(
     m: Option<StoredMembership>,
 ) -> Result<types::StoredMembership, WireError> {

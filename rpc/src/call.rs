@@ -1,8 +1,7 @@
-//! Numbers of calls.
+//! Call ids, which make retries idempotent.
 //!
-//! A call keeps its (client id, call id) over all its retries, so that the server can answer a
-//! retry with its first answer. The client says which is the lowest call it still waits for: the
-//! server may forget the answers below.
+//! A call keeps its (client id, call id) across retries, so that the server can reply from its retry cache. The client
+//! also sends its lowest pending call id, and the server may evict the replies below it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use ozone_common::ids::{CallId, ClientId};
 use ozone_common::rng::Rng;
 use parking_lot::Mutex;
 
-/// Gives out the call ids of one client.
+/// Allocates the call ids of one client.
 #[derive(Debug)]
 pub struct CallIds {
     client: ClientId,
@@ -25,7 +24,7 @@ struct State {
 }
 
 impl CallIds {
-    /// A new client, with an id of its own; its first call is 1.
+    /// Generates a new client id. Call ids start at 1.
     pub fn new(rng: &dyn Rng) -> Arc<Self> {
         Arc::new(Self {
             client: ClientId(rng.uuid()),
@@ -36,7 +35,6 @@ impl CallIds {
         })
     }
 
-    /// The client.
     pub fn client(&self) -> ClientId {
         self.client
     }
@@ -46,6 +44,7 @@ impl CallIds {
         let mut state = self.state.lock();
         let id = state.next;
         state.next += 1;
+        debug_assert!(state.pending.last() < Some(&id), "call ids must increase");
         state.pending.insert(id);
         Call {
             ids: self.clone(),
@@ -53,14 +52,14 @@ impl CallIds {
         }
     }
 
-    /// The lowest call that is pending; the next to come if none is.
+    /// Returns the lowest pending call id, or the next id if no call is pending.
     pub fn lowest_pending(&self) -> CallId {
         let state = self.state.lock();
         CallId(state.pending.first().copied().unwrap_or(state.next))
     }
 }
 
-/// A call under way.
+/// An in-flight call.
 #[derive(Debug)]
 pub struct Call {
     ids: Arc<CallIds>,
@@ -68,22 +67,20 @@ pub struct Call {
 }
 
 impl Call {
-    /// Its client.
     pub fn client(&self) -> ClientId {
         self.ids.client
     }
 
-    /// Its number.
     pub fn id(&self) -> CallId {
         CallId(self.id)
     }
 
-    /// The lowest call of the client that is still pending, at most this one.
+    /// Returns the client's lowest pending call id, which is at most this call's.
     pub fn lowest_pending(&self) -> CallId {
         self.ids.lowest_pending()
     }
 
-    /// An id for logs: unique, the same over retries, readable.
+    /// Returns a short unique id for logs that is stable across retries.
     pub fn request_id(&self) -> String {
         let client = self.ids.client.0.simple().to_string();
         format!("{}-{}", &client[..8], self.id)
@@ -92,7 +89,8 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        self.ids.state.lock().pending.remove(&self.id);
+        let was_pending = self.ids.state.lock().pending.remove(&self.id);
+        debug_assert!(was_pending, "call {} ended twice", self.id);
     }
 }
 
@@ -104,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_pending_call_never_passes_one_that_is_waited_for() {
+    fn lowest_pending_tracks_the_oldest_in_flight_call() {
         let ids = CallIds::new(&SeededRng::new(1));
         assert_eq!(ids.lowest_pending(), CallId(1));
         let first = ids.begin();

@@ -1,4 +1,4 @@
-//! Channels: one connection per address, made when first used and made again when it broke.
+//! A channel pool with one connection per address. Channels connect lazily and reconnect automatically.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,21 +16,20 @@ use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::stream::{FIRST_BYTES, Prefixed};
+use crate::stream::{PEEK_BYTES, Prefixed};
 use crate::trust::TrustError;
 use crate::{CONNECTION_WINDOW, MAX_FRAME, STREAM_WINDOW};
 
-/// How long a connection may take to come about, unless said otherwise.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// How often a silent connection is asked whether it still lives, and how long it has to answer.
+/// Default connect timeout.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval and timeout of HTTP/2 keepalive pings.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
-/// How a client shows who it is, and asks who answers.
+/// How a client authenticates itself and the server.
 #[derive(Clone)]
 pub enum ClientIdentity {
-    /// It does neither.
+    /// No authentication or encryption.
     Plaintext,
-    /// With certificates.
     Tls(Arc<rustls::ClientConfig>),
 }
 
@@ -43,11 +42,10 @@ impl fmt::Debug for ClientIdentity {
     }
 }
 
-/// An address that no channel can be made to.
+/// A malformed server address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("bad server address {address:?}: expected host:port")]
 pub struct ChannelError {
-    /// The address.
     pub address: String,
 }
 
@@ -56,44 +54,42 @@ pub struct ChannelError {
 pub struct Channels {
     net: Arc<dyn Net>,
     identity: ClientIdentity,
-    connect_limit: Duration,
+    connect_timeout: Duration,
     open: Mutex<HashMap<String, Channel>>,
 }
 
 impl Channels {
-    /// No channels yet.
     pub fn new(net: Arc<dyn Net>, identity: ClientIdentity) -> Self {
         Self {
             net,
             identity,
-            connect_limit: CONNECT_LIMIT,
+            connect_timeout: CONNECT_TIMEOUT,
             open: Mutex::default(),
         }
     }
 
-    /// The same with another limit on how long a connection may take to come about.
-    pub fn with_connect_limit(mut self, limit: Duration) -> Self {
-        self.connect_limit = limit;
+    /// Overrides the connect timeout.
+    pub fn with_connect_timeout(mut self, limit: Duration) -> Self {
+        self.connect_timeout = limit;
         self
     }
 
-    /// The channel to `host:port`. It connects when first used; a call fails with `Unavailable`
-    /// when it cannot.
+    /// Returns the channel to `host:port`. It connects on first use; calls fail with `Unavailable` if it cannot.
     pub fn get(&self, address: &str) -> Result<Channel, ChannelError> {
         if let Some(channel) = self.open.lock().get(address) {
             return Ok(channel.clone());
         }
-        let channel = self.make(address)?;
+        let channel = self.create(address)?;
         let mut open = self.open.lock();
         Ok(open.entry(address.to_owned()).or_insert(channel).clone())
     }
 
-    /// Forgets the channel to an address; calls under way on it go on.
-    pub fn forget(&self, address: &str) {
+    /// Evicts the channel to `address`. In-flight calls continue.
+    pub fn evict(&self, address: &str) {
         self.open.lock().remove(address);
     }
 
-    fn make(&self, address: &str) -> Result<Channel, ChannelError> {
+    fn create(&self, address: &str) -> Result<Channel, ChannelError> {
         let bad = || ChannelError {
             address: address.to_owned(),
         };
@@ -111,7 +107,7 @@ impl Channels {
         let connector = Connector {
             net: self.net.clone(),
             identity: self.identity.clone(),
-            limit: self.connect_limit,
+            limit: self.connect_timeout,
         };
         let connect = tower::service_fn(move |uri: Uri| {
             let connector = connector.clone();
@@ -130,10 +126,10 @@ struct Connector {
 
 impl Connector {
     async fn connect(&self, uri: &Uri) -> io::Result<BoxStream> {
-        tokio::time::timeout(self.limit, self.connect_unlimited(uri)).await?
+        tokio::time::timeout(self.limit, self.connect_without_timeout(uri)).await?
     }
 
-    async fn connect_unlimited(&self, uri: &Uri) -> io::Result<BoxStream> {
+    async fn connect_without_timeout(&self, uri: &Uri) -> io::Result<BoxStream> {
         let (Some(host), Some(port)) = (uri.host(), uri.port_u16()) else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
@@ -147,9 +143,9 @@ impl Connector {
         let connector = TlsConnector::from(config.clone());
         let admitted = async {
             let mut stream = connector.connect(name, stream).await?;
-            // A server that does not accept our certificate says so only now. One that does speaks
-            // first in HTTP/2.
-            let mut first = BytesMut::with_capacity(FIRST_BYTES);
+            // A server's rejection of the client certificate arrives only after the handshake. A server that accepts it
+            // sends its HTTP/2 preface first, so this read does not hang.
+            let mut first = BytesMut::with_capacity(PEEK_BYTES);
             match stream.read_buf(&mut first).await? {
                 0 => Err(io::ErrorKind::UnexpectedEof.into()),
                 _ => Ok(Prefixed::new(first.freeze(), Box::new(stream))),

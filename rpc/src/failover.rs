@@ -1,10 +1,8 @@
-//! Which server to ask, and when to ask again.
+//! Leader discovery and retries.
 //!
-//! A replicated service has several addresses and one leader. A [`Failover`] starts at the server
-//! that answered last, follows the hints of those that are not the leader, goes round when one is
-//! out of reach, pauses (longer each round, with jitter) when all were tried, and gives up at a
-//! deadline. Calls must be safe to repeat: they carry ids that let the server answer a retry with
-//! its first answer.
+//! A replicated service has several addresses and one leader. A [`Failover`] starts at the last server that succeeded,
+//! follows leader hints, and tries the next server when one is unreachable. After each full round it backs off
+//! exponentially with jitter, until a deadline. Calls must be idempotent: they carry ids for the server's retry cache.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -21,25 +19,24 @@ use tonic::{Code, Status};
 
 use crate::trust::{describe, is_refused};
 
-/// Metadata of a status from a server that is not the leader: the leader's `host:port`, or empty.
+/// Metadata key in a not-leader status. The value is the leader's `host:port`, or empty.
 const LEADER_KEY: &str = "ozone-leader";
 
-/// What a failed attempt means for the next.
+/// How to proceed after a failed attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// Try again, elsewhere first.
+    /// Retry, starting with another server.
     Retry,
-    /// Ask the leader, which may be known.
+    /// Retry at the leader, whose address is given if known.
     NotLeader(Option<String>),
-    /// This server does not talk to us; another one may.
-    Unwelcome,
-    /// The answer is no, wherever it is asked.
+    /// TLS with this server failed; another server may accept the connection.
+    Untrusted,
+    /// Do not retry: every server would reject the request.
     Fatal,
 }
 
-/// An error that knows what it means for the next attempt.
+/// Classifies an error for retries.
 pub trait Classify {
-    /// The verdict.
     fn verdict(&self) -> Verdict;
 }
 
@@ -51,13 +48,13 @@ impl Classify for Status {
             return Verdict::NotLeader(known);
         }
         if is_refused(self) {
-            return Verdict::Unwelcome;
+            return Verdict::Untrusted;
         }
         let transient = matches!(
             self.code(),
             Code::Unavailable | Code::Aborted | Code::DeadlineExceeded | Code::Cancelled
         );
-        // A status with a source comes from our end: the connection broke.
+        // A status with a source is a local transport error.
         match transient || self.source().is_some() {
             true => Verdict::Retry,
             false => Verdict::Fatal,
@@ -65,18 +62,18 @@ impl Classify for Status {
     }
 }
 
-/// A status that says all that is known of the failure.
+/// A status that displays its root cause too.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", describe(.0))]
-pub struct Failed(pub Status);
+pub struct StatusError(pub Status);
 
-impl Classify for Failed {
+impl Classify for StatusError {
     fn verdict(&self) -> Verdict {
         self.0.verdict()
     }
 }
 
-/// The status of a server that is not the leader, with the leader's `host:port` if it knows it.
+/// Returns a not-leader status, with the leader's `host:port` if known.
 pub fn not_leader(leader: Option<&str>) -> Status {
     let mut status = Status::unavailable("this server is not the leader");
     let value = MetadataValue::try_from(leader.unwrap_or_default());
@@ -85,17 +82,17 @@ pub fn not_leader(leader: Option<&str>) -> Status {
     status
 }
 
-/// How long and how often to try.
+/// Timeouts and backoff for retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailoverPolicy {
-    /// From the first attempt to giving up.
+    /// Total time for all attempts.
     pub deadline: Duration,
-    /// Longest wait for one attempt; the server may be alive and stuck.
+    /// Timeout of one attempt, in case the server is alive but stuck.
     pub attempt: Duration,
-    /// Pause after the first round through all servers; doubles with each.
-    pub first_pause: Duration,
-    /// Longest pause.
-    pub longest_pause: Duration,
+    /// Backoff after the first round through all servers. Doubles with each round.
+    pub initial_backoff: Duration,
+    /// Maximum backoff.
+    pub max_backoff: Duration,
 }
 
 impl Default for FailoverPolicy {
@@ -103,26 +100,23 @@ impl Default for FailoverPolicy {
         Self {
             deadline: Duration::from_secs(60),
             attempt: Duration::from_secs(30),
-            first_pause: Duration::from_millis(20),
-            longest_pause: Duration::from_secs(2),
+            initial_backoff: Duration::from_millis(20),
+            max_backoff: Duration::from_secs(2),
         }
     }
 }
 
-/// Why a call got no answer.
+/// Why a call failed.
 #[derive(Debug)]
 pub enum FailoverError<E> {
-    /// A server said no.
+    /// A server rejected the request, or TLS failed with all servers.
     Refused(E),
-    /// Nobody answered in time.
-    GaveUp {
-        /// Attempts made.
+    /// The deadline expired.
+    DeadlineExceeded {
         attempts: u32,
-        /// Time spent.
         waited: Duration,
-        /// Servers known.
         servers: Vec<String>,
-        /// The last failure; none if the last attempt got no answer at all.
+        /// The most recent error; `None` if all attempts timed out.
         last: Option<E>,
     },
 }
@@ -131,7 +125,7 @@ impl<E: fmt::Display> fmt::Display for FailoverError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused(error) => error.fmt(f),
-            Self::GaveUp {
+            Self::DeadlineExceeded {
                 attempts,
                 waited,
                 servers,
@@ -140,7 +134,7 @@ impl<E: fmt::Display> fmt::Display for FailoverError<E> {
                 let servers = servers.join(", ");
                 write!(
                     f,
-                    "no answer from {servers} in {waited:.1?} and {attempts} attempts: "
+                    "no reply from {servers} after {waited:.1?} and {attempts} attempts: "
                 )?;
                 match last {
                     Some(last) => last.fmt(f),
@@ -155,20 +149,20 @@ impl<E: Error + 'static> Error for FailoverError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::Refused(error)
-            | Self::GaveUp {
+            | Self::DeadlineExceeded {
                 last: Some(error), ..
             } => Some(error),
-            Self::GaveUp { last: None, .. } => None,
+            Self::DeadlineExceeded { last: None, .. } => None,
         }
     }
 }
 
 impl<E> FailoverError<E> {
-    /// The server's error, whether it was final or only the last.
+    /// Returns the last error of an attempt, if any.
     pub fn into_last(self) -> Option<E> {
         match self {
             Self::Refused(error) => Some(error),
-            Self::GaveUp { last, .. } => last,
+            Self::DeadlineExceeded { last, .. } => last,
         }
     }
 }
@@ -185,7 +179,7 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// A service at these `host:port` addresses; there must be at least one.
+    /// `servers` holds `host:port` addresses and must not be empty.
     pub fn new(
         servers: Vec<String>,
         clock: Arc<dyn Clock>,
@@ -202,25 +196,23 @@ impl Failover {
         }
     }
 
-    /// The addresses.
     pub fn servers(&self) -> &[String] {
         &self.servers
     }
 
-    /// The server that the next call starts with.
+    /// Returns the server that the next call tries first.
     pub fn leader(&self) -> String {
         self.leader.lock().clone()
     }
 
-    /// Calls `attempt` with one address after the other until it succeeds, is refused, or the
-    /// deadline passes.
+    /// Calls `attempt` with successive addresses until it succeeds, fails permanently, or the deadline expires.
     pub async fn call<T, E, F, R>(&self, mut attempt: F) -> Result<T, FailoverError<E>>
     where
         E: Classify,
         F: FnMut(String) -> R,
         R: Future<Output = Result<T, E>>,
     {
-        let mut round = Round::new(self);
+        let mut round = RetryState::new(self);
         loop {
             let server = round.server.clone();
             let limit = self.policy.attempt.min(round.left());
@@ -229,9 +221,9 @@ impl Failover {
                 () = self.clock.sleep(limit) => None,
             };
             let (verdict, error) = match outcome {
-                Some(Ok(answer)) => {
+                Some(Ok(reply)) => {
                     *self.leader.lock() = server;
-                    return Ok(answer);
+                    return Ok(reply);
                 }
                 Some(Err(error)) => (error.verdict(), Some(error)),
                 None => (Verdict::Retry, None),
@@ -247,22 +239,22 @@ impl Failover {
     }
 }
 
-/// The state of one call.
-struct Round<'a, E> {
+/// The retry state of one call.
+struct RetryState<'a, E> {
     failover: &'a Failover,
-    /// What the last attempt that had an answer ended with.
+    /// The error of the last attempt that did not time out.
     last: Option<E>,
     start: Duration,
     server: String,
     attempts: u32,
-    /// Attempts since the last pause.
+    /// Attempts since the last backoff.
     tried: usize,
-    /// Servers that do not talk to us.
-    unwelcome: BTreeSet<String>,
-    pause: Duration,
+    /// Servers with which TLS failed.
+    untrusted: BTreeSet<String>,
+    backoff: Duration,
 }
 
-impl<'a, E> Round<'a, E> {
+impl<'a, E> RetryState<'a, E> {
     fn new(failover: &'a Failover) -> Self {
         Self {
             failover,
@@ -271,8 +263,8 @@ impl<'a, E> Round<'a, E> {
             server: failover.leader(),
             attempts: 0,
             tried: 0,
-            unwelcome: BTreeSet::new(),
-            pause: failover.policy.first_pause,
+            untrusted: BTreeSet::new(),
+            backoff: failover.policy.initial_backoff,
         }
     }
 
@@ -284,15 +276,15 @@ impl<'a, E> Round<'a, E> {
         self.failover.policy.deadline.saturating_sub(self.waited())
     }
 
-    /// Chooses the next server, after a pause if all were tried.
+    /// Selects the next server, and backs off if all have been tried.
     async fn next(&mut self, verdict: Verdict) -> Result<(), FailoverError<E>> {
         self.attempts += 1;
         self.tried += 1;
-        if verdict == Verdict::Unwelcome {
-            self.unwelcome.insert(self.server.clone());
+        if verdict == Verdict::Untrusted {
+            self.untrusted.insert(self.server.clone());
         }
         let servers = &self.failover.servers;
-        if servers.iter().all(|s| self.unwelcome.contains(s))
+        if servers.iter().all(|s| self.untrusted.contains(s))
             && let Some(error) = self.last.take()
         {
             return Err(FailoverError::Refused(error));
@@ -302,21 +294,21 @@ impl<'a, E> Round<'a, E> {
             _ => None,
         };
         self.server = hint.unwrap_or_else(|| self.after_current());
-        // One attempt more than there are servers: the first may have pointed at any of them.
-        let pause = match self.tried > self.failover.servers.len() {
-            true => self.take_pause(),
+        // A round allows one extra attempt, because the first server may redirect to any other.
+        let backoff = match self.tried > self.failover.servers.len() {
+            true => self.next_backoff(),
             false => Duration::ZERO,
         };
-        if self.left() <= pause {
-            return Err(FailoverError::GaveUp {
+        if self.left() <= backoff {
+            return Err(FailoverError::DeadlineExceeded {
                 attempts: self.attempts,
                 waited: self.waited(),
                 servers: self.failover.servers.clone(),
                 last: self.last.take(),
             });
         }
-        if !pause.is_zero() {
-            self.failover.clock.sleep(pause).await;
+        if !backoff.is_zero() {
+            self.failover.clock.sleep(backoff).await;
         }
         Ok(())
     }
@@ -328,14 +320,14 @@ impl<'a, E> Round<'a, E> {
         servers.get(next).cloned().unwrap_or_default()
     }
 
-    /// Between half and all of the pause that is due.
-    fn take_pause(&mut self) -> Duration {
+    /// Returns 50 to 100% of the current backoff, and doubles the backoff.
+    fn next_backoff(&mut self) -> Duration {
         self.tried = 0;
-        let half = self.pause / 2;
+        let half = self.backoff / 2;
         let jitter = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX);
-        let pause = half + Duration::from_nanos(self.failover.rng.below(jitter));
-        self.pause = (self.pause * 2).min(self.failover.policy.longest_pause);
-        pause
+        let backoff = half + Duration::from_nanos(self.failover.rng.below(jitter));
+        self.backoff = (self.backoff * 2).min(self.failover.policy.max_backoff);
+        backoff
     }
 }
 
@@ -352,18 +344,18 @@ mod tests {
         let policy = FailoverPolicy {
             deadline: Duration::from_secs(5),
             attempt: Duration::from_secs(1),
-            first_pause: Duration::from_millis(1),
-            longest_pause: Duration::from_millis(4),
+            initial_backoff: Duration::from_millis(1),
+            max_backoff: Duration::from_millis(4),
         };
         Failover::new(servers, clock, Arc::new(SeededRng::new(1)), policy)
     }
 
     #[tokio::test]
-    async fn hints_lead_straight_to_the_leader_and_are_remembered() {
+    async fn leader_hints_are_followed_and_cached() {
         let failover = failover(Arc::new(SystemClock::new()));
-        let asked = Mutex::new(Vec::new());
+        let called = Mutex::new(Vec::new());
         let attempt = |server: String| {
-            asked.lock().push(server.clone());
+            called.lock().push(server.clone());
             async move {
                 match server.as_str() {
                     "c:1" => Ok(7),
@@ -373,17 +365,17 @@ mod tests {
         };
         assert_eq!(failover.call(attempt).await.unwrap(), 7);
         assert_eq!(failover.call(attempt).await.unwrap(), 7);
-        assert_eq!(*asked.lock(), ["a:1", "c:1", "c:1"]);
+        assert_eq!(*called.lock(), ["a:1", "c:1", "c:1"]);
     }
 
     #[tokio::test]
-    async fn servers_out_of_reach_are_passed_over_until_one_answers() {
+    async fn unreachable_servers_are_retried_in_turn() {
         let failover = failover(Arc::new(SystemClock::new()));
-        let asked = Mutex::new(Vec::new());
-        let answer = failover.call(|server: String| {
-            let mut asked = asked.lock();
-            asked.push(server);
-            let tries = asked.len();
+        let called = Mutex::new(Vec::new());
+        let reply = failover.call(|server: String| {
+            let mut called = called.lock();
+            called.push(server);
+            let tries = called.len();
             async move {
                 match tries {
                     1..=9 => Err(Status::unavailable("down")),
@@ -391,53 +383,53 @@ mod tests {
                 }
             }
         });
-        assert_eq!(answer.await.unwrap(), 10);
-        assert_eq!(asked.lock()[..4], ["a:1", "b:1", "c:1", "a:1"]);
+        assert_eq!(reply.await.unwrap(), 10);
+        assert_eq!(called.lock()[..4], ["a:1", "b:1", "c:1", "a:1"]);
     }
 
     #[tokio::test]
     async fn refusals_are_final() {
         let failover = failover(Arc::new(SystemClock::new()));
         let calls = Mutex::new(0);
-        let answer: Result<(), _> = failover
+        let reply: Result<(), _> = failover
             .call(|_| {
                 *calls.lock() += 1;
                 async { Err(Status::permission_denied("no")) }
             })
             .await;
-        assert!(matches!(answer, Err(FailoverError::Refused(_))));
+        assert!(matches!(reply, Err(FailoverError::Refused(_))));
         assert_eq!(*calls.lock(), 1);
     }
 
     #[derive(Debug)]
-    struct Unwelcome;
+    struct Untrusted;
 
-    impl Classify for Unwelcome {
+    impl Classify for Untrusted {
         fn verdict(&self) -> Verdict {
-            Verdict::Unwelcome
+            Verdict::Untrusted
         }
     }
 
     #[tokio::test]
-    async fn servers_that_do_not_trust_us_are_asked_once_each() {
+    async fn untrusted_servers_are_tried_once_each() {
         let failover = failover(Arc::new(SystemClock::new()));
-        let asked = Mutex::new(Vec::new());
-        let answer: Result<(), _> = failover
+        let called = Mutex::new(Vec::new());
+        let reply: Result<(), _> = failover
             .call(|server| {
-                asked.lock().push(server);
-                async { Err(Unwelcome) }
+                called.lock().push(server);
+                async { Err(Untrusted) }
             })
             .await;
-        assert!(matches!(answer, Err(FailoverError::Refused(Unwelcome))));
-        assert_eq!(*asked.lock(), ["a:1", "b:1", "c:1"]);
+        assert!(matches!(reply, Err(FailoverError::Refused(Untrusted))));
+        assert_eq!(*called.lock(), ["a:1", "b:1", "c:1"]);
     }
 
     #[tokio::test]
-    async fn a_stuck_server_is_left_and_the_deadline_holds() {
+    async fn stuck_attempts_time_out_until_the_deadline() {
         let clock = Arc::new(ManualClock::new(0));
         let failover = Arc::new(failover(clock.clone()));
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let (seen, caller) = (asked.clone(), failover.clone());
+        let called = Arc::new(Mutex::new(Vec::new()));
+        let (seen, caller) = (called.clone(), failover.clone());
         let call = tokio::spawn(async move {
             caller
                 .call(|server: String| {
@@ -452,9 +444,12 @@ mod tests {
         }
         let error = call.await.unwrap().unwrap_err();
         let text = error.to_string();
-        assert!(matches!(error, FailoverError::GaveUp { last: None, .. }));
+        assert!(matches!(
+            error,
+            FailoverError::DeadlineExceeded { last: None, .. }
+        ));
         assert!(text.contains("a:1, b:1, c:1"), "{text}");
-        assert!(asked.lock().len() >= 4);
+        assert!(called.lock().len() >= 4);
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! Tells a server that stands still from one that is slow.
+//! Liveness probes, which distinguish an unresponsive server from a slow one.
 //!
-//! A stopped process, a suspended machine and a cut cable leave connections open: only silence tells. A caller that has
-//! waited for an answer for a while has the server asked for a sign of life, which any HTTP/2 response is. That needs
-//! neither the server's disks nor room in a flow-control window, so that a busy server gives it as well.
+//! A stopped process, a suspended machine or an unplugged cable leaves connections open. A caller whose reply is
+//! overdue therefore triggers a probe, and any HTTP/2 response counts as success. A probe needs neither the server's
+//! disks nor flow-control credit, so a busy server responds too.
 
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
@@ -14,15 +14,15 @@ use tonic::body::Body;
 use tonic::transport::Channel;
 use tower::ServiceExt;
 
-/// An answer that takes longer than this has the server asked for a sign of life.
-pub const QUIET: Duration = Duration::from_millis(300);
-/// How long a sign of life may take, in steps: a pause of this process itself counts as one step, however long it was.
-const STEP: Duration = Duration::from_millis(100);
-const STEPS: u32 = 10;
-/// A path that no service has.
-const PATH: &str = "/ozone.Liveness/Sign";
+/// How long a reply may be outstanding before the server is probed.
+pub const PROBE_AFTER: Duration = Duration::from_millis(300);
+/// The probe timeout is counted in steps, so that a pause of this process uses up only one step, however long it lasts.
+const PROBE_STEP: Duration = Duration::from_millis(100);
+const PROBE_STEPS: u32 = 10;
+/// A path that no service implements.
+const PROBE_PATH: &str = "/ozone.Liveness/Sign";
 
-/// Whether one server answers anything at all.
+/// Tracks whether one server is responsive.
 #[derive(Debug)]
 pub struct Liveness {
     channel: Channel,
@@ -31,111 +31,114 @@ pub struct Liveness {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// It answered then, or was never asked.
+    /// The last probe succeeded at this time; `None` before the first probe.
     Alive(Option<Instant>),
-    /// It has been asked for a sign of life.
-    Asked,
-    /// It has given none in time, and is still asked.
-    Silent,
-    /// It takes no connections: calls to it fail at once.
-    Gone,
+    /// A probe is in flight.
+    Probing,
+    /// The probe has timed out and is still in flight.
+    Unresponsive,
+    /// The server refuses connections, so calls fail at once.
+    Unreachable,
 }
 
 impl Liveness {
-    /// The liveness of the server behind a channel.
     pub fn new(channel: Channel) -> Arc<Self> {
         let state = watch::Sender::new(State::Alive(None));
         Arc::new(Self { channel, state })
     }
 
-    /// Whether the server stands still. It no longer does once it gives a sign of life.
-    pub fn is_silent(&self) -> bool {
-        *self.state.borrow() == State::Silent
+    /// Returns whether a probe has timed out and the server has not responded since.
+    pub fn is_unresponsive(&self) -> bool {
+        *self.state.borrow() == State::Unresponsive
     }
 
-    /// Returns once the server stands still, at once if it does already; never while it answers. To be awaited beside an
-    /// answer that is due since `asked`.
-    pub async fn silence(self: &Arc<Self>, asked: Instant) {
+    /// Completes as soon as the server is unresponsive, and never while probes succeed. Race it against the reply to a
+    /// request sent at `sent_at`.
+    pub async fn wait_unresponsive(self: &Arc<Self>, sent_at: Instant) {
         let mut state = self.state.subscribe();
-        let mut due = asked + QUIET;
-        while timeout_at(due, state.wait_for(|state| *state == State::Silent))
+        let mut due = sent_at + PROBE_AFTER;
+        while timeout_at(due, state.wait_for(|state| *state == State::Unresponsive))
             .await
             .is_err()
         {
             self.check();
-            due = Instant::now() + QUIET;
+            due = Instant::now() + PROBE_AFTER;
         }
     }
 
-    /// Asks the server for a sign of life, and whether it gives one in time.
-    pub async fn answers(self: &Arc<Self>) -> bool {
+    /// Probes the server and returns whether it responds in time.
+    pub async fn responds(self: &Arc<Self>) -> bool {
         self.check();
         let mut state = self.state.subscribe();
-        let known = state.wait_for(|state| *state != State::Asked).await;
-        known.is_ok_and(|state| matches!(*state, State::Alive(_)))
+        let outcome = state.wait_for(|state| *state != State::Probing).await;
+        outcome.is_ok_and(|state| matches!(*state, State::Alive(_)))
     }
 
-    /// Asks the server for a sign of life in the background, unless it is being asked or has given one just now.
+    /// Starts a background probe, unless one is in flight or has just succeeded.
     pub fn check(self: &Arc<Self>) {
         let begins = self.state.send_if_modified(|state| {
             let begins = match state {
-                State::Alive(at) => at.is_none_or(|at| at.elapsed() >= QUIET),
-                State::Gone => true,
-                State::Asked | State::Silent => false,
+                State::Alive(at) => at.is_none_or(|at| at.elapsed() >= PROBE_AFTER),
+                State::Unreachable => true,
+                State::Probing | State::Unresponsive => false,
             };
             if begins {
-                *state = State::Asked;
+                *state = State::Probing;
             }
             begins
         });
         if begins {
-            tokio::spawn(follow(self.channel.clone(), Arc::downgrade(self)));
+            tokio::spawn(run_probe(self.channel.clone(), Arc::downgrade(self)));
         }
     }
 }
 
-/// Asks for a sign of life until there is one, and notes when it is late.
-async fn follow(channel: Channel, liveness: Weak<Liveness>) {
-    let mut sign = pin!(sign_of_life(channel, &liveness));
-    let note = |state| {
+/// Runs a probe to completion, and marks the server unresponsive while the probe is overdue.
+async fn run_probe(channel: Channel, liveness: Weak<Liveness>) {
+    let mut probing = pin!(probe(channel, &liveness));
+    let publish = |state| {
         if let Some(liveness) = liveness.upgrade() {
-            liveness.state.send_replace(state);
+            let previous = liveness.state.send_replace(state);
+            debug_assert!(
+                matches!(previous, State::Probing | State::Unresponsive),
+                "only one probe may be in flight, but the state was {previous:?}"
+            );
         }
     };
-    let known = match in_time(sign.as_mut()).await {
-        Some(known) => known,
+    let outcome = match with_probe_timeout(probing.as_mut()).await {
+        Some(outcome) => outcome,
         None => {
-            note(State::Silent);
-            sign.await
+            publish(State::Unresponsive);
+            probing.await
         }
     };
-    note(known);
+    publish(outcome);
 }
 
-async fn in_time<T>(mut sign: Pin<&mut impl Future<Output = T>>) -> Option<T> {
-    for _ in 0..STEPS {
-        if let Ok(known) = timeout(STEP, sign.as_mut()).await {
-            return Some(known);
+async fn with_probe_timeout<T>(mut probing: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+    for _ in 0..PROBE_STEPS {
+        if let Ok(outcome) = timeout(PROBE_STEP, probing.as_mut()).await {
+            return Some(outcome);
         }
     }
     None
 }
 
-/// Returns with the first answer or refusal.
-async fn sign_of_life(channel: Channel, liveness: &Weak<Liveness>) -> State {
+/// Sends probes until the server responds or refuses the connection.
+async fn probe(channel: Channel, liveness: &Weak<Liveness>) -> State {
     while liveness.strong_count() > 0 {
         let mut request = http::Request::new(Body::empty());
         *request.method_mut() = http::Method::POST;
-        *request.uri_mut() = http::Uri::from_static(PATH);
-        let asked = Instant::now();
+        *request.uri_mut() = http::Uri::from_static(PROBE_PATH);
+        let sent_at = Instant::now();
         match channel.clone().oneshot(request).await {
             Ok(_) => return State::Alive(Some(Instant::now())),
-            Err(_) if asked.elapsed() < QUIET => return State::Gone,
-            // The connection broke because nothing came: the next one may be accepted, and as silent.
+            Err(_) if sent_at.elapsed() < PROBE_AFTER => return State::Unreachable,
+            // The connection timed out. A stalled server may accept the next one without responding either.
             Err(_) => {}
         }
     }
-    State::Gone
+    State::Unreachable
 }
 
 #[cfg(test)]
@@ -150,51 +153,51 @@ mod tests {
     use crate::channel::{Channels, ClientIdentity};
     use crate::server::{Listener, ListenerIdentity, ServerHandle};
 
-    /// A server, and the way to it: open while `passes` says so.
+    /// Starts a server behind a proxy, which forwards new connections only while the returned flag is true.
     async fn server() -> (ServerHandle, watch::Sender<bool>, Arc<Liveness>) {
         let net = TcpNet::shared();
         let any = "127.0.0.1:0";
         let listener = Listener::bind(&*net, any.parse().unwrap(), ListenerIdentity::Plaintext);
         let server = listener.await.unwrap().serve(Routes::default());
-        let (to, way) = (server.address(), TcpListener::bind(any).await.unwrap());
+        let (to, proxy) = (server.address(), TcpListener::bind(any).await.unwrap());
         let channels = Channels::new(net, ClientIdentity::Plaintext);
-        let channel = channels.get(&way.local_addr().unwrap().to_string());
-        let passes = watch::Sender::new(true);
-        let watched = passes.subscribe();
+        let channel = channels.get(&proxy.local_addr().unwrap().to_string());
+        let forwarding = watch::Sender::new(true);
+        let watched = forwarding.subscribe();
         tokio::spawn(async move {
-            while let Ok((mut near, _)) = way.accept().await {
+            while let Ok((mut near, _)) = proxy.accept().await {
                 let mut watched = watched.clone();
                 tokio::spawn(async move {
-                    watched.wait_for(|passes| *passes).await.unwrap();
+                    watched.wait_for(|forwarding| *forwarding).await.unwrap();
                     let mut far = TcpStream::connect(to).await.unwrap();
                     // Ends with the test.
                     let _ = copy_bidirectional(&mut near, &mut far).await;
                 });
             }
         });
-        (server, passes, Liveness::new(channel.unwrap()))
+        (server, forwarding, Liveness::new(channel.unwrap()))
     }
 
     #[tokio::test]
-    async fn a_server_that_answers_nothing_is_silent_until_it_goes_on() {
-        let (_server, passes, liveness) = server().await;
-        passes.send_replace(false);
-        liveness.silence(Instant::now()).await;
-        assert!(liveness.is_silent() && !liveness.answers().await);
-        passes.send_replace(true);
+    async fn a_stalled_server_is_unresponsive_until_it_resumes() {
+        let (_server, forwarding, liveness) = server().await;
+        forwarding.send_replace(false);
+        liveness.wait_unresponsive(Instant::now()).await;
+        assert!(liveness.is_unresponsive() && !liveness.responds().await);
+        forwarding.send_replace(true);
         let mut state = liveness.state.subscribe();
-        let goes_on = state.wait_for(|state| *state != State::Silent).await;
-        assert!(matches!(*goes_on.unwrap(), State::Alive(_)));
+        let resumed = state.wait_for(|state| *state != State::Unresponsive).await;
+        assert!(matches!(*resumed.unwrap(), State::Alive(_)));
     }
 
     #[tokio::test]
-    async fn a_server_that_is_slow_with_one_answer_is_alive() {
-        let (_server, _passes, liveness) = server().await;
+    async fn a_server_with_a_slow_reply_is_alive() {
+        let (_server, _forwarding, liveness) = server().await;
         tokio::select! {
-            () = liveness.silence(Instant::now()) => panic!("it answers"),
-            () = tokio::time::sleep(QUIET * 4) => {}
+            () = liveness.wait_unresponsive(Instant::now()) => panic!("a responsive server was reported as silent"),
+            () = tokio::time::sleep(PROBE_AFTER * 4) => {}
         }
-        assert!(liveness.answers().await);
+        assert!(liveness.responds().await);
     }
 
     #[tokio::test]
@@ -204,6 +207,6 @@ mod tests {
         drop(gone);
         let channels = Channels::new(TcpNet::shared(), ClientIdentity::Plaintext);
         let liveness = Liveness::new(channels.get(&address).unwrap());
-        assert!(!liveness.answers().await && !liveness.is_silent());
+        assert!(!liveness.responds().await && !liveness.is_unresponsive());
     }
 }

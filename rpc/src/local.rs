@@ -1,9 +1,9 @@
-//! Between a client and the datanode of its own machine: a unix socket, over which open files can be handed.
+//! The short-circuit socket: a Unix socket over which a datanode passes file descriptors to clients on the same host.
 //!
-//! The socket has a name that the datanode's id gives, in the abstract namespace: whoever can connect is on the
-//! same machine, and no file has to be configured or removed. Both ends believe only the user that they run as,
-//! and root. A request is its length (four bytes, big-endian) and a [`LocalRequest`]; its answer is the same
-//! with a [`LocalReply`], with at most one descriptor.
+//! The socket is in the abstract namespace and named after the datanode's id, so only local processes can connect, and
+//! there is no file to configure or remove. Each end trusts only its own user and root. A request is a four-byte
+//! big-endian length and a [`LocalRequest`]. A [`LocalReply`] is framed the same way and carries at most one
+//! descriptor.
 
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
@@ -21,19 +21,19 @@ use rustix::net::{
 use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::{UnixListener, UnixStream};
 
-/// Longest request or answer, bytes.
-const LONGEST: usize = 64 << 10;
+/// Maximum size of a request or reply in bytes.
+const MAX_MESSAGE_BYTES: usize = 64 << 10;
 
 fn address(uuid: &str) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(format!("ozone-datanode-{uuid}"))
 }
 
-/// Refuses a process of another user at the other end.
+/// Rejects a peer that runs as neither root nor this process's user.
 fn check_peer(uid: u32) -> io::Result<()> {
     if uid == 0 || uid == rustix::process::geteuid().as_raw() {
         return Ok(());
     }
-    let text = format!("the other end is a process of user {uid}, neither root's nor this user's");
+    let text = format!("the peer runs as uid {uid}, which is neither root nor this user");
     Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
 }
 
@@ -45,14 +45,14 @@ fn framed(message: &impl Message) -> io::Result<Vec<u8>> {
 
 fn length(prefix: [u8; 4]) -> io::Result<usize> {
     let length = u32::from_be_bytes(prefix) as usize;
-    if length > LONGEST {
-        let text = format!("a message of {length} bytes, more than {LONGEST}");
+    if length > MAX_MESSAGE_BYTES {
+        let text = format!("message of {length} bytes exceeds the limit of {MAX_MESSAGE_BYTES}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
     Ok(length)
 }
 
-/// The datanode's end, to which clients connect.
+/// The datanode's listening socket.
 #[derive(Debug)]
 pub struct LocalListener(UnixListener);
 
@@ -70,17 +70,17 @@ impl LocalListener {
     }
 }
 
-/// A client at the datanode's end.
+/// The datanode's end of a connection.
 #[derive(Debug)]
 pub struct LocalStream(UnixStream);
 
 impl LocalStream {
-    /// Refuses a client of another user.
+    /// Rejects a client that runs as neither root nor this process's user.
     pub fn check_peer(&self) -> io::Result<()> {
         check_peer(self.0.peer_cred()?.uid())
     }
 
-    /// The next request; none when the client is gone.
+    /// Returns the next request, or `None` if the client has disconnected.
     pub async fn receive(&mut self) -> io::Result<Option<LocalRequest>> {
         let mut prefix = [0; 4];
         match self.0.read_exact(&mut prefix).await {
@@ -95,8 +95,8 @@ impl LocalStream {
             .map_err(io::Error::other)
     }
 
-    /// Answers a request, with a descriptor or without.
-    pub async fn answer(
+    /// Sends a reply, optionally with a descriptor.
+    pub async fn reply(
         &mut self,
         reply: &LocalReply,
         file: Option<BorrowedFd<'_>>,
@@ -105,7 +105,7 @@ impl LocalStream {
         let stream = &self.0;
         let send = || send(stream.as_fd(), &bytes, file);
         let sent = stream.async_io(Interest::WRITABLE, send).await?;
-        // Answers are short: all of one is sent, or the connection is of no use.
+        // Replies are small, so a partial send counts as a broken connection.
         if sent < bytes.len() {
             return Err(io::ErrorKind::WriteZero.into());
         }
@@ -129,27 +129,26 @@ fn send(socket: BorrowedFd<'_>, bytes: &[u8], file: Option<BorrowedFd<'_>>) -> i
     Ok(sent)
 }
 
-/// The client's end. Calls block.
+/// The client's end of a connection. Calls block.
 #[derive(Debug)]
 pub struct LocalClient(BlockingStream);
 
 impl LocalClient {
-    /// Connects to the datanode `uuid`; fails where there is none of that id on this machine.
+    /// Connects to the datanode `uuid`. Fails if it does not run on this host.
     pub fn connect(uuid: &str) -> io::Result<Self> {
         let stream = BlockingStream::connect_addr(&address(uuid)?)?;
         check_peer(rustix::net::sockopt::socket_peercred(&stream)?.uid.as_raw())?;
         Ok(Self(stream))
     }
 
-    /// Asks, and waits for the answer and the descriptor that comes with it. After an error the connection is of
-    /// no use any more.
+    /// Sends a request and returns the reply and its descriptor. After an error the connection is unusable.
     pub fn call(
         &mut self,
         request: &LocalRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<(LocalReply, Option<OwnedFd>)> {
-        self.0.set_read_timeout(Some(patience))?;
-        self.0.set_write_timeout(Some(patience))?;
+        self.0.set_read_timeout(Some(timeout))?;
+        self.0.set_write_timeout(Some(timeout))?;
         self.0.write_all(&framed(request)?)?;
         let mut prefix = [0; 4];
         let (read, file) = self.receive(&mut prefix)?;
@@ -160,7 +159,7 @@ impl LocalClient {
         Ok((reply, file))
     }
 
-    /// Reads the first bytes of an answer, with which its descriptor comes.
+    /// Reads the first bytes of a reply, which carry the descriptor.
     fn receive(&self, bytes: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -188,48 +187,48 @@ impl LocalClient {
 mod tests {
     use std::fs::File;
 
-    use ozone_proto::local::{Lend, local_request::Body};
+    use ozone_proto::local::{Share, local_request::Body};
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     fn request(local: i64) -> LocalRequest {
         LocalRequest {
             container: 1,
             local,
             token: "t".repeat(500),
-            body: Some(Body::Lend(Lend::default())),
+            body: Some(Body::Share(Share::default())),
         }
     }
 
     #[tokio::test]
-    async fn a_file_is_handed_over_with_the_answer() {
+    async fn a_reply_carries_a_file_descriptor() {
         let name = uuid();
         let listener = LocalListener::bind(&name).unwrap();
-        let (dir, asked) = (tempfile::tempdir().unwrap(), request(7));
+        let (dir, expected) = (tempfile::tempdir().unwrap(), request(7));
         let path = dir.path().join("file");
         std::fs::write(&path, "content").unwrap();
-        let sent = asked.clone();
+        let sent = expected.clone();
         let client = tokio::task::spawn_blocking(move || {
             let mut client = LocalClient::connect(&name).unwrap();
-            let first = client.call(&sent, PATIENCE).unwrap();
-            let second = client.call(&sent, PATIENCE).unwrap();
+            let first = client.call(&sent, TIMEOUT).unwrap();
+            let second = client.call(&sent, TIMEOUT).unwrap();
             (first, second)
         });
         let mut stream = listener.accept().await.unwrap();
         stream.check_peer().unwrap();
-        assert_eq!(stream.receive().await.unwrap(), Some(asked));
+        assert_eq!(stream.receive().await.unwrap(), Some(expected));
         let file = File::open(&path).unwrap();
         let yes = LocalReply {
-            done: true,
+            success: true,
             ..LocalReply::default()
         };
-        stream.answer(&yes, Some(file.as_fd())).await.unwrap();
+        stream.reply(&yes, Some(file.as_fd())).await.unwrap();
         stream.receive().await.unwrap();
-        stream.answer(&LocalReply::default(), None).await.unwrap();
+        stream.reply(&LocalReply::default(), None).await.unwrap();
         let (first, second) = client.await.unwrap();
-        assert!(first.0.done && !second.0.done && second.1.is_none());
+        assert!(first.0.success && !second.0.success && second.1.is_none());
         let mut text = String::new();
         File::from(first.1.unwrap())
             .read_to_string(&mut text)
@@ -239,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn where_there_is_no_datanode_nobody_answers() {
+    fn connect_fails_without_a_local_datanode() {
         assert!(LocalClient::connect(&uuid()).is_err());
     }
 

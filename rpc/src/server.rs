@@ -21,27 +21,27 @@ use tonic::transport::Server;
 
 pub use crate::stream::PeerInfo;
 
-use crate::stream::{Accepted, FIRST_BYTES, Prefixed};
-use crate::trust::turn_away;
+use crate::stream::{Accepted, PEEK_BYTES, Prefixed};
+use crate::trust::reject_plaintext;
 use crate::{CONNECTION_WINDOW, MAX_FRAME, STREAM_WINDOW};
 
-/// How long a client may take to prove who it is.
-const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// Pause after a failed accept, such as one for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How often a silent connection is asked whether it still lives, and how long it has to answer.
+/// Timeout of the TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay after a failed accept, for example when file descriptors have run out.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// Interval and timeout of HTTP/2 keepalive pings.
 const KEEPALIVE: Duration = Duration::from_secs(20);
-/// The first byte of TLS: a record of a handshake.
+/// The first byte of a TLS connection: the handshake record type.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Calls under way on one connection: a mount has many.
+/// Concurrency limit per connection. A mount has many calls in flight.
 const MAX_STREAMS: u32 = 4096;
 
-/// How a listener shows who it is, and asks who calls.
+/// How a listener authenticates itself and its clients.
 #[derive(Clone)]
 pub enum ListenerIdentity {
-    /// It does not: allowed on loopback alone.
+    /// No authentication or encryption. Allowed only on loopback.
     Plaintext,
-    /// With certificates, on both sides if so configured.
+    /// TLS, or mutual TLS if the configuration requires it.
     Tls(Arc<rustls::ServerConfig>),
 }
 
@@ -54,24 +54,22 @@ impl fmt::Debug for ListenerIdentity {
     }
 }
 
-/// Why there is no listener.
+/// A failure to create a listener.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// It would serve a network without security.
+    /// The address is not loopback, and security is off.
     #[error(transparent)]
     Unsafe(#[from] UnsafeListener),
-    /// The address is taken or not ours.
+    /// The address is in use or not local.
     #[error("cannot listen on {address}: {source}")]
     Bind {
-        /// The address.
         address: SocketAddr,
-        /// Why.
         source: io::Error,
     },
 }
 
 impl ListenError {
-    /// It, and what to do about it where `key` sets the address.
+    /// Returns the message with a remedy. `key` is the configuration key of the address.
     pub fn hint(&self, key: &str) -> String {
         match self {
             Self::Unsafe(_) => format!("{key}: {self}"),
@@ -80,7 +78,7 @@ impl ListenError {
     }
 }
 
-/// A bound address that does not answer yet.
+/// A bound socket that is not serving yet.
 pub struct Listener {
     socket: Box<dyn NetListener>,
     address: SocketAddr,
@@ -111,20 +109,20 @@ impl Listener {
         })
     }
 
-    /// Where it listens, with the port that was picked.
+    /// Returns the bound address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Starts to answer.
+    /// Starts serving `routes` in the background.
     pub fn serve(self, routes: Routes) -> ServerHandle {
         let address = self.address;
-        let (stop, cut) = (CancellationToken::new(), CancellationToken::new());
+        let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
         let (sender, incoming) = mpsc::channel(64);
         let acceptor = Acceptor {
             identity: self.identity,
             sender,
-            cut: cut.clone(),
+            abort: abort.clone(),
         };
         let accepting = acceptor.run(self.socket, stop.clone());
         let server = Server::builder()
@@ -147,36 +145,35 @@ impl Listener {
         ServerHandle {
             address,
             stop,
-            cut,
+            abort,
             task: Some(task),
         }
     }
 }
 
-/// A listener that answers. Dropping it cuts its connections.
+/// A running server. Dropping the handle aborts its connections.
 #[derive(Debug)]
 pub struct ServerHandle {
     address: SocketAddr,
     stop: CancellationToken,
-    cut: CancellationToken,
+    abort: CancellationToken,
     task: Option<JoinHandle<()>>,
 }
 
 impl ServerHandle {
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Takes no more calls, waits up to `grace` for those under way, then cuts the connections.
+    /// Stops accepting calls, waits up to `grace` for in-flight ones, then aborts the connections.
     pub async fn shutdown(mut self, grace: Duration) {
         self.stop.cancel();
         let Some(mut task) = self.task.take() else {
             return;
         };
         if tokio::time::timeout(grace, &mut task).await.is_err() {
-            self.cut.cancel();
-            // A task that panicked has logged it, and is over.
+            self.abort.cancel();
+            // A panic in the task has already been logged.
             let _ = task.await;
         }
     }
@@ -185,7 +182,7 @@ impl ServerHandle {
 impl Drop for ServerHandle {
     fn drop(&mut self) {
         self.stop.cancel();
-        self.cut.cancel();
+        self.abort.cancel();
     }
 }
 
@@ -193,7 +190,7 @@ impl Drop for ServerHandle {
 struct Acceptor {
     identity: ListenerIdentity,
     sender: mpsc::Sender<io::Result<Accepted>>,
-    cut: CancellationToken,
+    abort: CancellationToken,
 }
 
 impl Acceptor {
@@ -207,14 +204,14 @@ impl Acceptor {
                 Ok((stream, address)) => self.admit(stream, address).await,
                 Err(error) => {
                     tracing::warn!(%error, "accept failed");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
     }
 
     async fn admit(&self, stream: BoxStream, address: SocketAddr) {
-        let (sender, cut) = (self.sender.clone(), self.cut.clone());
+        let (sender, abort) = (self.sender.clone(), self.abort.clone());
         match &self.identity {
             ListenerIdentity::Plaintext => {
                 let peer = PeerInfo {
@@ -222,17 +219,17 @@ impl Acceptor {
                     certificates: None,
                 };
                 // The receiver is gone only when the server has stopped.
-                let _ = sender.send(Ok(Accepted::new(stream, peer, cut))).await;
+                let _ = sender.send(Ok(Accepted::new(stream, peer, abort))).await;
             }
             ListenerIdentity::Tls(config) => {
                 let config = config.clone();
                 tokio::spawn(async move {
-                    match shake_hands(config, stream, address).await {
+                    match handshake(config, stream, address).await {
                         Ok((stream, peer)) => {
-                            let _ = sender.send(Ok(Accepted::new(stream, peer, cut))).await;
+                            let _ = sender.send(Ok(Accepted::new(stream, peer, abort))).await;
                         }
                         Err(error) => {
-                            tracing::warn!(peer = %address, %error, "refused: no TLS handshake");
+                            tracing::warn!(peer = %address, %error, "connection refused: TLS handshake failed");
                         }
                     }
                 });
@@ -241,27 +238,27 @@ impl Acceptor {
     }
 }
 
-/// Accepts TLS; whoever speaks something else is told.
+/// Performs the TLS handshake. A plaintext client receives an explanatory error.
 async fn accept(
     config: Arc<rustls::ServerConfig>,
     mut stream: BoxStream,
 ) -> io::Result<TlsStream<Prefixed>> {
-    let mut first = BytesMut::with_capacity(FIRST_BYTES);
+    let mut first = BytesMut::with_capacity(PEEK_BYTES);
     stream.read_buf(&mut first).await?;
     if first.first().is_some_and(|kind| *kind != TLS_HANDSHAKE) {
-        turn_away(stream).await?;
+        reject_plaintext(stream).await?;
         return Err(io::Error::other("the caller does not speak TLS"));
     }
     let stream = Prefixed::new(first.freeze(), stream);
     TlsAcceptor::from(config).accept(stream).await
 }
 
-async fn shake_hands(
+async fn handshake(
     config: Arc<rustls::ServerConfig>,
     stream: BoxStream,
     address: SocketAddr,
 ) -> io::Result<(BoxStream, PeerInfo)> {
-    let stream = tokio::time::timeout(HANDSHAKE_LIMIT, accept(config, stream)).await??;
+    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, accept(config, stream)).await??;
     let certificates = stream.get_ref().1.peer_certificates();
     let certificates = certificates.map(|certificates| Arc::new(certificates.to_vec()));
     let peer = PeerInfo {

@@ -1,5 +1,4 @@
-//! Connections: accepted ones of any network, with or without TLS, that can be cut from this end; and
-//! those of which something was read already.
+//! Stream wrappers: an accepted connection that the server can abort, and a connection with bytes already read.
 
 use std::future::Future;
 use std::io;
@@ -15,12 +14,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
-/// Who is at the other end of a connection: an extension of every request.
+/// The peer of a connection, available as an extension of every request.
 #[derive(Debug, Clone)]
 pub struct PeerInfo {
-    /// The other end's address.
     pub address: SocketAddr,
-    /// The certificates it proved itself with, its own first; none without TLS.
+    /// The peer's certificate chain, leaf first; `None` without TLS client authentication.
     pub certificates: Option<Arc<Vec<CertificateDer<'static>>>>,
 }
 
@@ -28,15 +26,15 @@ pub struct PeerInfo {
 pub(crate) struct Accepted {
     stream: BoxStream,
     peer: PeerInfo,
-    cut: Pin<Box<WaitForCancellationFutureOwned>>,
+    abort: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
 impl Accepted {
-    pub(crate) fn new(stream: BoxStream, peer: PeerInfo, cut: CancellationToken) -> Self {
+    pub(crate) fn new(stream: BoxStream, peer: PeerInfo, abort: CancellationToken) -> Self {
         Self {
             stream,
             peer,
-            cut: Box::pin(cut.cancelled_owned()),
+            abort: Box::pin(abort.cancelled_owned()),
         }
     }
 }
@@ -55,7 +53,7 @@ impl AsyncRead for Accepted {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.cut.as_mut().poll(cx).is_ready() {
+        if self.abort.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
@@ -92,10 +90,10 @@ impl AsyncWrite for Accepted {
     }
 }
 
-/// Of what the other end says first, at most this much is looked at before a connection is used.
-pub(crate) const FIRST_BYTES: usize = 1024;
+/// Maximum number of bytes to peek at before a connection is used.
+pub(crate) const PEEK_BYTES: usize = 1024;
 
-/// A connection of which the first bytes were read already: they are given again.
+/// A connection that first replays the bytes already read from it.
 pub(crate) struct Prefixed {
     first: Bytes,
     stream: BoxStream,

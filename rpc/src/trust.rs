@@ -1,5 +1,4 @@
-//! When two ends do not trust each other: said at once and in words, instead of as a connection that
-//! breaks again and again.
+//! Reports TLS failures at once and with their cause, instead of as repeated connection errors.
 
 use std::error::Error;
 use std::io;
@@ -8,24 +7,23 @@ use rustls::CertificateError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Status;
 
-/// What a TLS listener tells a caller that speaks plaintext HTTP/2.
-const SPEAK_TLS: &str =
-    "this server speaks TLS alone: set ozone.security.enabled=true on this side as well";
-/// HTTP/2's code for that.
+/// The message that a TLS listener sends to a plaintext HTTP/2 client.
+const TLS_REQUIRED: &str =
+    "this server speaks TLS only: set ozone.security.enabled=true on this side as well";
+/// The HTTP/2 error code sent with that message.
 const INADEQUATE_SECURITY: u32 = 0xc;
 
-/// A server that was reached, and with which no trust came about.
+/// The server was reachable, but the TLS handshake failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no trust between this side and {address}: {reason}")]
+#[error("cannot establish TLS with {address}: {reason}")]
 pub struct TrustError {
-    /// The server.
     pub address: String,
-    /// What is wrong, and with which side.
+    /// The cause, including which side rejected the other.
     pub reason: String,
 }
 
 impl TrustError {
-    /// What a failed handshake with `address` means; an I/O error that is none stays as it is.
+    /// Wraps a TLS error from the handshake with `address`. Returns other I/O errors unchanged.
     pub(crate) fn of_handshake(address: &str, error: io::Error) -> io::Error {
         let tls = error
             .get_ref()
@@ -34,10 +32,10 @@ impl TrustError {
             return error;
         };
         let what = match tls {
-            // A root of the same name with another key is another root.
+            // A bad signature means a different root certificate with the same name.
             rustls::Error::InvalidCertificate(
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
-            ) => "its certificate does not lead to the root certificate that this side trusts",
+            ) => "its certificate does not chain to the root certificate that this side trusts",
             rustls::Error::InvalidCertificate(_) => "its certificate is not accepted",
             rustls::Error::AlertReceived(_) => "it does not accept this side's certificate",
             rustls::Error::InvalidMessage(_) => {
@@ -50,7 +48,7 @@ impl TrustError {
         io::Error::new(error.kind(), Self { address, reason })
     }
 
-    /// The one behind a failed call, if there is one.
+    /// Finds a trust error in the source chain of `status`.
     pub fn of_status(status: &Status) -> Option<&Self> {
         let mut cause = status.source();
         while let Some(error) = cause {
@@ -67,18 +65,18 @@ impl TrustError {
     }
 }
 
-/// Whether the other end refused to talk to this one, so that asking it again is of no use.
+/// Returns whether the call failed because of a TLS mismatch, which a retry cannot fix.
 pub(crate) fn is_refused(status: &Status) -> bool {
-    TrustError::of_status(status).is_some() || is_turned_away(status)
+    TrustError::of_status(status).is_some() || is_plaintext_rejected(status)
 }
 
-/// Whether a TLS listener has told this side to speak TLS.
-fn is_turned_away(status: &Status) -> bool {
-    deepest(status).is_some_and(|cause| cause.contains(SPEAK_TLS))
+/// Returns whether a TLS listener rejected this plaintext connection.
+fn is_plaintext_rejected(status: &Status) -> bool {
+    root_cause(status).is_some_and(|cause| cause.contains(TLS_REQUIRED))
 }
 
-/// What is behind all causes of a failed call.
-fn deepest(status: &Status) -> Option<String> {
+/// Returns the message of the root cause of `status`.
+fn root_cause(status: &Status) -> Option<String> {
     let mut last = None;
     let mut cause = status.source();
     while let Some(error) = cause {
@@ -88,13 +86,13 @@ fn deepest(status: &Status) -> Option<String> {
     last.map(ToString::to_string)
 }
 
-/// A failed call in words: what its status hides in its causes as well.
+/// Formats a failed call, including its root cause.
 pub fn describe(status: &Status) -> String {
     if let Some(trust) = TrustError::of_status(status) {
         return trust.to_string();
     }
-    match deepest(status) {
-        Some(_) if is_turned_away(status) => SPEAK_TLS.to_owned(),
+    match root_cause(status) {
+        Some(_) if is_plaintext_rejected(status) => TLS_REQUIRED.to_owned(),
         Some(cause) if !status.message().contains(&cause) => {
             format!("{}: {cause}", status.message())
         }
@@ -102,10 +100,10 @@ pub fn describe(status: &Status) -> String {
     }
 }
 
-/// Tells a caller that began with something else than TLS what is wrong, in HTTP/2, and waits until
-/// it has gone, so that the words are not lost with the connection.
-pub(crate) async fn turn_away(mut stream: ozone_common::net::BoxStream) -> io::Result<()> {
-    let text = SPEAK_TLS.as_bytes();
+/// Sends a plaintext client an HTTP/2 GOAWAY that explains the problem. Then waits for the client to disconnect, so
+/// that a connection reset does not discard the message.
+pub(crate) async fn reject_plaintext(mut stream: ozone_common::net::BoxStream) -> io::Result<()> {
+    let text = TLS_REQUIRED.as_bytes();
     let mut frames = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
     let length = u32::try_from(8 + text.len()).unwrap_or(8).to_be_bytes();
     frames.extend_from_slice(&length[1..]);

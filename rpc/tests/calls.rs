@@ -26,10 +26,10 @@ use tonic_prost::ProstCodec;
 type Codec = ProstCodec<Vec<u8>, Vec<u8>>;
 type BoxFuture<T> = std::pin::Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Gives back what it gets, once it may; an empty message asks who the caller is.
+/// Echoes each message. For an empty message, returns a description of the peer.
 #[derive(Clone)]
 struct Echo {
-    /// Holds back answers until there are permits.
+    /// Each reply waits for one permit.
     permits: Arc<Semaphore>,
     /// Counts calls that have arrived.
     arrived: Arc<Semaphore>,
@@ -105,20 +105,20 @@ async fn call(channels: &Channels, address: &str, message: Vec<u8>) -> Result<Ve
         .await
         .map_err(|error| Status::from_error(Box::new(error)))?;
     let path = PathAndQuery::from_static("/test.Echo/Echo");
-    let answer = client
+    let reply = client
         .unary(Request::new(message), path, Codec::default())
         .await?;
-    Ok(answer.into_inner())
+    Ok(reply.into_inner())
 }
 
 #[tokio::test]
-async fn large_messages_cross_whole() {
+async fn large_messages_arrive_intact() {
     let running = serve("127.0.0.1:0", ListenerIdentity::Plaintext, 10).await;
     let channels = plain_channels();
     let message: Vec<u8> = (0..20 << 20).map(|i: u32| (i % 251) as u8).collect();
     let address = running.server.address().to_string();
-    let answer = call(&channels, &address, message.clone()).await.unwrap();
-    assert!(answer == message);
+    let reply = call(&channels, &address, message.clone()).await.unwrap();
+    assert!(reply == message);
     let peer = call(&channels, &address, vec![]).await.unwrap();
     assert_eq!(peer, b"127.0.0.1 false");
 }
@@ -132,7 +132,7 @@ async fn without_tls_only_loopback_is_served() {
 }
 
 #[tokio::test]
-async fn shutdown_lets_calls_under_way_finish() {
+async fn shutdown_lets_in_flight_calls_finish() {
     let running = serve("127.0.0.1:0", ListenerIdentity::Plaintext, 0).await;
     let address = running.server.address().to_string();
     let called = address.clone();
@@ -147,7 +147,7 @@ async fn shutdown_lets_calls_under_way_finish() {
 }
 
 #[tokio::test]
-async fn shutdown_does_not_wait_for_ever() {
+async fn shutdown_aborts_calls_after_the_grace_period() {
     let running = serve("127.0.0.1:0", ListenerIdentity::Plaintext, 0).await;
     let address = running.server.address().to_string();
     let stuck = tokio::spawn(async move { call(&plain_channels(), &address, b"x".into()).await });
@@ -157,7 +157,7 @@ async fn shutdown_does_not_wait_for_ever() {
 }
 
 #[tokio::test]
-async fn a_channel_finds_a_server_that_came_back() {
+async fn a_channel_reconnects_after_a_server_restart() {
     let running = serve("127.0.0.1:0", ListenerIdentity::Plaintext, 10).await;
     let address = running.server.address().to_string();
     let channels = plain_channels();
@@ -166,14 +166,14 @@ async fn a_channel_finds_a_server_that_came_back() {
     assert!(call(&channels, &address, b"x".into()).await.is_err());
     let again = serve(&address, ListenerIdentity::Plaintext, 10).await;
     // The channel may first have to notice that its connection is gone.
-    let mut answer = call(&channels, &address, b"x".into()).await;
+    let mut reply = call(&channels, &address, b"x".into()).await;
     for _ in 0..3 {
-        if answer.is_ok() {
+        if reply.is_ok() {
             break;
         }
-        answer = call(&channels, &address, b"x".into()).await;
+        reply = call(&channels, &address, b"x".into()).await;
     }
-    assert_eq!(answer.unwrap(), b"x");
+    assert_eq!(reply.unwrap(), b"x");
     drop(again);
 }
 
@@ -186,20 +186,22 @@ fn addresses_without_a_port_are_refused() {
     }
 }
 
-/// A listener's and a client's side of TLS with one self-signed certificate.
+/// Returns server and client TLS identities that share one self-signed certificate.
 fn tls() -> (ListenerIdentity, ClientIdentity) {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()));
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(
+        generated.signing_key.serialize_der(),
+    ));
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut server = rustls::ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key)
+        .with_single_cert(vec![generated.cert.der().clone()], key)
         .unwrap();
     server.alpn_protocols = vec![b"h2".to_vec()];
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(made.cert.der().clone()).unwrap();
+    roots.add(generated.cert.der().clone()).unwrap();
     let mut client = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -213,52 +215,54 @@ fn tls() -> (ListenerIdentity, ClientIdentity) {
 }
 
 #[tokio::test]
-async fn a_tls_listener_answers_tls_clients_alone() {
+async fn tls_calls_succeed_only_with_a_matching_host_name() {
     let (server, client) = tls();
     let running = serve("127.0.0.1:0", server, 10).await;
     let address = format!("localhost:{}", running.server.address().port());
     let channels = Channels::new(TcpNet::shared(), client);
-    let answer = call(&channels, &address, b"secret".into()).await.unwrap();
-    assert_eq!(answer, b"secret");
+    let reply = call(&channels, &address, b"secret".into()).await.unwrap();
+    assert_eq!(reply, b"secret");
     let other_name = running.server.address().to_string();
     let refused = call(&channels, &other_name, b"x".into()).await.unwrap_err();
-    assert_unwelcome(&refused, "its certificate is not accepted");
+    assert_untrusted(&refused, "its certificate is not accepted");
 }
 
-/// The status says what is wrong, and that asking again is of no use.
-fn assert_unwelcome(status: &Status, reason: &str) {
-    assert_eq!(status.verdict(), Verdict::Unwelcome, "{status:?}");
+/// Asserts that `status` names `reason` and is not retried on the same server.
+fn assert_untrusted(status: &Status, reason: &str) {
+    assert_eq!(status.verdict(), Verdict::Untrusted, "{status:?}");
     let text = describe(status);
     assert!(text.contains(reason), "{text}");
 }
 
 #[tokio::test]
-async fn two_ends_that_do_not_trust_each_other_are_told_so() {
+async fn tls_mismatches_report_their_cause() {
     let (server, client) = tls();
     let (other_server, _) = tls();
     let running = serve("127.0.0.1:0", server, 10).await;
     let at = |running: &Running| format!("localhost:{}", running.server.address().port());
     let plain = call(&plain_channels(), &at(&running), b"x".into()).await;
-    assert_unwelcome(&plain.unwrap_err(), "ozone.security.enabled=true");
+    assert_untrusted(&plain.unwrap_err(), "ozone.security.enabled=true");
     let other = serve("127.0.0.1:0", other_server, 10).await;
     let channels = Channels::new(TcpNet::shared(), client);
     let stranger = call(&channels, &at(&other), b"x".into()).await;
-    assert_unwelcome(
+    assert_untrusted(
         &stranger.unwrap_err(),
         "root certificate that this side trusts",
     );
     let unprotected = serve("127.0.0.1:0", ListenerIdentity::Plaintext, 10).await;
     let plain = call(&channels, &at(&unprotected), b"x".into()).await;
-    assert_unwelcome(&plain.unwrap_err(), "it does not speak TLS");
+    assert_untrusted(&plain.unwrap_err(), "it does not speak TLS");
 }
 
 #[tokio::test]
-async fn a_client_whose_certificate_is_not_wanted_learns_it() {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()));
+async fn a_rejected_client_certificate_is_reported() {
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(
+        generated.signing_key.serialize_der(),
+    ));
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(made.cert.der().clone()).unwrap();
+    roots.add(generated.cert.der().clone()).unwrap();
     let roots = Arc::new(roots);
     let verifier = rustls::server::WebPkiClientVerifier::builder_with_provider(
         roots.clone(),
@@ -268,25 +272,25 @@ async fn a_client_whose_certificate_is_not_wanted_learns_it() {
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_client_cert_verifier(verifier.build().unwrap())
-        .with_single_cert(vec![made.cert.der().clone()], key)
+        .with_single_cert(vec![generated.cert.der().clone()], key)
         .unwrap();
     server.alpn_protocols = vec![b"h2".to_vec()];
-    let mut nameless = rustls::ClientConfig::builder_with_provider(provider)
+    let mut anonymous = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
-    nameless.alpn_protocols = vec![b"h2".to_vec()];
+    anonymous.alpn_protocols = vec![b"h2".to_vec()];
     let running = serve("127.0.0.1:0", ListenerIdentity::Tls(Arc::new(server)), 10).await;
     let address = format!("localhost:{}", running.server.address().port());
-    let nameless = ClientIdentity::Tls(Arc::new(nameless));
+    let anonymous = ClientIdentity::Tls(Arc::new(anonymous));
     let refused = call(
-        &Channels::new(TcpNet::shared(), nameless),
+        &Channels::new(TcpNet::shared(), anonymous),
         &address,
         b"x".into(),
     )
     .await;
-    assert_unwelcome(
+    assert_untrusted(
         &refused.unwrap_err(),
         "does not accept this side's certificate",
     );

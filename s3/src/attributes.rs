@@ -1,22 +1,22 @@
-//! What S3 keeps beside a key's bytes: metadata of the user's and of HTTP's own, and tags.
+//! Object attributes: user metadata, stored HTTP headers and tags.
 //!
-//! All of it is one list of names and values with the key, as Ozone keeps it. HTTP's own headers have capitals in it,
-//! which names of users never have.
+//! As in Ozone, user metadata and HTTP headers share one list of name-value pairs. They cannot collide: the header
+//! names contain capitals, and user metadata names are lower case.
 
 use s3s::dto::*;
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
-use crate::error::{is_xml, refuse};
+use crate::error::{error_with_message, is_xml_char};
 
-/// Bytes of the user's metadata at most.
+/// Maximum total size of user metadata, in bytes.
 const MAX_METADATA: usize = 2048;
-/// Tags of one key at most, and the longest name and value of one, in characters.
+/// Limits on the number of tags per object, and on tag key and value length in characters.
 const MAX_TAGS: usize = 10;
 const MAX_TAG_KEY: usize = 128;
 const MAX_TAG_VALUE: usize = 256;
-/// The name under which the digest is kept.
+/// The metadata name that stores the ETag.
 pub(crate) const ETAG: &str = "ETag";
-/// What a user may not name: Ozone means its own by it.
+/// A metadata name reserved by Ozone. It is dropped from user metadata.
 const RESERVED: &str = "gdprenabled";
 
 const TYPE: &str = "Content-Type";
@@ -26,7 +26,6 @@ const ENCODING: &str = "Content-Encoding";
 const LANGUAGE: &str = "Content-Language";
 const EXPIRES: &str = "Expires";
 
-/// Names and values.
 pub(crate) type Pairs = Vec<(String, String)>;
 
 /// The headers that a request stores with a key.
@@ -38,11 +37,11 @@ pub(crate) struct Headers {
     pub(crate) content_encoding: Option<String>,
     pub(crate) content_language: Option<String>,
     pub(crate) expires: Option<Timestamp>,
-    /// The user's own.
+    /// User metadata (`x-amz-meta-*`).
     pub(crate) metadata: Option<Metadata>,
 }
 
-/// Takes the headers out of an input that has them.
+/// Moves the [`Headers`] out of an operation's input.
 macro_rules! headers {
     ($input:expr) => {
         $crate::attributes::Headers {
@@ -59,7 +58,7 @@ macro_rules! headers {
 pub(crate) use headers;
 
 impl Headers {
-    /// As they are kept.
+    /// Converts the headers to their stored form. Fails if the user metadata is too large.
     pub(crate) fn into_pairs(self) -> S3Result<Pairs> {
         let mut pairs = user_pairs(self.metadata.unwrap_or_default())?;
         let expires = self.expires.as_ref().map(http_date).transpose()?;
@@ -93,28 +92,28 @@ fn user_pairs(metadata: Metadata) -> S3Result<Pairs> {
         let message = format!(
             "Your metadata headers exceed the maximum allowed metadata size: {bytes} of {MAX_METADATA} bytes"
         );
-        return Err(refuse(S3ErrorCode::MetadataTooLarge, message));
+        return Err(error_with_message(S3ErrorCode::MetadataTooLarge, message));
     }
     Ok(pairs)
 }
 
-/// How the content is encoded, without how it was sent.
+/// Removes `aws-chunked` from a `Content-Encoding`: it describes the transfer, not the content.
 fn stored_encoding(header: &str) -> Option<String> {
     let codings = header.split(',').map(str::trim);
-    let kept: Vec<_> = codings
+    let stored: Vec<_> = codings
         .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case("aws-chunked"))
         .collect();
-    (!kept.is_empty()).then(|| kept.join(","))
+    (!stored.is_empty()).then(|| stored.join(","))
 }
 
 pub(crate) fn http_date(time: &Timestamp) -> S3Result<String> {
     let mut text = Vec::new();
     let written = time.format(TimestampFormat::HttpDate, &mut text);
-    written.map_err(|error| s3_error!(error, InvalidArgument, "that is no date"))?;
+    written.map_err(|error| s3_error!(error, InvalidArgument, "invalid date"))?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-/// What was kept with a key, as headers.
+/// Converts stored metadata back to headers.
 pub(crate) fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Headers {
     let mut headers = Headers::default();
     let mut metadata = Metadata::default();
@@ -134,21 +133,24 @@ pub(crate) fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> H
     headers
 }
 
-/// Tags as a header has them: `a=1&b=2`, escaped.
-pub(crate) fn tags_of_header(header: Option<&str>) -> S3Result<Pairs> {
+/// Parses and validates a URL-encoded `x-amz-tagging` header: `a=1&b=2`.
+pub(crate) fn tags_from_header(header: Option<&str>) -> S3Result<Pairs> {
     let pairs = header
         .unwrap_or_default()
         .split('&')
         .filter(|pair| !pair.is_empty());
     let pairs = pairs.map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        (crate::front::unescape(name), crate::front::unescape(value))
+        (
+            crate::preflight::unescape(name),
+            crate::preflight::unescape(value),
+        )
     });
     check_tags(pairs.collect())
 }
 
-/// Tags as a document has them.
-pub(crate) fn tags_of_set(tags: &[Tag]) -> S3Result<Pairs> {
+/// Converts and validates the tags of an XML `TagSet`.
+pub(crate) fn tags_from_set(tags: &[Tag]) -> S3Result<Pairs> {
     let pair = |tag: &Tag| {
         (
             tag.key.clone().unwrap_or_default(),
@@ -161,27 +163,27 @@ pub(crate) fn tags_of_set(tags: &[Tag]) -> S3Result<Pairs> {
 fn check_tags(tags: Pairs) -> S3Result<Pairs> {
     if tags.len() > MAX_TAGS {
         let message = format!("Object tags cannot be greater than {MAX_TAGS}");
-        return Err(refuse(S3ErrorCode::InvalidTag, message));
+        return Err(error_with_message(S3ErrorCode::InvalidTag, message));
     }
     for (n, (name, value)) in tags.iter().enumerate() {
         let name_fits = !name.is_empty() && name.chars().count() <= MAX_TAG_KEY;
         if !name_fits || name.starts_with("aws:") {
             let message = format!("The TagKey you have provided is invalid: {name:?}");
-            return Err(refuse(S3ErrorCode::InvalidTag, message));
+            return Err(error_with_message(S3ErrorCode::InvalidTag, message));
         }
         if value.chars().count() > MAX_TAG_VALUE {
             let message =
                 format!("The TagValue of {name:?} is longer than {MAX_TAG_VALUE} characters");
-            return Err(refuse(S3ErrorCode::InvalidTag, message));
+            return Err(error_with_message(S3ErrorCode::InvalidTag, message));
         }
-        let odd = |c: char| c.is_control() || !is_xml(c);
-        if name.chars().chain(value.chars()).any(odd) {
-            let message = format!("A tag has a character that no tag can have: {name:?}={value:?}");
-            return Err(refuse(S3ErrorCode::InvalidTag, message));
+        let invalid = |c: char| c.is_control() || !is_xml_char(c);
+        if name.chars().chain(value.chars()).any(invalid) {
+            let message = format!("A tag contains an invalid character: {name:?}={value:?}");
+            return Err(error_with_message(S3ErrorCode::InvalidTag, message));
         }
         if tags[..n].iter().any(|(other, _)| other == name) {
             let message = format!("Cannot provide multiple Tags with the same key: {name:?}");
-            return Err(refuse(S3ErrorCode::InvalidTag, message));
+            return Err(error_with_message(S3ErrorCode::InvalidTag, message));
         }
     }
     Ok(tags)
@@ -193,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_comes_back_as_it_was_sent() {
+    fn headers_round_trip_through_their_stored_form() {
         let metadata = [
             ("Colour".to_owned(), "grün".to_owned()),
             ("gdprEnabled".into(), "true".into()),
@@ -227,7 +229,7 @@ mod tests {
             large.into_pairs().unwrap_err().code(),
             &S3ErrorCode::MetadataTooLarge
         );
-        assert_eq!(tags_of_header(Some("a=1&b=%20x&c")).unwrap()[1].1, " x");
+        assert_eq!(tags_from_header(Some("a=1&b=%20x&c")).unwrap()[1].1, " x");
         let many: Vec<_> = (0..11).map(|n| format!("k{n}=v")).collect();
         for bad in [
             "=1".to_owned(),
@@ -239,7 +241,7 @@ mod tests {
             "a=%01".into(),
             "a%0A=1".into(),
         ] {
-            let error = tags_of_header(Some(&bad)).unwrap_err();
+            let error = tags_from_header(Some(&bad)).unwrap_err();
             assert_eq!(error.code(), &S3ErrorCode::InvalidTag, "{bad}");
         }
     }

@@ -1,7 +1,7 @@
-//! Who signs: the one place where the gateway gets secrets from, and the only way from a request to the cluster.
+//! Authentication: looks up secrets, and gives handlers a client that acts as the signing user.
 //!
-//! An access id is a user's name. Its secret is looked up at the OM and believed for [`FRESH`], so that a secret that
-//! was revoked serves no longer than that. What cannot be looked up is refused.
+//! An access id is a user name. Its secret comes from the OM and is cached for [`SECRET_TTL`], which bounds how long a
+//! revoked secret still works. If the lookup fails, the request is rejected.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,42 +13,39 @@ use parking_lot::Mutex;
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::{S3Request, S3Result, s3_error};
 
-use crate::error::answer;
+use crate::error::to_s3_error;
 
-/// How long a secret is believed.
-const FRESH: Duration = Duration::from_secs(2);
-/// Users that are remembered at a time.
-const REMEMBERED: usize = 10_000;
+const SECRET_TTL: Duration = Duration::from_secs(2);
+const MAX_CACHED_USERS: usize = 10_000;
 
-/// The users of the gateway. Cheap to clone.
+/// A cache of secrets and per-user clients. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Users {
-    /// The gateway's own client.
-    own: Client,
-    known: Arc<Mutex<HashMap<String, User>>>,
+    gateway_client: Client,
+    cached: Arc<Mutex<HashMap<String, User>>>,
 }
 
 #[derive(Clone)]
 struct User {
     secret: SecretKey,
     client: Client,
-    since: Instant,
+    fetched_at: Instant,
 }
 
 impl Users {
-    pub(crate) fn new(own: Client) -> Self {
+    pub(crate) fn new(gateway_client: Client) -> Self {
         Self {
-            own,
-            known: Arc::default(),
+            gateway_client,
+            cached: Arc::default(),
         }
     }
 
-    /// The cluster, for the gateway itself.
-    pub(crate) fn own(&self) -> &Client {
-        &self.own
+    /// Returns the client that has the gateway's own identity.
+    pub(crate) fn gateway_client(&self) -> &Client {
+        &self.gateway_client
     }
 
-    /// The cluster, for the user who has signed the request; nobody else gets there.
+    /// Returns a client that acts as the signing user. Anonymous requests fail with `AccessDenied`.
     pub(crate) async fn objects<T>(&self, request: &S3Request<T>) -> S3Result<Objects> {
         let signed = request.credentials.as_ref();
         let signed = signed.ok_or_else(|| s3_error!(AccessDenied, "Signature is required"))?;
@@ -57,37 +54,45 @@ impl Users {
     }
 
     async fn find(&self, access_id: &str) -> S3Result<User> {
-        let known = self.known.lock().get(access_id).cloned();
-        if let Some(user) = known.filter(|user| user.since.elapsed() < FRESH) {
+        let cached = self.cached.lock().get(access_id).cloned();
+        if let Some(user) = cached.filter(|user| user.fetched_at.elapsed() < SECRET_TTL) {
             return Ok(user);
         }
-        let since = Instant::now();
-        let secret = self.own.objects().lookup_s3_secret(access_id).await;
-        let Some(secret) = secret.map_err(answer)? else {
-            self.known.lock().remove(access_id);
+        let fetched_at = Instant::now();
+        let secret = self
+            .gateway_client
+            .objects()
+            .lookup_s3_secret(access_id)
+            .await;
+        let Some(secret) = secret.map_err(to_s3_error)? else {
+            self.cached.lock().remove(access_id);
             return Err(s3_error!(
                 InvalidAccessKeyId,
-                "The AWS Access Key Id you provided does not exist in our records: `ozone s3 getsecret` makes one"
+                "The AWS Access Key Id you provided does not exist in our records: create one with `ozone s3 getsecret`"
             ));
         };
         let user = User {
             secret: SecretKey::from(secret),
-            client: self.own.as_caller(caller(access_id).await?),
-            since,
+            client: self.gateway_client.as_caller(caller(access_id).await?),
+            fetched_at,
         };
-        let mut known = self.known.lock();
-        if known.len() >= REMEMBERED {
-            known.clear();
+        let mut cached = self.cached.lock();
+        if cached.len() >= MAX_CACHED_USERS {
+            cached.clear();
         }
-        known.insert(access_id.to_owned(), user.clone());
+        cached.insert(access_id.to_owned(), user.clone());
         Ok(user)
     }
 }
 
-/// The user of an access id, which may be a Kerberos principal. The system's user database blocks.
+/// Returns the user name of an access id, which may be a Kerberos principal (`user/host@REALM`).
+pub(crate) fn short_name(access_id: &str) -> &str {
+    access_id.split(['@', '/']).next().unwrap_or_default()
+}
+
+/// Resolves an access id to a user. The user database lookup blocks.
 async fn caller(access_id: &str) -> S3Result<Caller> {
-    let short = access_id.split(['@', '/']).next().unwrap_or_default();
-    let short = short.to_owned();
+    let short = short_name(access_id).to_owned();
     let named = tokio::task::spawn_blocking(move || Caller::named(&short)).await;
     named.map_err(|error| s3_error!(error, InternalError))
 }

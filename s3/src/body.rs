@@ -1,5 +1,5 @@
-//! The bytes of an upload: on their way to the datanodes, every digest that the client has sent of them is made
-//! anew. What does not agree, or does not come whole, never becomes a key.
+//! Streams an upload to the datanodes and verifies every digest that the client sent. A truncated or mismatching body
+//! is never committed.
 
 use std::time::Duration;
 
@@ -12,40 +12,39 @@ use s3s::crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Md5, Sha1, Sha256};
 use s3s::dto::{Checksum, StreamingBlob};
 use s3s::{S3Error, S3ErrorCode, S3Result, TrailingHeaders, s3_error};
 
-use crate::error::{answer, refuse};
-use crate::memory::Held;
+use crate::error::{error_with_message, to_s3_error};
+use crate::memory::UploadReservation;
 
-/// How long the client may be silent in the middle of a body.
-const SILENCE: Duration = Duration::from_secs(120);
-/// The header that announces what comes behind the body.
+/// Maximum pause in the middle of a request body.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The header that announces trailers.
 const TRAILER: &str = "x-amz-trailer";
-/// What the names of checksums begin with.
-const CHECKSUM: &str = "x-amz-checksum-";
+/// The prefix of checksum header names.
+const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 
-/// What the client has said of the bytes.
+/// The length and digests that the client declared for a body.
 #[derive(Default)]
-pub(crate) struct Promised {
-    /// How many there are.
+pub(crate) struct Declared {
+    /// In bytes.
     pub(crate) length: Option<u64>,
-    /// Their MD5, in base64.
+    /// Base64-encoded.
     pub(crate) md5: Option<String>,
     /// Checksums from headers.
     pub(crate) checksum: Checksum,
-    /// The algorithm that was named without a value, which comes behind the body.
+    /// The announced checksum trailer, or else the requested checksum algorithm.
     pub(crate) algorithm: Option<String>,
-    /// What comes behind the body.
     pub(crate) trailers: Option<TrailingHeaders>,
 }
 
-/// What the bytes were.
+/// The digests computed from a received body.
 pub(crate) struct Received {
-    /// Their MD5 in hexadecimal digits: the ETag.
+    /// The MD5 in hexadecimal.
     pub(crate) etag: String,
-    /// The checksums that were asked for.
+    /// The checksums that the client requested.
     pub(crate) checksum: Checksum,
 }
 
-/// The names of checksum headers, and where each is in a [`Checksum`].
+/// Selects the field of a [`Checksum`] that corresponds to a checksum header.
 type Field = fn(&mut Checksum) -> &mut Option<String>;
 const FIELDS: [(&str, Field); 5] = [
     ("x-amz-checksum-crc32", |c| &mut c.checksum_crc32),
@@ -55,63 +54,63 @@ const FIELDS: [(&str, Field); 5] = [
     ("x-amz-checksum-sha256", |c| &mut c.checksum_sha256),
 ];
 
-/// Checksum headers that are to come behind the body.
+/// Returns the announced trailer names, in lower case.
 pub(crate) fn announced(headers: &http::HeaderMap) -> Option<String> {
     let value = headers.get(TRAILER)?.to_str().ok()?;
     Some(value.trim().to_ascii_lowercase())
 }
 
-/// Whether there is a checksum of that name.
+/// Whether `name` is a supported checksum algorithm.
 pub(crate) fn is_algorithm(name: &str) -> bool {
     FIELDS
         .iter()
-        .any(|(header, _)| header.strip_prefix(CHECKSUM) == Some(name))
+        .any(|(header, _)| header.strip_prefix(CHECKSUM_PREFIX) == Some(name))
 }
 
-impl Promised {
-    /// The digests that are in headers.
-    pub(crate) fn of_headers(headers: &http::HeaderMap) -> Self {
+impl Declared {
+    /// Reads `Content-MD5` and the checksum headers.
+    pub(crate) fn from_headers(headers: &http::HeaderMap) -> Self {
         let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.to_owned());
-        let mut promised = Self {
+        let mut declared = Self {
             md5: text("content-md5"),
             ..Self::default()
         };
         for (name, field) in FIELDS {
-            *field(&mut promised.checksum) = text(name);
+            *field(&mut declared.checksum) = text(name);
         }
-        promised
+        declared
     }
 
-    /// Whether there are checksums.
-    pub(crate) fn sums(&mut self) -> bool {
+    /// Whether the client declared a checksum other than MD5.
+    pub(crate) fn has_checksums(&mut self) -> bool {
         let checksum = &mut self.checksum;
         FIELDS.iter().any(|(_, field)| field(checksum).is_some())
     }
 }
 
-/// Digests that are being made.
+/// Running digests of a body.
 pub(crate) struct Digests {
     md5: Md5,
-    sums: ChecksumHasher,
+    checksums: ChecksumHasher,
 }
 
 impl Digests {
-    /// Those that the promises are about, and MD5.
-    pub(crate) fn new(promised: &mut Promised) -> Self {
+    /// Starts MD5 and every checksum that the client declared.
+    pub(crate) fn new(declared: &mut Declared) -> Self {
         Self {
             md5: Md5::new(),
-            sums: hasher(promised),
+            checksums: hasher(declared),
         }
     }
 
     pub(crate) fn update(&mut self, data: &[u8]) {
         self.md5.update(data);
-        self.sums.update(data);
+        self.checksums.update(data);
     }
 
-    /// Refuses bytes that are not those that were promised.
-    pub(crate) fn verify(self, promised: &mut Promised) -> S3Result<Received> {
-        let md5 = promised.md5.take();
+    /// Finishes the digests. Fails with `BadDigest` if one differs from its declared value.
+    pub(crate) fn verify(self, declared: &mut Declared) -> S3Result<Received> {
+        let md5 = declared.md5.take();
         let md5 = md5.map(|text| parse_md5(&text)).transpose()?;
         let digest = self.md5.finalize();
         if md5.is_some_and(|md5| md5 != digest) {
@@ -120,9 +119,9 @@ impl Digests {
                 "The Content-MD5 you specified did not match what we received"
             ));
         }
-        let mut checksum = self.sums.finalize();
-        add_trailers(promised)?;
-        check(&mut promised.checksum, &mut checksum)?;
+        let mut checksum = self.checksums.finalize();
+        add_trailers(declared)?;
+        check(&mut declared.checksum, &mut checksum)?;
         Ok(Received {
             etag: hex(&digest),
             checksum,
@@ -130,59 +129,61 @@ impl Digests {
     }
 }
 
-/// Writes all of `body`, and checks it against what the client has sent about it. `held` is the memory of the upload.
+/// Writes `body` to `upload` and verifies its length and digests. `reservation` accounts for the buffered bytes, and applies
+/// backpressure when memory is exhausted.
 pub(crate) async fn receive(
     body: Option<StreamingBlob>,
-    mut promised: Promised,
-    (upload, held): (&mut Upload, &mut Held),
+    mut declared: Declared,
+    (upload, reservation): (&mut Upload, &mut UploadReservation),
 ) -> S3Result<Received> {
-    // What cannot be a digest is refused before anything is written.
-    promised.md5.as_deref().map(parse_md5).transpose()?;
-    let length = promised.length.unwrap_or_default();
-    upload.prepare(length).await.map_err(answer)?;
-    let mut digests = Digests::new(&mut promised);
+    // Reject a malformed digest before writing any data.
+    declared.md5.as_deref().map(parse_md5).transpose()?;
+    let length = declared.length.unwrap_or_default();
+    upload.prepare(length).await.map_err(to_s3_error)?;
+    let mut digests = Digests::new(&mut declared);
     let mut body = body.unwrap_or_else(empty);
     loop {
-        let next = tokio::time::timeout(SILENCE, body.next()).await;
-        let next = next.map_err(|_| s3_error!(RequestTimeout, "the client fell silent"))?;
+        let next = tokio::time::timeout(IDLE_TIMEOUT, body.next()).await;
+        let next =
+            next.map_err(|_| s3_error!(RequestTimeout, "timed out reading the request body"))?;
         let Some(data) = next else { break };
-        let data = data.map_err(|error| broken(&*error))?;
+        let data = data.map_err(|error| stream_error(&*error))?;
         digests.update(&data);
-        if !held.resize(upload.pending() + data.len()) {
-            upload.drain().await.map_err(answer)?;
-            held.wait(upload.pending() + data.len()).await?;
+        if !reservation.resize(upload.pending() + data.len()) {
+            upload.drain().await.map_err(to_s3_error)?;
+            reservation.wait(upload.pending() + data.len()).await?;
         }
-        upload.write(data).await.map_err(answer)?;
-        held.resize(upload.pending());
+        upload.write(data).await.map_err(to_s3_error)?;
+        reservation.resize(upload.pending());
     }
-    if promised
+    if declared
         .length
         .is_some_and(|length| length != upload.size())
     {
         let message = format!(
-            "{} bytes were promised and {} came",
-            promised.length.unwrap_or_default(),
+            "expected a body of {} bytes, received {}",
+            declared.length.unwrap_or_default(),
             upload.size()
         );
-        return Err(refuse(S3ErrorCode::IncompleteBody, message));
+        return Err(error_with_message(S3ErrorCode::IncompleteBody, message));
     }
-    digests.verify(&mut promised)
+    digests.verify(&mut declared)
 }
 
 fn empty() -> StreamingBlob {
     StreamingBlob::wrap(futures::stream::empty::<Result<bytes::Bytes, std::io::Error>>())
 }
 
-/// Makes the checksums that the client wants.
-fn hasher(promised: &mut Promised) -> ChecksumHasher {
-    let algorithm = promised.algorithm.clone().unwrap_or_default();
-    let algorithm = algorithm.trim_start_matches(CHECKSUM).to_owned();
+/// Creates a hasher for the checksums that the client declared or requested.
+fn hasher(declared: &mut Declared) -> ChecksumHasher {
+    let algorithm = declared.algorithm.clone().unwrap_or_default();
+    let algorithm = algorithm.trim_start_matches(CHECKSUM_PREFIX).to_owned();
     let mut wanted = |name: &str| {
         let field = FIELDS
             .iter()
             .find(|(header, _)| header.ends_with(&format!("-{name}")));
-        let promised = field.is_some_and(|(_, field)| field(&mut promised.checksum).is_some());
-        promised || algorithm.eq_ignore_ascii_case(name)
+        let declared = field.is_some_and(|(_, field)| field(&mut declared.checksum).is_some());
+        declared || algorithm.eq_ignore_ascii_case(name)
     };
     ChecksumHasher {
         crc32: wanted("crc32").then(Crc32::new),
@@ -193,50 +194,50 @@ fn hasher(promised: &mut Promised) -> ChecksumHasher {
     }
 }
 
-/// Takes in what came behind the body. What was announced and did not come is missed.
-fn add_trailers(promised: &mut Promised) -> S3Result<()> {
-    let Some(trailers) = promised
+/// Adds the trailing checksums to `declared`. Fails if an announced trailer is missing.
+fn add_trailers(declared: &mut Declared) -> S3Result<()> {
+    let Some(trailers) = declared
         .trailers
         .take()
         .and_then(|trailers| trailers.take())
     else {
-        return match &promised.algorithm {
-            Some(name) if name.starts_with(CHECKSUM) => Err(missing(name)),
+        return match &declared.algorithm {
+            Some(name) if name.starts_with(CHECKSUM_PREFIX) => Err(missing_trailer(name)),
             _ => Ok(()),
         };
     };
     let names = trailers.keys().map(|name| name.as_str());
-    let mut sums = names.filter_map(|name| name.strip_prefix(CHECKSUM));
-    if let Some(name) = sums.find(|name| !is_algorithm(name)) {
+    let mut checksums = names.filter_map(|name| name.strip_prefix(CHECKSUM_PREFIX));
+    if let Some(name) = checksums.find(|name| !is_algorithm(name)) {
         let message = format!("the checksum {name:?} is not implemented");
-        return Err(refuse(S3ErrorCode::NotImplemented, message));
+        return Err(error_with_message(S3ErrorCode::NotImplemented, message));
     }
     for (name, field) in FIELDS {
         if let Some(value) = trailers.get(name).and_then(|value| value.to_str().ok()) {
-            *field(&mut promised.checksum) = Some(value.to_owned());
+            *field(&mut declared.checksum) = Some(value.to_owned());
         }
     }
-    let announced = promised.algorithm.clone().unwrap_or_default();
-    match announced.starts_with(CHECKSUM) && !trailers.contains_key(&announced) {
-        true => Err(missing(&announced)),
+    let announced = declared.algorithm.clone().unwrap_or_default();
+    match announced.starts_with(CHECKSUM_PREFIX) && !trailers.contains_key(&announced) {
+        true => Err(missing_trailer(&announced)),
         false => Ok(()),
     }
 }
 
-fn missing(name: &str) -> S3Error {
-    let message = format!("{name} was announced and did not come behind the body");
-    refuse(S3ErrorCode::InvalidRequest, message)
+fn missing_trailer(name: &str) -> S3Error {
+    let message = format!("the trailer {name} was announced but not sent");
+    error_with_message(S3ErrorCode::InvalidRequest, message)
 }
 
-fn check(promised: &mut Checksum, made: &mut Checksum) -> S3Result<()> {
+fn check(declared: &mut Checksum, computed: &mut Checksum) -> S3Result<()> {
     for (name, field) in FIELDS {
-        let Some(promised) = field(promised) else {
+        let Some(declared) = field(declared) else {
             continue;
         };
-        if field(made).as_ref() != Some(promised) {
-            let algorithm = name.trim_start_matches(CHECKSUM).to_uppercase();
+        if field(computed).as_ref() != Some(declared) {
+            let algorithm = name.trim_start_matches(CHECKSUM_PREFIX).to_uppercase();
             let message = format!("The {algorithm} you specified did not match what we received");
-            return Err(refuse(S3ErrorCode::BadDigest, message));
+            return Err(error_with_message(S3ErrorCode::BadDigest, message));
         }
     }
     Ok(())
@@ -248,8 +249,8 @@ fn parse_md5(text: &str) -> S3Result<[u8; 16]> {
     bytes.ok_or_else(|| s3_error!(InvalidDigest, "The Content-MD5 you specified is not valid"))
 }
 
-/// A body that ended badly. Its verifiers' errors have no types that can be named here.
-fn broken(error: &(dyn std::error::Error + 'static)) -> S3Error {
+/// Maps a body stream error to an S3 error. Matches on the text because `s3s` does not export the error types.
+fn stream_error(error: &(dyn std::error::Error + 'static)) -> S3Error {
     let text = error.to_string();
     let code = match &text {
         text if text.contains("Sha256Mismatch") => {
@@ -266,10 +267,9 @@ fn broken(error: &(dyn std::error::Error + 'static)) -> S3Error {
         }
         _ => S3ErrorCode::IncompleteBody,
     };
-    refuse(code, format!("the body could not be read: {text}"))
+    error_with_message(code, format!("the body could not be read: {text}"))
 }
 
-/// Bytes as hexadecimal digits.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes
         .iter()

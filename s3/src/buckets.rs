@@ -1,4 +1,4 @@
-//! Buckets: those of the gateway's volume, which is made with the first of them.
+//! Bucket operations. All buckets are in the gateway's volume, which is created with the first bucket.
 
 use ozone_client::objects::{NewBucket, Page};
 use ozone_client::wire::om::Status;
@@ -6,18 +6,18 @@ use ozone_client::{ClientError, Objects};
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::documents;
-use crate::error::answer;
-use crate::gateway::{Answer, Gateway};
+use crate::auth::short_name;
+use crate::body_digests;
+use crate::error::to_s3_error;
+use crate::gateway::{Gateway, HandlerResult};
 use crate::region::REGION;
 
-/// The owner that all listings name, as Ozone's do.
+/// The canonical owner id in all listings, the same constant as in Ozone.
 pub(crate) const OWNER_ID: &str =
     "bb2bd7ca4a327f84e6cd3979f8fa3828a50a08893c1b68f9d6715352c8d07b93";
-/// Buckets that are read at a time.
-const PAGE: u32 = 1000;
+/// Buckets per OM request.
+const PAGE_SIZE: u32 = 1000;
 
-/// The owner of something, as listings show it.
 pub(crate) fn owner(name: &str) -> Owner {
     Owner {
         display_name: Some(name.to_owned()),
@@ -25,21 +25,26 @@ pub(crate) fn owner(name: &str) -> Owner {
     }
 }
 
-/// A time from milliseconds since the epoch.
+/// Converts milliseconds since the epoch.
 pub(crate) fn timestamp(ms: u64) -> Timestamp {
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms);
     time.into()
 }
 
-fn is(error: &ClientError, status: Status) -> bool {
+fn has_status(error: &ClientError, status: Status) -> bool {
     error.om_status() == Some(status)
+}
+
+/// The gateway records a bucket's owner by short name. `ozone sh` may also have set a full principal.
+fn is_owner(access_id: &str, owner: Option<&str>) -> bool {
+    owner.is_some_and(|owner| owner == short_name(access_id) || owner == access_id)
 }
 
 impl Gateway {
     pub(crate) async fn buckets_list(
         &self,
         request: S3Request<ListBucketsInput>,
-    ) -> Answer<ListBucketsOutput> {
+    ) -> HandlerResult<ListBucketsOutput> {
         let objects = self.objects(&request).await?;
         let input = &request.input;
         let limit = input.max_buckets.and_then(|n| u32::try_from(n).ok());
@@ -47,15 +52,15 @@ impl Gateway {
         let mut page = Page {
             prefix: input.prefix.clone().unwrap_or_default(),
             start: input.continuation_token.clone().unwrap_or_default(),
-            limit: PAGE,
+            limit: PAGE_SIZE,
         };
         let mut found = Vec::new();
         loop {
             let buckets = match objects.list_buckets(&self.volume, &page).await {
-                Err(error) if is(&error, Status::VolumeNotFound) => Vec::new(),
-                listed => listed.map_err(answer)?,
+                Err(error) if has_status(&error, Status::VolumeNotFound) => Vec::new(),
+                listed => listed.map_err(to_s3_error)?,
             };
-            let full = buckets.len() == PAGE as usize;
+            let full = buckets.len() == PAGE_SIZE as usize;
             found.extend(buckets);
             if !full || found.len() > limit {
                 break;
@@ -76,7 +81,7 @@ impl Gateway {
         Ok(S3Response::new(ListBucketsOutput {
             buckets: Some(found.into_iter().map(bucket).collect()),
             continuation_token: last.filter(|_| more),
-            owner: Some(owner(&self.users.own().caller().user)),
+            owner: Some(owner(&self.users.gateway_client().caller().user)),
             prefix: request.input.prefix,
         }))
     }
@@ -84,44 +89,44 @@ impl Gateway {
     pub(crate) async fn bucket_create(
         &self,
         request: S3Request<CreateBucketInput>,
-    ) -> Answer<CreateBucketOutput> {
-        documents::verify(&request)?;
+    ) -> HandlerResult<CreateBucketOutput> {
+        body_digests::verify(&request)?;
         let objects = self.objects(&request).await?;
         let bucket = &request.input.bucket;
         if request.input.object_lock_enabled_for_bucket == Some(true) {
             return Err(s3_error!(NotImplemented, "object lock is not implemented"));
         }
-        match self.make(&objects, bucket).await {
-            Err(error) if is(&error, Status::BucketAlreadyExists) => {
-                self.taken(&objects, bucket, &request).await?;
+        match self.create_with_volume(&objects, bucket).await {
+            Err(error) if has_status(&error, Status::BucketAlreadyExists) => {
+                self.reject_existing(&objects, bucket, &request).await?;
             }
-            made => made.map_err(answer)?,
+            created => created.map_err(to_s3_error)?,
         }
         Ok(S3Response::new(CreateBucketOutput {
             location: Some(format!("/{bucket}")),
         }))
     }
 
-    async fn make(&self, objects: &Objects, bucket: &str) -> Result<(), ClientError> {
+    async fn create_with_volume(&self, objects: &Objects, bucket: &str) -> Result<(), ClientError> {
         let new = || NewBucket {
             layout: Some(self.layout),
             ..Default::default()
         };
         match objects.create_bucket(&self.volume, bucket, new()).await {
-            Err(error) if is(&error, Status::VolumeNotFound) => {}
-            made => return made,
+            Err(error) if has_status(&error, Status::VolumeNotFound) => {}
+            created => return created,
         }
-        let own = self.users.own().objects();
+        let own = self.users.gateway_client().objects();
         match own.create_volume(&self.volume, None).await {
-            // Somebody else was quicker.
-            Err(error) if is(&error, Status::VolumeAlreadyExists) => {}
-            made => made?,
+            // A concurrent request created the volume.
+            Err(error) if has_status(&error, Status::VolumeAlreadyExists) => {}
+            created => created?,
         }
         objects.create_bucket(&self.volume, bucket, new()).await
     }
 
-    /// Says whose bucket it is that has the name.
-    async fn taken<T>(
+    /// Fails with `BucketAlreadyOwnedByYou` or `BucketAlreadyExists`, depending on the existing bucket's owner.
+    async fn reject_existing<T>(
         &self,
         objects: &Objects,
         bucket: &str,
@@ -130,19 +135,19 @@ impl Gateway {
         let info = objects
             .info_bucket(&self.volume, bucket)
             .await
-            .map_err(answer)?;
-        let asker = request
+            .map_err(to_s3_error)?;
+        let access_id = request
             .credentials
             .as_ref()
             .map(|signed| signed.access_key.as_str());
-        match info.owner.as_deref() == asker {
+        match access_id.is_some_and(|id| is_owner(id, info.owner.as_deref())) {
             true => Err(s3_error!(
                 BucketAlreadyOwnedByYou,
                 "Your previous request to create the named bucket succeeded and you already own it"
             )),
             false => Err(s3_error!(
                 BucketAlreadyExists,
-                "The requested bucket name is not available: another user has it"
+                "The requested bucket name is not available: another user owns it"
             )),
         }
     }
@@ -150,12 +155,14 @@ impl Gateway {
     pub(crate) async fn bucket_head(
         &self,
         request: S3Request<HeadBucketInput>,
-    ) -> Answer<HeadBucketOutput> {
+    ) -> HandlerResult<HeadBucketOutput> {
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
         let info = objects.info_bucket(&self.volume, &input.bucket).await;
-        info.map_err(answer)?;
+        info.map_err(to_s3_error)?;
         Ok(S3Response::new(HeadBucketOutput {
             bucket_region: Some(REGION.to_owned()),
             ..Default::default()
@@ -165,38 +172,59 @@ impl Gateway {
     pub(crate) async fn bucket_delete(
         &self,
         request: S3Request<DeleteBucketInput>,
-    ) -> Answer<DeleteBucketOutput> {
+    ) -> HandlerResult<DeleteBucketOutput> {
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
         let deleted = objects.delete_bucket_with_uploads(&self.volume, &input.bucket);
-        deleted.await.map_err(answer)?;
+        deleted.await.map_err(to_s3_error)?;
         Ok(S3Response::new(DeleteBucketOutput {}))
     }
 
     pub(crate) async fn bucket_location(
         &self,
         request: S3Request<GetBucketLocationInput>,
-    ) -> Answer<GetBucketLocationOutput> {
+    ) -> HandlerResult<GetBucketLocationOutput> {
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
         let info = objects.info_bucket(&self.volume, &input.bucket).await;
-        info.map_err(answer)?;
-        // Nothing stands for the first of Amazon's regions.
+        info.map_err(to_s3_error)?;
+        // An empty location constraint means us-east-1.
         Ok(S3Response::new(GetBucketLocationOutput::default()))
     }
 
-    /// No bucket keeps versions, which tools ask before they delete.
+    /// Reports that versioning is off. Tools check this before they delete objects.
     pub(crate) async fn bucket_versioning(
         &self,
         request: S3Request<GetBucketVersioningInput>,
-    ) -> Answer<GetBucketVersioningOutput> {
+    ) -> HandlerResult<GetBucketVersioningOutput> {
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
         let info = objects.info_bucket(&self.volume, &input.bucket).await;
-        info.map_err(answer)?;
+        info.map_err(to_s3_error)?;
         Ok(S3Response::new(GetBucketVersioningOutput::default()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_principal_owns_the_buckets_of_its_short_name() {
+        for id in ["bilbo", "bilbo@SHIRE", "bilbo/host@SHIRE"] {
+            assert!(is_owner(id, Some("bilbo")), "{id}");
+            assert!(is_owner(id, Some(id)), "{id}");
+            assert!(!is_owner(id, Some("frodo")), "{id}");
+            assert!(!is_owner(id, None), "{id}");
+        }
     }
 }

@@ -1,6 +1,5 @@
-//! Bodies that come in chunks of Amazon's own. `s3s` holds each chunk in memory as a whole, whatever size the client
-//! gives it; before it sees them, chunks that carry no signature are cut small here, and signed ones, which cannot
-//! be cut, are refused when they are too large.
+//! Bounds the chunk size of `aws-chunked` bodies. `s3s` buffers each chunk whole, at whatever size the client chose.
+//! This module splits unsigned chunks first. Signed chunks cannot be split, so oversized ones are rejected.
 
 use std::io;
 
@@ -13,31 +12,30 @@ use s3s::Body;
 
 use crate::request_body::RequestBody;
 
-/// The largest chunk that is passed on.
-const PIECE: u64 = 256 << 10;
-/// The largest signed chunk that is taken.
+/// Maximum size of a forwarded unsigned chunk, in bytes.
+const MAX_UNSIGNED: u64 = 256 << 10;
+/// Maximum size of a signed chunk, in bytes.
 const MAX_SIGNED: u64 = 16 << 20;
-/// The longest line before a chunk.
+/// Maximum length of a chunk header line, in bytes.
 const MAX_HEAD: usize = 1024;
 
-/// Where in a body the next byte is.
-enum Place {
-    /// In the line that tells a chunk's size.
+enum ParseState {
+    /// In a chunk header; holds the line so far.
     Head(Vec<u8>),
-    /// In a chunk, with so many bytes to come.
+    /// In chunk data; holds the number of bytes left.
     Data(u64),
-    /// In the line break behind a chunk, with so many bytes to come.
-    Break(usize),
-    /// Behind the last chunk.
+    /// In the CRLF after a chunk; holds the number of bytes left.
+    Crlf(usize),
+    /// After the last chunk.
     Trailers,
 }
 
-struct Chunks {
+struct ChunkLimiter {
     signed: bool,
-    place: Place,
+    state: ParseState,
 }
 
-/// The body of a request, with its chunks bounded if it has any.
+/// Wraps an `aws-chunked` body to bound its chunk size. Other bodies are unchanged.
 pub(crate) fn bounded(headers: &HeaderMap, body: RequestBody) -> Body {
     let mode = headers
         .get("x-amz-content-sha256")
@@ -45,93 +43,95 @@ pub(crate) fn bounded(headers: &HeaderMap, body: RequestBody) -> Body {
     let Some(mode) = mode.filter(|mode| mode.starts_with(b"STREAMING-")) else {
         return Body::http_body_unsync(body);
     };
-    let mut chunks = Chunks {
+    let mut chunks = ChunkLimiter {
         signed: !mode.starts_with(b"STREAMING-UNSIGNED-"),
-        place: Place::Head(Vec::new()),
+        state: ParseState::Head(Vec::new()),
     };
     let stream = BodyDataStream::new(body).map(move |data| {
         let data = data.map_err(io::Error::other)?;
-        chunks.pass(data).map(Frame::data)
+        chunks.feed(data).map(Frame::data)
     });
     Body::http_body_unsync(StreamBody::new(stream))
 }
 
-fn malformed(what: String) -> io::Error {
-    io::Error::other(format!("FormatError: {what}"))
+fn malformed(reason: String) -> io::Error {
+    io::Error::other(format!("FormatError: {reason}"))
 }
 
-impl Chunks {
-    /// What is passed on for the next bytes of the body.
-    fn pass(&mut self, data: Bytes) -> io::Result<Bytes> {
-        let mut cut = BytesMut::new();
+impl ChunkLimiter {
+    /// Parses the next bytes of the body and returns the bytes to forward.
+    fn feed(&mut self, data: Bytes) -> io::Result<Bytes> {
+        let mut output = BytesMut::new();
         let mut rest = data.clone();
         while !rest.is_empty() {
-            self.step(&mut rest, &mut cut)?;
+            self.step(&mut rest, &mut output)?;
         }
-        Ok(if self.signed { data } else { cut.freeze() })
+        Ok(if self.signed { data } else { output.freeze() })
     }
 
-    fn step(&mut self, rest: &mut Bytes, cut: &mut BytesMut) -> io::Result<()> {
-        match &mut self.place {
-            Place::Head(head) => {
+    fn step(&mut self, rest: &mut Bytes, output: &mut BytesMut) -> io::Result<()> {
+        match &mut self.state {
+            ParseState::Head(head) => {
                 let end = rest.iter().position(|byte| *byte == b'\n');
                 let line = rest.split_to(end.map_or(rest.len(), |end| end + 1));
                 head.extend_from_slice(&line);
                 if head.len() > MAX_HEAD {
-                    return Err(malformed("the line before a chunk is too long".to_owned()));
+                    return Err(malformed("chunk header is too long".to_owned()));
                 }
                 if end.is_some() {
                     let head = std::mem::take(head);
-                    self.begin(&head, cut)?;
+                    self.begin(&head, output)?;
                 }
             }
-            Place::Data(left) => {
-                let length = (*left).min(PIECE).min(rest.len() as u64);
+            ParseState::Data(left) => {
+                debug_assert!(*left > 0, "a finished chunk must leave the data state");
+                let length = (*left).min(MAX_UNSIGNED).min(rest.len() as u64);
                 let piece = rest.split_to(usize::try_from(length).unwrap_or(rest.len()));
-                cut.extend_from_slice(format!("{length:x}\r\n").as_bytes());
-                cut.extend_from_slice(&piece);
-                cut.extend_from_slice(b"\r\n");
+                output.extend_from_slice(format!("{length:x}\r\n").as_bytes());
+                output.extend_from_slice(&piece);
+                output.extend_from_slice(b"\r\n");
                 *left -= length;
                 if *left == 0 {
-                    self.place = Place::Break(2);
+                    self.state = ParseState::Crlf(2);
                 }
             }
-            Place::Break(left) => {
+            ParseState::Crlf(left) => {
+                debug_assert!(matches!(*left, 1 | 2), "{left} bytes left of a CRLF");
                 let wanted = &b"\r\n"[2 - *left..];
                 let found = rest.split_to(wanted.len().min(rest.len()));
                 if !wanted.starts_with(&found) {
-                    return Err(malformed("a chunk is longer than it says".to_owned()));
+                    return Err(malformed("chunk exceeds its declared size".to_owned()));
                 }
                 *left -= found.len();
                 if *left == 0 {
-                    self.place = Place::Head(Vec::new());
+                    self.state = ParseState::Head(Vec::new());
                 }
             }
-            Place::Trailers => cut.extend_from_slice(&rest.split_off(0)),
+            ParseState::Trailers => output.extend_from_slice(&rest.split_off(0)),
         }
         Ok(())
     }
 
-    /// A chunk begins.
-    fn begin(&mut self, head: &[u8], cut: &mut BytesMut) -> io::Result<()> {
+    /// Parses a complete chunk header.
+    fn begin(&mut self, head: &[u8], output: &mut BytesMut) -> io::Result<()> {
         let line = String::from_utf8_lossy(head);
         let line = line.trim_end();
         let (size, extension) = line.split_once(';').unwrap_or((line, ""));
         let size = u64::from_str_radix(size, 16)
-            .map_err(|_| malformed("no size before a chunk".to_owned()))?;
+            .map_err(|_| malformed("chunk header has no valid size".to_owned()))?;
         if self.signed && size > MAX_SIGNED {
-            let message = format!("a signed chunk of {size} bytes: at most {MAX_SIGNED} are taken");
+            let message = format!("signed chunk has {size} bytes; the limit is {MAX_SIGNED}");
             return Err(malformed(message));
         }
         if !self.signed && !extension.is_empty() {
-            return Err(malformed("a signature where none is promised".to_owned()));
+            return Err(malformed("chunk signature in an unsigned body".to_owned()));
         }
-        self.place = match size {
-            0 => Place::Trailers,
-            size => Place::Data(size),
+        self.state = match size {
+            0 => ParseState::Trailers,
+            size => ParseState::Data(size),
         };
         if size == 0 {
-            cut.extend_from_slice(head);
+            output.extend_from_slice(head);
         }
         Ok(())
     }
@@ -142,24 +142,24 @@ impl Chunks {
 mod tests {
     use super::*;
 
-    fn pass(signed: bool, body: &[u8], step: usize) -> io::Result<Vec<u8>> {
-        let place = Place::Head(Vec::new());
-        let mut chunks = Chunks { signed, place };
+    fn feed(signed: bool, body: &[u8], step: usize) -> io::Result<Vec<u8>> {
+        let state = ParseState::Head(Vec::new());
+        let mut chunks = ChunkLimiter { signed, state };
         let mut out = Vec::new();
         for data in body.chunks(step) {
-            out.extend(chunks.pass(Bytes::copy_from_slice(data))?);
+            out.extend(chunks.feed(Bytes::copy_from_slice(data))?);
         }
         Ok(out)
     }
 
-    /// The bytes of a body in chunks, none of which is too large, and what is behind them.
+    /// Decodes a chunked body into data and trailers, and checks the size of each chunk.
     fn read(mut body: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let mut data = Vec::new();
         loop {
             let end = body.windows(2).position(|w| w == b"\r\n").unwrap();
             let size =
                 usize::from_str_radix(std::str::from_utf8(&body[..end]).unwrap(), 16).unwrap();
-            assert!(size as u64 <= PIECE);
+            assert!(size as u64 <= MAX_UNSIGNED);
             body = &body[end + 2..];
             if size == 0 {
                 return (data, body.to_vec());
@@ -171,36 +171,38 @@ mod tests {
     }
 
     #[test]
-    fn unsigned_chunks_of_any_size_are_passed_on_in_small_ones() {
-        let content: Vec<u8> = (0..3 * PIECE as usize + 7).map(|n| n as u8).collect();
+    fn large_unsigned_chunks_are_split() {
+        let content: Vec<u8> = (0..3 * MAX_UNSIGNED as usize + 7)
+            .map(|n| n as u8)
+            .collect();
         let mut body = format!("{:X}\r\n", content.len()).into_bytes();
         body.extend(&content);
         body.extend(b"\r\n3\r\nend\r\n0\r\nx-amz-checksum-crc32:AAAAAA==\r\n\r\n");
         for step in [1, 7, 100_000, body.len()] {
-            let (data, behind) = read(&pass(false, &body, step).unwrap());
+            let (data, trailers) = read(&feed(false, &body, step).unwrap());
             assert_eq!(data, [&content[..], b"end"].concat());
-            assert_eq!(behind, b"x-amz-checksum-crc32:AAAAAA==\r\n\r\n");
+            assert_eq!(trailers, b"x-amz-checksum-crc32:AAAAAA==\r\n\r\n");
         }
     }
 
     #[test]
-    fn signed_chunks_are_passed_on_as_they_are_unless_they_are_too_large() {
+    fn signed_chunks_are_forwarded_unchanged_unless_too_large() {
         let body = b"5;chunk-signature=0\r\nhello\r\n0;chunk-signature=0\r\n\r\n";
-        assert_eq!(pass(true, body, 3).unwrap(), body);
+        assert_eq!(feed(true, body, 3).unwrap(), body);
         let large = format!("{:x};chunk-signature=0\r\n", MAX_SIGNED + 1);
-        pass(true, large.as_bytes(), 100).unwrap_err();
+        feed(true, large.as_bytes(), 100).unwrap_err();
     }
 
     #[test]
-    fn what_is_no_chunk_is_refused() {
+    fn malformed_chunks_are_rejected() {
         for bad in [
             &b"x\r\n"[..],
             b"\r\n",
             b"3\r\nlonger\r\n",
             b"3;chunk-signature=0\r\nabc\r\n",
         ] {
-            pass(false, bad, 2).unwrap_err();
+            feed(false, bad, 2).unwrap_err();
         }
-        pass(false, &[b'1'; 2 * MAX_HEAD], 100).unwrap_err();
+        feed(false, &[b'1'; 2 * MAX_HEAD], 100).unwrap_err();
     }
 }

@@ -1,4 +1,4 @@
-//! Conditions of requests: If-Match and its relatives, as RFC 9110 weighs them against one another.
+//! Conditional requests: `If-Match` and related headers, with the precedence of RFC 9110.
 
 use http::{HeaderMap, HeaderName};
 use s3s::dto::{ETagCondition, Timestamp};
@@ -13,13 +13,12 @@ const IF_UNMODIFIED_SINCE: &str = "If-Unmodified-Since";
 
 /// The ETags of a condition.
 pub(crate) enum ETags {
-    /// Any that there is.
+    /// `*`
     Any,
-    /// One of these.
-    Of(Vec<String>),
+    List(Vec<String>),
 }
 
-/// What a request makes its answer depend on.
+/// The preconditions of a request.
 #[derive(Default)]
 pub(crate) struct Conditions {
     pub(crate) if_match: Option<ETags>,
@@ -28,25 +27,25 @@ pub(crate) struct Conditions {
     pub(crate) if_unmodified_since: Option<Timestamp>,
 }
 
-/// What a key is, as far as conditions ask.
+/// The values that preconditions are evaluated against.
 pub(crate) struct State<'a> {
     pub(crate) etag: &'a str,
     /// Milliseconds since the epoch.
     pub(crate) modified_ms: u64,
-    /// Likewise.
+    /// Milliseconds since the epoch.
     pub(crate) now_ms: u64,
 }
 
 impl ETags {
-    /// The one that `s3s` has found.
+    /// Converts a condition parsed by `s3s`, which has at most one ETag.
     pub(crate) fn of(condition: &ETagCondition) -> Self {
         match condition.as_etag() {
             None => Self::Any,
-            Some(etag) => Self::Of(vec![etag.value().to_owned()]),
+            Some(etag) => Self::List(vec![etag.value().to_owned()]),
         }
     }
 
-    /// A list as a header has it: `"a", W/"b"`, or `*`. Clients leave the quotes out, too.
+    /// Parses a header value: `"a", W/"b"`, or `*`. Accepts unquoted ETags, which some clients send.
     pub(crate) fn parse(list: &str) -> Self {
         let mut rest = list.trim();
         if rest == "*" {
@@ -55,34 +54,37 @@ impl ETags {
         let mut tags = Vec::new();
         while !rest.is_empty() {
             let quoted = rest.strip_prefix("W/").unwrap_or(rest).strip_prefix('"');
-            let (tag, behind) = match quoted {
+            let (tag, tail) = match quoted {
                 Some(inside) => inside.split_once('"').unwrap_or((inside, "")),
                 None => rest.split_once(',').unwrap_or((rest, "")),
             };
             tags.push(tag.trim().to_owned());
-            rest = behind.trim_start_matches([',', ' ', '\t']);
+            rest = tail.trim_start_matches([',', ' ', '\t']);
         }
-        Self::Of(tags)
+        Self::List(tags)
     }
 
-    /// Whether an ETag is meant; weak ones too, as clients send back what proxies made of it.
-    fn mean(&self, etag: &str) -> bool {
+    /// Uses weak comparison, because clients send back ETags that a proxy has weakened.
+    fn matches(&self, etag: &str) -> bool {
         match self {
             Self::Any => true,
-            Self::Of(tags) => tags.iter().any(|tag| tag == etag),
+            Self::List(tags) => tags.iter().any(|tag| tag == etag),
         }
     }
 }
 
-/// The condition of a header that `s3s` does not know of an operation.
-pub(crate) fn header(headers: &HeaderMap, name: &HeaderName) -> S3Result<Option<ETagCondition>> {
+/// Parses a condition header that is missing from the operation's input type in `s3s`.
+pub(crate) fn parse_header(
+    headers: &HeaderMap,
+    name: &HeaderName,
+) -> S3Result<Option<ETagCondition>> {
     let value = headers.get(name).map(|value| value.as_bytes());
     let value = value.filter(|value| !value.is_empty());
     let parsed = value.map(ETagCondition::parse_http_header).transpose();
     parsed.map_err(|error| s3_error!(error, InvalidRequest, "invalid header: {name}"))
 }
 
-/// Whole seconds since the epoch: headers know no others.
+/// Returns whole seconds since the epoch, the resolution of HTTP dates.
 fn seconds(time: &Timestamp) -> i64 {
     s3s_time(time).unix_timestamp()
 }
@@ -92,17 +94,25 @@ fn s3s_time(time: &Timestamp) -> time::OffsetDateTime {
 }
 
 impl Conditions {
-    /// The header of the condition that does not hold.
+    /// Whether the request has a condition.
+    pub(crate) fn any(&self) -> bool {
+        self.if_match.is_some()
+            || self.if_none_match.is_some()
+            || self.if_modified_since.is_some()
+            || self.if_unmodified_since.is_some()
+    }
+
+    /// Returns the header name of the first failed condition.
     fn failed(&self, key: &State<'_>) -> Option<&'static str> {
         let modified = (key.modified_ms / 1000).cast_signed();
         match (&self.if_match, &self.if_unmodified_since) {
-            (Some(tags), _) if !tags.mean(key.etag) => return Some(IF_MATCH),
+            (Some(tags), _) if !tags.matches(key.etag) => return Some(IF_MATCH),
             (None, Some(since)) if modified > seconds(since) => return Some(IF_UNMODIFIED_SINCE),
             _ => {}
         }
         match (&self.if_none_match, &self.if_modified_since) {
-            (Some(tags), _) if tags.mean(key.etag) => Some(IF_NONE_MATCH),
-            // A time in the future is no time at which the client can have looked.
+            (Some(tags), _) if tags.matches(key.etag) => Some(IF_NONE_MATCH),
+            // A date in the future is invalid and is ignored.
             (None, Some(since))
                 if modified <= seconds(since)
                     && seconds(since) <= (key.now_ms / 1000).cast_signed() =>
@@ -122,7 +132,7 @@ impl Conditions {
         }
     }
 
-    /// As `check`, for the source of a copy: always 412, as the client has no copy of its own.
+    /// Like `check`, for a copy source. Every failure is a 412, because no client cache is involved.
     pub(crate) fn check_source(&self, key: &State<'_>) -> S3Result<()> {
         let failed = self.failed(key);
         let failed = failed.map(|name| precondition_failed(&format!("x-amz-copy-source-{name}")));
@@ -130,14 +140,17 @@ impl Conditions {
     }
 }
 
-/// What a write demands of what has its name: that nothing has, and which ETag.
-pub(crate) fn of_write(
+/// Returns the preconditions of a write: whether the key must be absent, and the ETag it must have.
+pub(crate) fn for_write(
     if_match: Option<&ETagCondition>,
     if_none_match: Option<&ETagCondition>,
 ) -> S3Result<(bool, Option<String>)> {
     if if_none_match.is_some_and(|condition| !condition.is_any()) {
-        let message = "If-None-Match of a write can only be *";
-        return Err(crate::error::refuse(S3ErrorCode::NotImplemented, message));
+        let message = "writes support only If-None-Match: *";
+        return Err(crate::error::error_with_message(
+            S3ErrorCode::NotImplemented,
+            message,
+        ));
     }
     let etag = if_match.map(|condition| match condition.as_etag() {
         Some(etag) => etag.value().to_owned(),
@@ -167,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_means_each_of_its_etags() {
+    fn a_list_matches_each_of_its_etags() {
         for list in [
             "\"x\", \"abc\"",
             "W/\"abc\",\"y\"",
@@ -176,21 +189,21 @@ mod tests {
             "*",
             " \"x,y\" ,\"abc\" ",
         ] {
-            assert!(ETags::parse(list).mean("abc"), "{list}");
+            assert!(ETags::parse(list).matches("abc"), "{list}");
         }
         for list in ["\"x, abc\"", "\"ab\"", "", "\"abcd\"", "\"*\""] {
-            assert!(!ETags::parse(list).mean("abc"), "{list}");
+            assert!(!ETags::parse(list).matches("abc"), "{list}");
         }
     }
 
     #[test]
-    fn an_etag_weighs_more_than_a_time() {
+    fn etag_conditions_take_precedence_over_dates() {
         let same = || Some(ETags::parse("abc"));
         let other = || Some(ETags::parse("abd"));
         let (early, late, future) = (Some(at(50)), Some(at(150)), Some(at(300)));
         let none = Conditions::default;
         let failed = Some(S3ErrorCode::PreconditionFailed);
-        let known = Some(S3ErrorCode::NotModified);
+        let not_modified = Some(S3ErrorCode::NotModified);
         assert_eq!(check(none()), None);
         let unequal = Conditions {
             if_match: other(),
@@ -212,17 +225,17 @@ mod tests {
             if_none_match: same(),
             ..none()
         };
-        assert_eq!(check(equal), known);
+        assert_eq!(check(equal), not_modified);
         let older = Conditions {
             if_modified_since: late.clone(),
             ..none()
         };
-        assert_eq!(check(older), known);
-        let to_come = Conditions {
+        assert_eq!(check(older), not_modified);
+        let in_future = Conditions {
             if_modified_since: future,
             ..none()
         };
-        assert_eq!(check(to_come), None);
+        assert_eq!(check(in_future), None);
         let both = Conditions {
             if_none_match: other(),
             if_modified_since: late,

@@ -1,4 +1,4 @@
-//! The bytes of a range of a key, on their way to the client.
+//! Streams a byte range of an object to the client.
 
 use std::ops::Range;
 
@@ -10,18 +10,18 @@ use s3s::{Body, S3Result, s3_error};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::error::answer;
+use crate::error::to_s3_error;
 use crate::memory::{Memory, counted};
 
-/// Bytes that are read at a time.
-const PIECE: u64 = 1 << 20;
-/// Bytes that are read at a time without memory for more: every download goes on.
-const SMALL: u64 = 64 << 10;
-/// Pieces that wait for the client at most.
-const WAITING: usize = 2;
+/// Bytes per read.
+const PIECE_SIZE: u64 = 1 << 20;
+/// Bytes per read when memory is short.
+const SMALL_PIECE_SIZE: usize = 64 << 10;
+/// Maximum number of pieces prefetched for the client.
+const MAX_QUEUED_PIECES: usize = 2;
 
-/// The bytes of a range. Few are read before the answer begins, so that what cannot be read is an error and no
-/// broken answer; of many a few pieces at a time are in memory.
+/// Returns the response body for `range`. The first piece is read before the response starts, so that an unreadable
+/// object yields an error status instead of a truncated body. The rest is streamed through a bounded queue.
 pub(crate) async fn content(
     reader: Option<FileReader>,
     range: Range<u64>,
@@ -35,7 +35,7 @@ pub(crate) async fn content(
     if read == range.end - range.start {
         return Ok(Body::from(first));
     }
-    let (sender, receiver) = mpsc::channel(WAITING);
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_PIECES);
     let rest = range.start + read..range.end;
     tokio::spawn(request::carry(async move {
         let mut data = Ok(first);
@@ -43,7 +43,7 @@ pub(crate) async fn content(
         loop {
             let failed = data.is_err();
             let sent = sender.send(data.map_err(std::io::Error::other)).await;
-            // A client that is gone needs no more.
+            // The send fails if the client has disconnected.
             if sent.is_err() || failed || rest.is_empty() {
                 return;
             }
@@ -56,20 +56,20 @@ pub(crate) async fn content(
 }
 
 async fn piece(reader: &FileReader, range: &Range<u64>, memory: &Memory) -> S3Result<Bytes> {
-    let mut length = PIECE.min(range.end - range.start);
-    let mut permit = None;
-    if length > SMALL {
-        permit = memory.piece(usize::try_from(length).unwrap_or(usize::MAX));
-        length = if permit.is_some() { length } else { SMALL };
-    }
-    let length = usize::try_from(length).unwrap_or(usize::MAX);
-    let data = reader.read(range.start, length).await.map_err(answer)?;
-    let data = match permit {
-        Some(permit) => counted(data, permit),
-        None => data,
+    debug_assert!(!range.is_empty(), "read of the empty range {range:?}");
+    let wanted = usize::try_from(PIECE_SIZE.min(range.end - range.start)).unwrap_or(usize::MAX);
+    let small = wanted.min(SMALL_PIECE_SIZE);
+    let (length, permit) = match memory.piece(wanted) {
+        Some(permit) => (wanted, permit),
+        None => (small, memory.small_piece(small).await?),
     };
+    let data = reader
+        .read(range.start, length)
+        .await
+        .map_err(to_s3_error)?;
+    let data = counted(data, permit);
     match data.is_empty() {
-        // It was cut while it was read.
+        // The object was truncated during the read.
         true => Err(s3_error!(
             InternalError,
             "the key changed while it was read"

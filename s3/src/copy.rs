@@ -1,4 +1,4 @@
-//! Copies: the OM lets both keys refer to the same blocks, no byte is moved.
+//! CopyObject. The OM makes both keys refer to the same blocks, so no data is copied.
 
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use ozone_client::Objects;
@@ -7,16 +7,16 @@ use ozone_client::wire::hdds::KeyValue;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::attributes::{ETAG, Pairs, headers, tags_of_header};
+use crate::attributes::{ETAG, Pairs, headers, tags_from_header};
 use crate::buckets::timestamp;
 use crate::conditions::{self, Conditions};
-use crate::error::answer;
-use crate::gateway::{Answer, Gateway};
+use crate::error::to_s3_error;
+use crate::gateway::{Gateway, HandlerResult};
 use crate::names;
-use crate::objects::refuse_versions;
-use crate::read::{EMPTY, Key};
+use crate::objects::reject_versions;
+use crate::read::{EMPTY_ETAG, Key};
 
-/// Takes the conditions on a copy's source out of an input.
+/// Builds [`Conditions`] from the `x-amz-copy-source-if-*` fields of an input.
 macro_rules! source_conditions {
     ($input:expr) => {
         Conditions {
@@ -35,7 +35,7 @@ macro_rules! source_conditions {
 }
 pub(crate) use source_conditions;
 
-/// Bucket and key of a copy's source.
+/// Returns the bucket and key of a copy source. Rejects versions, snapshots and access points.
 pub(crate) fn source(source: &CopySource) -> S3Result<(&str, &str)> {
     match source {
         CopySource::Bucket {
@@ -43,12 +43,12 @@ pub(crate) fn source(source: &CopySource) -> S3Result<(&str, &str)> {
             key,
             version_id,
         } => {
-            refuse_versions(version_id.as_deref().map(str::to_owned).as_ref())?;
-            match key.starts_with(names::SNAPSHOTS) {
+            reject_versions(version_id.as_deref().map(str::to_owned).as_ref())?;
+            match key.starts_with(names::SNAPSHOT_PREFIX) {
                 false => Ok((bucket, key)),
                 true => Err(s3_error!(
                     NotImplemented,
-                    "a copy out of a snapshot is not implemented: get it and put it"
+                    "copying from a snapshot is not implemented: download the object and upload it again"
                 )),
             }
         }
@@ -60,7 +60,7 @@ pub(crate) fn source(source: &CopySource) -> S3Result<(&str, &str)> {
 }
 
 impl Gateway {
-    /// The source of a copy, as the user may see it and as the conditions want it.
+    /// Looks up a copy source, and checks its bucket owner and preconditions.
     pub(crate) async fn source_key(
         &self,
         objects: &Objects,
@@ -68,7 +68,7 @@ impl Gateway {
         (conditions, owner): (&Conditions, Option<&String>),
     ) -> S3Result<Key> {
         self.check_owner(objects, name.bucket, owner).await?;
-        let info = objects.head_object(name).await.map_err(answer)?;
+        let info = objects.head_object(name).await.map_err(to_s3_error)?;
         let key = Key::new(info, name.key)?;
         conditions.check_source(&key.state())?;
         Ok(key)
@@ -77,29 +77,31 @@ impl Gateway {
     pub(crate) async fn object_copy(
         &self,
         mut request: S3Request<CopyObjectInput>,
-    ) -> Answer<CopyObjectOutput> {
+    ) -> HandlerResult<CopyObjectOutput> {
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
-        // `s3s` knows no conditions on what is copied onto.
-        let (if_absent, if_match) = conditions::of_write(
-            conditions::header(&request.headers, &IF_MATCH)?.as_ref(),
-            conditions::header(&request.headers, &IF_NONE_MATCH)?.as_ref(),
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
+        // `s3s` does not parse preconditions on the destination.
+        let (if_absent, if_match) = conditions::for_write(
+            conditions::parse_header(&request.headers, &IF_MATCH)?.as_ref(),
+            conditions::parse_header(&request.headers, &IF_NONE_MATCH)?.as_ref(),
         )?;
         let input = &mut request.input;
-        let replaced = directive(
+        let replaced = is_replace(
             input
                 .metadata_directive
                 .as_ref()
                 .map(MetadataDirective::as_str),
         )?;
-        let retagged = directive(
+        let retagged = is_replace(
             input
                 .tagging_directive
                 .as_ref()
                 .map(TaggingDirective::as_str),
         )?;
-        let own = headers!(input).into_pairs()?;
+        let new_metadata = headers!(input).into_pairs()?;
         let (bucket, key) = source(&input.copy_source)?;
         let from = names::key(&objects, &self.volume, bucket, key).await?;
         let to = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
@@ -116,8 +118,8 @@ impl Gateway {
             .source_key(&objects, from, (&conditions, owner))
             .await?;
         let mut new = S3Key {
-            metadata: own,
-            tags: tags_of_header(input.tagging.as_deref())?,
+            metadata: new_metadata,
+            tags: tags_from_header(input.tagging.as_deref())?,
             if_absent,
             if_match,
             ..Default::default()
@@ -134,16 +136,19 @@ impl Gateway {
         let to = names::file(&objects, to.volume, to.bucket, to.key).await?;
         let copy = CopyFrom {
             name: from,
-            etag: &found.etag,
+            etag: conditions.any().then_some(found.etag.as_str()),
             replace_metadata: replaced,
             replace_tags: retagged,
         };
-        let (modified, etag) = objects.copy_object(copy, to, new).await.map_err(answer)?;
-        Ok(copied(modified, etag))
+        let (modified, etag) = objects
+            .copy_object(copy, to, new)
+            .await
+            .map_err(to_s3_error)?;
+        Ok(copy_response(modified, etag))
     }
 }
 
-fn copied(modified: u64, etag: String) -> S3Response<CopyObjectOutput> {
+fn copy_response(modified: u64, etag: String) -> S3Response<CopyObjectOutput> {
     S3Response::new(CopyObjectOutput {
         copy_object_result: Some(CopyObjectResult {
             e_tag: Some(ETag::Strong(etag)),
@@ -154,30 +159,37 @@ fn copied(modified: u64, etag: String) -> S3Response<CopyObjectOutput> {
     })
 }
 
-/// Names and values beside a key, without its ETag.
-fn pairs(kept: &[KeyValue]) -> Pairs {
-    let kept = kept.iter().filter(|pair| pair.key != ETAG);
+/// Converts stored metadata or tags, omitting the ETag.
+fn pairs(stored: &[KeyValue]) -> Pairs {
+    let stored = stored.iter().filter(|pair| pair.key != ETAG);
     let pair = |pair: &KeyValue| (pair.key.clone(), pair.value.clone().unwrap_or_default());
-    kept.map(pair).collect()
+    stored.map(pair).collect()
 }
 
-/// Makes a key without content: in a tree, one with a trailing slash is a directory. Hadoop's S3A copies them when it
-/// renames a directory.
+/// Creates an empty object. In a filesystem bucket, a key with a trailing slash becomes a directory. Hadoop's S3A
+/// copies such markers when it renames a directory.
 async fn put_marker(
     objects: &Objects,
     to: KeyName<'_>,
     mut new: S3Key,
-) -> Answer<CopyObjectOutput> {
-    new.etag = Some(EMPTY.to_owned());
-    let modified = objects.upload(to, None).put(new).await.map_err(answer)?;
-    Ok(copied(modified, EMPTY.to_owned()))
+) -> HandlerResult<CopyObjectOutput> {
+    new.etag = Some(EMPTY_ETAG.to_owned());
+    let modified = objects
+        .upload(to, None)
+        .put(new)
+        .await
+        .map_err(to_s3_error)?;
+    Ok(copy_response(modified, EMPTY_ETAG.to_owned()))
 }
 
-/// Whether a directive says REPLACE.
-fn directive(text: Option<&str>) -> S3Result<bool> {
+/// Whether a metadata or tagging directive is `REPLACE`.
+fn is_replace(text: Option<&str>) -> S3Result<bool> {
     match text {
         None | Some("COPY") => Ok(false),
         Some("REPLACE") => Ok(true),
-        Some(_) => Err(s3_error!(InvalidArgument, "a directive is COPY or REPLACE")),
+        Some(_) => Err(s3_error!(
+            InvalidArgument,
+            "directive must be COPY or REPLACE"
+        )),
     }
 }

@@ -1,4 +1,4 @@
-//! Errors of the cluster as S3's, and the documents that tell them.
+//! Maps cluster errors to S3 errors, and completes XML error responses.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use ozone_client::ClientError;
@@ -7,49 +7,49 @@ use s3s::{Body, S3Error, S3ErrorCode};
 
 use crate::signature::MAX_SKEW;
 
-/// Whether a document can hold a character: names of keys have others too.
-pub(crate) fn is_xml(character: char) -> bool {
+/// Whether XML 1.0 allows the character. Keys may contain characters that it forbids.
+pub(crate) fn is_xml_char(character: char) -> bool {
     matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
 }
 
-/// An error with a message, which may quote what no document can hold.
-pub(crate) fn refuse(code: S3ErrorCode, message: impl Into<String>) -> S3Error {
+/// Builds an error, replacing any characters in `message` that XML forbids.
+pub(crate) fn error_with_message(code: S3ErrorCode, message: impl Into<String>) -> S3Error {
     let message = message.into();
-    S3Error::with_message(code, message.replace(|c| !is_xml(c), "\u{fffd}"))
+    S3Error::with_message(code, message.replace(|c| !is_xml_char(c), "\u{fffd}"))
 }
 
-/// An error that Amazon does not have.
+/// Builds an error with a code that `s3s` does not define.
 pub(crate) fn custom(code: &'static str, status: StatusCode, message: String) -> S3Error {
-    let mut error = refuse(S3ErrorCode::Custom(code.into()), message);
+    let mut error = error_with_message(S3ErrorCode::Custom(code.into()), message);
     error.set_status_code(status);
     error
 }
 
-/// A response header between a handler and [`explain`]: an element of the error's document. `s3s` writes only the code
-/// and the message.
-const ELEMENT: HeaderName = HeaderName::from_static("x-ozone-error-element");
+/// An internal header that carries the `<Condition>` element from a handler to [`add_error_details`]. `s3s` itself writes only
+/// the code and the message.
+const CONDITION_HEADER: HeaderName = HeaderName::from_static("x-ozone-error-element");
 
-/// A response header of a change whose outcome is unknown: there must be no response.
-const UNKNOWN: HeaderName = HeaderName::from_static("x-ozone-outcome-unknown");
+/// An internal header that marks a write with an unknown outcome. The server must not send such a response.
+const OUTCOME_UNKNOWN_HEADER: HeaderName = HeaderName::from_static("x-ozone-outcome-unknown");
 
-/// Whether the outcome of a request is unknown. Clients repeat a change after an error of the server, as if nothing
-/// had happened; after a broken connection they know that it may have taken effect.
-pub(crate) fn is_unknown(answer: &Response<Body>) -> bool {
-    answer.headers().contains_key(UNKNOWN)
+/// Whether the outcome of the request is unknown. After a server error, clients retry a write as if it had no effect.
+/// After a broken connection they know that it may have been applied.
+pub(crate) fn is_outcome_unknown(response: &Response<Body>) -> bool {
+    response.headers().contains_key(OUTCOME_UNKNOWN_HEADER)
 }
 
-/// The error of a condition that did not hold, named as its header is.
+/// Builds a 412 error. `condition` is the name of the failed header.
 pub(crate) fn precondition_failed(condition: &str) -> S3Error {
     let message = "At least one of the pre-conditions you specified did not hold";
     let mut error = S3Error::with_message(S3ErrorCode::PreconditionFailed, message);
     if let Ok(condition) = HeaderValue::from_str(condition) {
-        error.set_headers(HeaderMap::from_iter([(ELEMENT, condition)]));
+        error.set_headers(HeaderMap::from_iter([(CONDITION_HEADER, condition)]));
     }
     error
 }
 
-/// Errors for which `s3s` has no message.
-const WORDS: [(&str, &str); 5] = [
+/// Messages for the error codes that `s3s` returns without one.
+const DEFAULT_MESSAGES: [(&str, &str); 5] = [
     (
         "SignatureDoesNotMatch",
         "The request signature we calculated does not match the signature you provided. Check your key and signing \
@@ -70,35 +70,35 @@ const WORDS: [(&str, &str); 5] = [
     ),
 ];
 
-/// Completes the document of an error: its message, the condition that failed, and for a client with a wrong clock the
-/// times by which it can correct itself. `date`: the time at which the request was signed.
-pub(crate) fn explain(answer: &mut Response<Body>, date: Option<&str>) {
-    let body = match answer.status().is_success() {
+/// Adds missing elements to an error response: the message, the failed condition, and clock skew details. `date` is the
+/// time at which the request was signed.
+pub(crate) fn add_error_details(response: &mut Response<Body>, date: Option<&str>) {
+    let body = match response.status().is_success() {
         true => return,
-        false => answer.body().bytes().unwrap_or_default(),
+        false => response.body().bytes().unwrap_or_default(),
     };
     let text = String::from_utf8_lossy(&body);
-    let condition = answer.headers_mut().remove(ELEMENT);
+    let condition = response.headers_mut().remove(CONDITION_HEADER);
     let condition = condition.as_ref().and_then(|value| value.to_str().ok());
     let mut elements = condition.map_or(String::new(), |condition| {
         format!("<Condition>{condition}</Condition>")
     });
     let is = |code: &str| text.contains(&format!("<Code>{code}</Code>"));
-    if let Some((_, words)) = WORDS.iter().find(|(code, _)| is(code))
+    if let Some((_, message)) = DEFAULT_MESSAGES.iter().find(|(code, _)| is(code))
         && !text.contains("<Message>")
     {
-        elements += &format!("<Message>{words}</Message>");
+        elements += &format!("<Message>{message}</Message>");
     }
     if is("RequestTimeTooSkewed") {
         elements += &skew(date.unwrap_or_default());
     }
     if !elements.is_empty() {
         let end = format!("{elements}</Error>");
-        *answer.body_mut() = Body::from(text.replacen("</Error>", &end, 1));
+        *response.body_mut() = Body::from(text.replacen("</Error>", &end, 1));
     }
 }
 
-/// The time of a request and that of the server. SDKs compute the offset of their clock from it, and retry.
+/// Formats the request time and the server time. SDKs compute their clock offset from these and retry.
 fn skew(date: &str) -> String {
     let date: String = date.chars().filter(char::is_ascii_alphanumeric).collect();
     let format =
@@ -112,27 +112,26 @@ fn skew(date: &str) -> String {
     )
 }
 
-/// What a client is told of a call that did not end well.
-pub(crate) fn answer(error: ClientError) -> S3Error {
+pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
     use S3ErrorCode as C;
     use Status as S;
     let message = error.to_string();
     let ClientError::Om { status, .. } = &error else {
-        tracing::warn!(%error, "the cluster did not do what was asked");
+        tracing::warn!(%error, "request to the cluster failed");
         return match error {
             ClientError::Unavailable { .. }
-            | ClientError::Behind { .. }
+            | ClientError::ReplicasLagging { .. }
             | ClientError::NoOm { .. }
             | ClientError::Timeout { .. }
-            | ClientError::SessionExpired => refuse(C::ServiceUnavailable, message),
-            ClientError::Input { .. } => refuse(C::IncompleteBody, message),
+            | ClientError::SessionExpired => error_with_message(C::ServiceUnavailable, message),
+            ClientError::Input { .. } => error_with_message(C::IncompleteBody, message),
             ClientError::Unknown { .. } => {
-                let mut error = refuse(C::InternalError, message);
+                let mut error = error_with_message(C::InternalError, message);
                 let unknown = HeaderValue::from_static("true");
-                error.set_headers(HeaderMap::from_iter([(UNKNOWN, unknown)]));
+                error.set_headers(HeaderMap::from_iter([(OUTCOME_UNKNOWN_HEADER, unknown)]));
                 error
             }
-            _ => refuse(C::InternalError, message),
+            _ => error_with_message(C::InternalError, message),
         };
     };
     let code = match status {
@@ -147,9 +146,9 @@ pub(crate) fn answer(error: ClientError) -> S3Error {
         S::NameTooLong => C::KeyTooLongError,
         S::InvalidKeyName | S::InvalidPath | S::InvalidRequest => C::InvalidArgument,
         S::NotAFile | S::FileAlreadyExists | S::NotADirectory | S::IsADirectory => {
-            // Not 409: clients take that for the answer to a condition (`object_store`: "already exists").
-            let message = format!("{message}: a name is a file or a directory, not both");
-            return refuse(C::InvalidArgument, message);
+            // Not 409: clients interpret that as a failed precondition (`object_store`: "already exists").
+            let message = format!("{message}: a path cannot be both a file and a directory");
+            return error_with_message(C::InvalidArgument, message);
         }
         S::QuotaExceeded => return custom("QuotaExceeded", StatusCode::FORBIDDEN, message),
         S::NoSpace => {
@@ -170,7 +169,7 @@ pub(crate) fn answer(error: ClientError) -> S3Error {
         }
         _ => C::InternalError,
     };
-    refuse(code, message)
+    error_with_message(code, message)
 }
 
 #[cfg(test)]
@@ -179,42 +178,42 @@ mod tests {
     use super::*;
 
     fn document(error: S3Error, date: Option<&str>) -> String {
-        let mut answer = error.to_http_response().unwrap();
-        explain(&mut answer, date);
-        assert!(!answer.headers().contains_key(ELEMENT));
-        let body = answer.body().bytes().unwrap();
+        let mut response = error.to_http_response().unwrap();
+        add_error_details(&mut response, date);
+        assert!(!response.headers().contains_key(CONDITION_HEADER));
+        let body = response.body().bytes().unwrap();
         String::from_utf8(body.to_vec()).unwrap()
     }
 
     #[test]
-    fn documents_tell_what_clients_look_for() {
+    fn error_responses_include_condition_skew_and_message() {
         let failed = document(precondition_failed("If-Match"), None);
         assert!(
             failed.contains("<Condition>If-Match</Condition></Error>"),
             "{failed}"
         );
-        let skewed = refuse(S3ErrorCode::RequestTimeTooSkewed, "too skewed");
+        let skewed = error_with_message(S3ErrorCode::RequestTimeTooSkewed, "too skewed");
         let skewed = document(skewed, Some("20260101T000000Z<x>"));
         assert!(
             skewed.contains("<RequestTime>20260101T000000Zx</RequestTime>"),
             "{skewed}"
         );
-        let mute = document(S3Error::new(S3ErrorCode::SignatureDoesNotMatch), None);
-        assert!(mute.contains("<Message>The request signature"), "{mute}");
+        let bare = document(S3Error::new(S3ErrorCode::SignatureDoesNotMatch), None);
+        assert!(bare.contains("<Message>The request signature"), "{bare}");
     }
 
     #[test]
-    fn there_is_no_response_to_a_change_whose_outcome_is_unknown() {
-        let of = |error| is_unknown(&answer(error).to_http_response().unwrap());
+    fn an_unknown_outcome_suppresses_the_response() {
+        let of = |error| is_outcome_unknown(&to_s3_error(error).to_http_response().unwrap());
         let reason = "lost".to_owned();
         assert!(of(ClientError::Unknown { reason }));
         assert!(!of(ClientError::SessionExpired));
     }
 
     #[test]
-    fn a_name_that_is_a_file_and_a_directory_is_no_conflict() {
+    fn a_file_directory_clash_is_a_bad_request() {
         let message = String::new();
-        let error = answer(ClientError::Om {
+        let error = to_s3_error(ClientError::Om {
             status: Status::NotAFile,
             message,
         });

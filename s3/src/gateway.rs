@@ -1,5 +1,4 @@
-//! S3's operations, each handed to the module that does it. What has no line here answers NotImplemented, and so does
-//! an operation with a parameter that is not in its line.
+//! The registry of S3 operations. An operation or query parameter that is not listed here yields `NotImplemented`.
 
 use ozone_client::Objects;
 use ozone_client::wire::om::BucketLayoutProto;
@@ -7,33 +6,30 @@ use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};
 
 use crate::auth::Users;
-use crate::error::answer;
+use crate::error::to_s3_error;
 use crate::memory::Memory;
 
 /// The gateway to the buckets of one volume.
 #[derive(Clone)]
 pub(crate) struct Gateway {
-    /// Who may ask.
     pub(crate) users: Users,
-    /// The volume whose buckets are shown.
     pub(crate) volume: String,
-    /// How buckets that are made here keep their names.
+    /// The layout of new buckets.
     pub(crate) layout: BucketLayoutProto,
-    /// The memory that all requests share.
+    /// The memory limit that all requests share.
     pub(crate) memory: Memory,
 }
 
-/// What handlers answer with.
-pub(crate) type Answer<T> = S3Result<S3Response<T>>;
+pub(crate) type HandlerResult<T> = S3Result<S3Response<T>>;
 
 impl Gateway {
-    /// The cluster, for the user who has signed the request.
+    /// Returns a client that acts as the signing user.
     pub(crate) async fn objects<T>(&self, request: &S3Request<T>) -> S3Result<Objects> {
         self.users.objects(request).await
     }
 
-    /// As `objects`, refused where the request is meant for a bucket of another owner than it has.
-    pub(crate) async fn objects_of<T>(
+    /// Like `objects`, but also checks the expected bucket owner.
+    pub(crate) async fn objects_for_bucket<T>(
         &self,
         request: &S3Request<T>,
         bucket: &str,
@@ -44,7 +40,7 @@ impl Gateway {
         Ok(objects)
     }
 
-    /// Refuses a bucket that belongs to somebody else than the request says.
+    /// Rejects the request if `owner` (`x-amz-expected-bucket-owner`) is set and does not own the bucket.
     pub(crate) async fn check_owner(
         &self,
         objects: &Objects,
@@ -53,10 +49,10 @@ impl Gateway {
     ) -> S3Result<()> {
         let Some(owner) = owner else { return Ok(()) };
         let info = objects.info_bucket(&self.volume, bucket).await;
-        if info.map_err(answer)?.owner.as_ref() == Some(owner) {
+        if info.map_err(to_s3_error)?.owner.as_ref() == Some(owner) {
             return Ok(());
         }
-        let message = "the bucket has another owner than x-amz-expected-bucket-owner says";
+        let message = "the bucket owner does not match x-amz-expected-bucket-owner";
         let status = http::StatusCode::FORBIDDEN;
         Err(crate::error::custom(
             "Access Denied",
@@ -66,19 +62,19 @@ impl Gateway {
     }
 }
 
-/// Forwards operations to methods of [`Gateway`], and notes by which parameters each may be asked for. Those that
-/// [`crate::read`] takes from `s3s` have no method here.
+/// Dispatches each operation to a method of [`Gateway`] and records its supported query parameters. The operations
+/// after `+` have no method, because [`crate::read`] routes them.
 macro_rules! operations {
     ($($name:ident($input:ty) -> $output:ty => $method:ident [$($parameter:literal)*];)*
      + $($other:literal [$($of_other:literal)*];)*) => {
         #[async_trait::async_trait]
         impl S3 for Gateway {
-            $(async fn $name(&self, request: S3Request<$input>) -> Answer<$output> {
+            $(async fn $name(&self, request: S3Request<$input>) -> HandlerResult<$output> {
                 self.$method(request).await
             })*
         }
 
-        /// The inputs of all operations, and the parameters of an address that they understand.
+        /// The input type name and the supported query parameters of each operation.
         pub(crate) const OPERATIONS: &[(&str, &[&str])] = &[
             $((stringify!($input), &[$($parameter),*]),)*
             $(($other, &[$($of_other),*]),)*

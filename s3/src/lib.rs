@@ -1,40 +1,44 @@
-//! The S3 gateway: buckets and keys of one volume under Amazon's protocol. It keeps nothing of its own; any number
-//! of them may run.
+//! The S3 gateway serves the buckets of one volume. It is stateless, so any number of gateways can run.
 //!
-//! A request travels [`server`] -> [`front`] (what is refused before anything is read) -> `s3s`, which verifies the
-//! signature with the secret that [`auth`] gives it -> [`understood`] (what is refused of a request that is signed) ->
-//! `s3s` again, which takes it apart -> [`gateway`], whose handlers get to the cluster only as the user who has signed.
-//! GET and HEAD of a key are taken apart by [`read`].
+//! A request passes through these stages:
+//!
+//! 1. [`server`] accepts the connection.
+//! 2. [`preflight`] checks the URI and headers.
+//! 3. `s3s` verifies the signature with the secret from [`auth`].
+//! 4. [`query_params`] rejects unsupported operations and parameters.
+//! 5. `s3s` parses the request, except for GetObject and HeadObject, which go to [`read`].
+//! 6. [`gateway`] dispatches to a handler, which calls the cluster as the signing user.
 
-mod asked;
 mod attributes;
 mod auth;
 mod body;
+mod body_digests;
 mod buckets;
 mod chunks;
 mod conditions;
 mod content;
 mod copy;
-mod documents;
 mod error;
-mod front;
 mod gateway;
+mod get_request;
 mod list;
 mod memory;
 mod multipart;
+mod multipart_metadata;
 mod names;
 mod objects;
-mod promises;
+mod preflight;
+mod query_params;
 mod read;
 mod region;
 mod request_body;
+mod response_headers;
 mod server;
 mod signature;
+mod stalled;
 mod tagging;
-mod told;
 mod unconfigured;
-mod understood;
+mod unsupported_headers;
 mod uploads;
-mod whole;
 
 pub use server::{S3Error, S3Server};

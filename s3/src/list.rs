@@ -1,4 +1,4 @@
-//! Listings: pages of a bucket in the order of the keys' bytes.
+//! ListObjects and ListObjectsV2. Keys are listed in byte order.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -9,25 +9,26 @@ use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use crate::buckets::{owner, timestamp};
-use crate::error::answer;
-use crate::gateway::{Answer, Gateway};
-use crate::names::SNAPSHOTS;
-use crate::read::EMPTY;
+use crate::error::to_s3_error;
+use crate::gateway::{Gateway, HandlerResult};
+use crate::names::SNAPSHOT_PREFIX;
+use crate::read::EMPTY_ETAG;
 
-/// Keys and groups in one answer at most.
+/// Maximum number of keys and common prefixes per response.
 const MAX_KEYS: i32 = 1000;
 
-fn limit(asked: Option<i32>) -> S3Result<u32> {
-    let asked = asked.unwrap_or(MAX_KEYS).min(MAX_KEYS);
-    u32::try_from(asked).map_err(|_| s3_error!(InvalidArgument, "max-keys must not be negative"))
+fn limit(requested: Option<i32>) -> S3Result<u32> {
+    let requested = requested.unwrap_or(MAX_KEYS).min(MAX_KEYS);
+    u32::try_from(requested)
+        .map_err(|_| s3_error!(InvalidArgument, "max-keys must not be negative"))
 }
 
-/// Text as the client wants it: with `encoding-type=url`, what XML cannot hold is escaped.
+/// Whether the client requested `encoding-type=url`, which allows keys that XML cannot represent.
 pub(crate) struct Encoding(bool);
 
 impl Encoding {
-    pub(crate) fn new(asked: Option<&EncodingType>) -> S3Result<Self> {
-        match asked.map(EncodingType::as_str) {
+    pub(crate) fn new(requested: Option<&EncodingType>) -> S3Result<Self> {
+        match requested.map(EncodingType::as_str) {
             None => Ok(Self(false)),
             Some("url") => Ok(Self(true)),
             Some(_) => Err(s3_error!(
@@ -59,8 +60,8 @@ fn escape(text: &str) -> String {
     out
 }
 
-/// What both versions of the operation ask for.
-struct Asked<'a> {
+/// The parameters common to both versions of the operation.
+struct ListParams<'a> {
     bucket: &'a str,
     prefix: Option<&'a String>,
     delimiter: Option<&'a String>,
@@ -68,10 +69,10 @@ struct Asked<'a> {
     limit: u32,
 }
 
-struct Listed {
+struct Listing {
     contents: ObjectList,
     prefixes: CommonPrefixList,
-    /// The last entry, where there are more behind it.
+    /// The last entry, if the listing is truncated.
     next: Option<String>,
 }
 
@@ -79,28 +80,30 @@ impl Gateway {
     async fn list<T>(
         &self,
         request: &S3Request<T>,
-        asked: Asked<'_>,
+        requested: ListParams<'_>,
         (encoding, owners, expected): (&Encoding, bool, Option<&String>),
-    ) -> S3Result<Listed> {
-        let objects = self.objects_of(request, asked.bucket, expected).await?;
+    ) -> S3Result<Listing> {
+        let objects = self
+            .objects_for_bucket(request, requested.bucket, expected)
+            .await?;
         let list = ListRequest {
-            prefix: asked.prefix.cloned().unwrap_or_default(),
-            delimiter: asked.delimiter.cloned().unwrap_or_default(),
-            after: asked.after,
-            limit: asked.limit.max(1),
+            prefix: requested.prefix.cloned().unwrap_or_default(),
+            delimiter: requested.delimiter.cloned().unwrap_or_default(),
+            after: requested.after,
+            limit: requested.limit.max(1),
         };
         let page = objects
-            .list_objects(&self.volume, asked.bucket, &list)
+            .list_objects(&self.volume, requested.bucket, &list)
             .await;
         let page = match page {
-            // There is nothing in a snapshot that there is not.
-            Err(error) if list.prefix.starts_with(SNAPSHOTS) && is_missing(&error) => {
+            // A nonexistent snapshot lists as empty.
+            Err(error) if list.prefix.starts_with(SNAPSHOT_PREFIX) && is_missing(&error) => {
                 ListedPage::default()
             }
-            page => page.map_err(answer)?,
+            page => page.map_err(to_s3_error)?,
         };
-        Ok(match asked.limit {
-            0 => Listed {
+        Ok(match requested.limit {
+            0 => Listing {
                 contents: Vec::new(),
                 prefixes: Vec::new(),
                 next: None,
@@ -112,11 +115,11 @@ impl Gateway {
     pub(crate) async fn objects_list(
         &self,
         request: S3Request<ListObjectsInput>,
-    ) -> Answer<ListObjectsOutput> {
+    ) -> HandlerResult<ListObjectsOutput> {
         let input = &request.input;
         let encoding = Encoding::new(input.encoding_type.as_ref())?;
         let limit = limit(input.max_keys)?;
-        let asked = Asked {
+        let requested = ListParams {
             bucket: &input.bucket,
             prefix: input.prefix.as_ref(),
             delimiter: input.delimiter.as_ref(),
@@ -125,7 +128,7 @@ impl Gateway {
         };
         let expected = input.expected_bucket_owner.as_ref();
         let listed = self
-            .list(&request, asked, (&encoding, true, expected))
+            .list(&request, requested, (&encoding, true, expected))
             .await?;
         let input = request.input;
         Ok(S3Response::new(ListObjectsOutput {
@@ -146,7 +149,7 @@ impl Gateway {
     pub(crate) async fn objects_list_v2(
         &self,
         request: S3Request<ListObjectsV2Input>,
-    ) -> Answer<ListObjectsV2Output> {
+    ) -> HandlerResult<ListObjectsV2Output> {
         let input = &request.input;
         let encoding = Encoding::new(input.encoding_type.as_ref())?;
         let limit = limit(input.max_keys)?;
@@ -154,7 +157,7 @@ impl Gateway {
             Some(token) => from_token(token)?,
             None => input.start_after.clone().unwrap_or_default(),
         };
-        let asked = Asked {
+        let requested = ListParams {
             bucket: &input.bucket,
             prefix: input.prefix.as_ref(),
             delimiter: input.delimiter.as_ref(),
@@ -164,7 +167,7 @@ impl Gateway {
         let owners = input.fetch_owner == Some(true);
         let expected = input.expected_bucket_owner.as_ref();
         let listed = self
-            .list(&request, asked, (&encoding, owners, expected))
+            .list(&request, requested, (&encoding, owners, expected))
             .await?;
         let input = request.input;
         let count = listed.contents.len() + listed.prefixes.len();
@@ -205,12 +208,12 @@ fn from_token(token: &str) -> S3Result<String> {
         })
 }
 
-fn listed(page: ListedPage, encoding: &Encoding, owners: bool) -> Listed {
+fn listed(page: ListedPage, encoding: &Encoding, owners: bool) -> Listing {
     let next = page.more().then(|| page.last().to_vec());
     let object = |found: ozone_client::wire::om::ListedObject| Object {
-        // A directory has the ETag of no content, as directory markers have elsewhere: s3cmd and others require one.
+        // A directory gets the ETag of empty content, like a directory marker: s3cmd and other tools require an ETag.
         e_tag: Some(ETag::Strong(
-            found.etag.clone().unwrap_or_else(|| EMPTY.to_owned()),
+            found.etag.clone().unwrap_or_else(|| EMPTY_ETAG.to_owned()),
         )),
         last_modified: found.modification_time.map(timestamp),
         owner: owners.then(|| owner(found.owner())),
@@ -224,7 +227,7 @@ fn listed(page: ListedPage, encoding: &Encoding, owners: bool) -> Listed {
     let prefix = |prefix: String| CommonPrefix {
         prefix: Some(encoding.text(prefix)),
     };
-    Listed {
+    Listing {
         contents: page.objects.into_iter().map(object).collect(),
         prefixes: page.common_prefixes.into_iter().map(prefix).collect(),
         next: next.and_then(|next| String::from_utf8(next).ok()),
@@ -236,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_xml_cannot_hold_is_escaped() {
+    fn url_encoding_escapes_special_characters() {
         assert_eq!(escape("a b+c/ü\u{1}"), "a+b%2Bc/%C3%BC%01");
     }
 }

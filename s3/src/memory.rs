@@ -1,5 +1,4 @@
-//! One limit for the content of all requests that is in memory: uploads on their way to the datanodes, downloads on
-//! their way to the clients, and documents.
+//! One memory limit for the buffered data of all requests: uploads, downloads and XML bodies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +8,8 @@ use s3s::{S3Result, s3_error};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long a request waits for memory.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Bytes of one permit.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Bytes per semaphore permit.
 const UNIT: usize = 1024;
 
 /// The memory that requests share. Cheap to clone.
@@ -18,21 +17,25 @@ const UNIT: usize = 1024;
 pub(crate) struct Memory {
     free: Arc<Semaphore>,
     total: usize,
+    /// An eighth of the limit, reserved for small pieces of downloads. This prevents a deadlock: an upload that holds
+    /// memory may be waiting for data that its client is downloading.
+    reserve: Arc<Semaphore>,
+    reserved: usize,
 }
 
-/// Memory that one request uses.
+/// A fixed-size memory reservation, released when the last clone is dropped.
 #[derive(Clone)]
-pub(crate) struct Share {
+pub(crate) struct Reservation {
     _permit: Arc<OwnedSemaphorePermit>,
 }
 
-/// The memory of an upload, which grows and shrinks.
-pub(crate) struct Held {
+/// The resizable memory reservation of an upload.
+pub(crate) struct UploadReservation {
     memory: Memory,
     permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Content that counts as long as anything refers to it.
+/// A buffer that counts against the limit until it is dropped.
 struct Counted {
     data: Bytes,
     _permit: OwnedSemaphorePermit,
@@ -47,8 +50,16 @@ impl AsRef<[u8]> for Counted {
 impl Memory {
     pub(crate) fn new(bytes: u64) -> Self {
         let units = usize::try_from(bytes).unwrap_or(usize::MAX) / UNIT;
-        let total = units.clamp(1, u32::MAX as usize >> 1);
+        let units = units.clamp(2, u32::MAX as usize >> 1);
+        let reserved = (units / 8).max(1);
+        let total = units - reserved;
+        debug_assert!(
+            total > 0,
+            "the download reserve must leave memory for uploads"
+        );
         Self {
+            reserve: Arc::new(Semaphore::new(reserved)),
+            reserved,
             free: Arc::new(Semaphore::new(total)),
             total,
         }
@@ -62,9 +73,9 @@ impl Memory {
         self.free.clone().try_acquire_many_owned(units).ok()
     }
 
-    async fn take(&self, units: u32) -> S3Result<OwnedSemaphorePermit> {
-        let taking = self.free.clone().acquire_many_owned(units);
-        match tokio::time::timeout(PATIENCE, taking).await {
+    async fn take(pool: &Arc<Semaphore>, units: u32) -> S3Result<OwnedSemaphorePermit> {
+        let taking = pool.clone().acquire_many_owned(units);
+        match tokio::time::timeout(ACQUIRE_TIMEOUT, taking).await {
             Ok(Ok(permit)) => Ok(permit),
             _ => Err(s3_error!(
                 SlowDown,
@@ -73,33 +84,43 @@ impl Memory {
         }
     }
 
-    /// Takes memory for as long as the share lives.
-    pub(crate) async fn share(&self, bytes: usize) -> S3Result<Share> {
-        let permit = self.take(self.units(bytes)).await?;
-        Ok(Share {
+    /// Waits for `bytes` of memory. Fails with `SlowDown` after [`ACQUIRE_TIMEOUT`].
+    pub(crate) async fn reservation(&self, bytes: usize) -> S3Result<Reservation> {
+        let permit = Self::take(&self.free, self.units(bytes)).await?;
+        Ok(Reservation {
             _permit: Arc::new(permit),
         })
     }
 
-    /// Memory for an upload.
-    pub(crate) fn hold(&self) -> Held {
-        Held {
+    /// Returns an empty reservation for an upload.
+    pub(crate) fn upload_reservation(&self) -> UploadReservation {
+        UploadReservation {
             memory: self.clone(),
             permit: None,
         }
     }
 
-    /// Takes memory for a piece of a download. Downloads leave half of it to uploads: a slow client holds its pieces for
-    /// long.
+    /// Reserves memory for a piece of a download, without waiting. Leaves half of the pool to uploads, because a slow
+    /// client holds its pieces for a long time.
     pub(crate) fn piece(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let units = self.units(bytes);
         let left = self.free.available_permits().checked_sub(units as usize);
         left.filter(|left| *left >= self.total / 2)
             .and_then(|_| self.try_take(units))
     }
+
+    /// Waits for memory for a small piece of a download. Fails with `SlowDown` after [`ACQUIRE_TIMEOUT`].
+    pub(crate) async fn small_piece(&self, bytes: usize) -> S3Result<OwnedSemaphorePermit> {
+        Self::take(&self.reserve, self.units(bytes.min(self.reserved * UNIT))).await
+    }
+
+    /// Whether downloads have to wait for memory.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.reserve.available_permits() == 0
+    }
 }
 
-/// Content that counts until nothing refers to it.
+/// Attaches `permit` to `data`, so that the memory is released with the last reference.
 pub(crate) fn counted(data: Bytes, permit: OwnedSemaphorePermit) -> Bytes {
     Bytes::from_owner(Counted {
         data,
@@ -107,11 +128,15 @@ pub(crate) fn counted(data: Bytes, permit: OwnedSemaphorePermit) -> Bytes {
     })
 }
 
-impl Held {
-    /// Grows or shrinks to so many bytes; whether there is memory for it.
+impl UploadReservation {
+    /// Resizes the reservation without waiting. Returns `false` if too little memory is free.
     pub(crate) fn resize(&mut self, bytes: usize) -> bool {
         let wanted = self.memory.units(bytes) as usize;
         let have = self.permit.as_ref().map_or(0, |p| p.num_permits());
+        debug_assert!(
+            have <= self.memory.total,
+            "a reservation exceeds the memory limit"
+        );
         if wanted <= have {
             let rest = self.permit.as_mut().and_then(|p| p.split(have - wanted));
             drop(rest);
@@ -128,12 +153,11 @@ impl Held {
         true
     }
 
-    /// Gives back all that is held, and waits for so many bytes. Uploads that hold nothing while they wait cannot block
-    /// one another.
+    /// Releases the reservation, then waits for `bytes`. Waiting uploads hold no memory, so they cannot deadlock.
     pub(crate) async fn wait(&mut self, bytes: usize) -> S3Result<()> {
         self.permit = None;
         let units = self.memory.units(bytes);
-        self.permit = Some(self.memory.take(units).await?);
+        self.permit = Some(Memory::take(&self.memory.free, units).await?);
         Ok(())
     }
 }
@@ -145,8 +169,8 @@ mod tests {
 
     #[tokio::test]
     async fn uploads_share_one_limit() {
-        let memory = Memory::new(10 << 10);
-        let (mut first, mut second) = (memory.hold(), memory.hold());
+        let memory = Memory::new(11 << 10);
+        let (mut first, mut second) = (memory.upload_reservation(), memory.upload_reservation());
         assert!(first.resize(6 << 10) && second.resize(4 << 10));
         assert!(!second.resize(5 << 10));
         assert!(first.resize(1));
@@ -154,15 +178,31 @@ mod tests {
         drop(second);
         first.wait(10 << 10).await.unwrap();
         assert_eq!(memory.free.available_permits(), 0);
-        // More than there is for all is as much as there is.
+        // A request above the limit is clamped to the limit.
         first.wait(1 << 30).await.unwrap();
         drop(first);
         assert_eq!(memory.free.available_permits(), 10);
     }
 
     #[tokio::test]
+    async fn small_pieces_are_within_the_limit_and_do_not_wait_for_uploads() {
+        let memory = Memory::new(16 << 10);
+        let mut upload = memory.upload_reservation();
+        assert!(upload.resize(14 << 10) && !memory.upload_reservation().resize(1));
+        let first = memory.small_piece(2 << 10).await.unwrap();
+        let mut second = std::pin::pin!(memory.small_piece(1));
+        assert!(
+            tokio::time::timeout(Duration::ZERO, &mut second)
+                .await
+                .is_err()
+        );
+        drop(first);
+        assert!(second.await.is_ok());
+    }
+
+    #[tokio::test]
     async fn a_piece_of_a_download_counts_until_it_is_sent() {
-        let memory = Memory::new(10 << 10);
+        let memory = Memory::new(11 << 10);
         let permit = memory.piece(5 << 10).unwrap();
         let data = counted(Bytes::from_static(b"hello"), permit);
         let rest = data.slice(1..);

@@ -6,23 +6,23 @@ use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::*;
 use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 
-use crate::attributes::{headers, tags_of_header};
-use crate::body::{self, Promised, hex};
+use crate::attributes::{headers, tags_from_header};
+use crate::body::{self, Declared, hex};
+use crate::body_digests;
 use crate::buckets::{owner, timestamp};
 use crate::conditions::{self, Conditions};
 use crate::copy::{source, source_conditions};
-use crate::documents;
-use crate::error::answer;
-use crate::gateway::{Answer, Gateway};
+use crate::error::to_s3_error;
+use crate::gateway::{Gateway, HandlerResult};
+use crate::multipart_metadata;
 use crate::names;
-use crate::objects::{promised, stored};
-use crate::whole;
+use crate::objects::{declared, stored};
 
-/// Entries of one page at most.
+/// Maximum number of entries per page.
 const MAX_PAGE: i32 = 1000;
 
-/// The tag of a part that was copied: nobody has read its bytes, so it names them.
-fn copied(etag: &str, range: Option<&std::ops::Range<u64>>) -> String {
+/// Derives the ETag of a copied part from the source ETag and range, because the copy never reads the data.
+fn copied_part_etag(etag: &str, range: Option<&std::ops::Range<u64>>) -> String {
     hex(&Md5::checksum(format!("{etag} {range:?}").as_bytes()))
 }
 
@@ -38,12 +38,12 @@ pub(crate) fn part_number(number: i32) -> S3Result<u32> {
     })
 }
 
-pub(crate) fn page_size(asked: Option<i32>) -> S3Result<u32> {
-    u32::try_from(asked.unwrap_or(MAX_PAGE).min(MAX_PAGE))
-        .map_err(|_| s3_error!(InvalidArgument, "the size of a page must not be negative"))
+pub(crate) fn page_size(requested: Option<i32>) -> S3Result<u32> {
+    u32::try_from(requested.unwrap_or(MAX_PAGE).min(MAX_PAGE))
+        .map_err(|_| s3_error!(InvalidArgument, "the page size must not be negative"))
 }
 
-/// `bytes=first-last`, both there, within the source.
+/// Parses `bytes=first-last`. Both bounds are required and must be within the source.
 fn copied_range(text: Option<&String>, size: u64) -> S3Result<Option<std::ops::Range<u64>>> {
     let Some(text) = text else { return Ok(None) };
     let invalid = || -> S3Error {
@@ -81,18 +81,23 @@ impl Gateway {
     pub(crate) async fn multipart_create(
         &self,
         mut request: S3Request<CreateMultipartUploadInput>,
-    ) -> Answer<CreateMultipartUploadOutput> {
+    ) -> HandlerResult<CreateMultipartUploadOutput> {
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
         let input = &mut request.input;
         let key = S3Key {
             metadata: headers!(input).into_pairs()?,
-            tags: tags_of_header(input.tagging.as_deref())?,
+            tags: tags_from_header(input.tagging.as_deref())?,
             ..Default::default()
         };
         let name = self.name(&objects, &input.bucket, &input.key).await?;
-        let id = objects.begin_multipart(name, key).await.map_err(answer)?;
+        let id = objects
+            .begin_multipart(name, key)
+            .await
+            .map_err(to_s3_error)?;
         Ok(S3Response::new(CreateMultipartUploadOutput {
             bucket: Some(input.bucket.clone()),
             key: Some(input.key.clone()),
@@ -104,34 +109,38 @@ impl Gateway {
     pub(crate) async fn multipart_part(
         &self,
         mut request: S3Request<UploadPartInput>,
-    ) -> Answer<UploadPartOutput> {
+    ) -> HandlerResult<UploadPartOutput> {
         let (bucket, owner) = (
             request.input.bucket.clone(),
             request.input.expected_bucket_owner.clone(),
         );
-        let objects = self.objects_of(&request, &bucket, owner.as_ref()).await?;
-        let promised = promised!(request, request.input);
+        let objects = self
+            .objects_for_bucket(&request, &bucket, owner.as_ref())
+            .await?;
+        let declared = declared!(request, request.input);
         let input = &mut request.input;
         let name = self.name(&objects, &input.bucket, &input.key).await?;
         let number = part_number(input.part_number)?;
         let mut upload = objects.upload(name, None);
-        let mut held = self.memory.hold();
-        let to = (&mut upload, &mut held);
-        let received = body::receive(input.body.take(), promised, to).await?;
+        let mut reservation = self.memory.upload_reservation();
+        let to = (&mut upload, &mut reservation);
+        let received = body::receive(input.body.take(), declared, to).await?;
         let stored = upload
             .put_part(&input.upload_id, number, &received.etag)
             .await;
-        stored.map_err(answer)?;
+        stored.map_err(to_s3_error)?;
         Ok(S3Response::new(stored!(UploadPartOutput, received)))
     }
 
     pub(crate) async fn multipart_copy(
         &self,
         request: S3Request<UploadPartCopyInput>,
-    ) -> Answer<UploadPartCopyOutput> {
+    ) -> HandlerResult<UploadPartCopyOutput> {
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
         let number = part_number(input.part_number)?;
         let (bucket, key) = source(&input.copy_source)?;
         let from = self.name(&objects, bucket, key).await?;
@@ -142,10 +151,10 @@ impl Gateway {
             .source_key(&objects, from, (&conditions, owner))
             .await?;
         let range = copied_range(input.copy_source_range.as_ref(), found.size())?;
-        let etag = copied(&found.etag, range.as_ref());
+        let etag = copied_part_etag(&found.etag, range.as_ref());
         let copy = CopyFrom {
             name: from,
-            etag: &found.etag,
+            etag: Some(&found.etag),
             replace_metadata: false,
             replace_tags: false,
         };
@@ -153,7 +162,7 @@ impl Gateway {
         let modified = objects
             .copy_part((copy, range), to, part)
             .await
-            .map_err(answer)?;
+            .map_err(to_s3_error)?;
         Ok(S3Response::new(UploadPartCopyOutput {
             copy_part_result: Some(CopyPartResult {
                 e_tag: Some(ETag::Strong(etag)),
@@ -167,15 +176,17 @@ impl Gateway {
     pub(crate) async fn multipart_complete(
         &self,
         request: S3Request<CompleteMultipartUploadInput>,
-    ) -> Answer<CompleteMultipartUploadOutput> {
+    ) -> HandlerResult<CompleteMultipartUploadOutput> {
         let input = &request.input;
-        whole::refuse_checksums(input)?;
-        documents::verify(&request)?;
+        multipart_metadata::reject_checksums(input)?;
+        body_digests::verify(&request)?;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
         let name = self.name(&objects, &input.bucket, &input.key).await?;
         let (if_absent, if_match) =
-            conditions::of_write(input.if_match.as_ref(), input.if_none_match.as_ref())?;
+            conditions::for_write(input.if_match.as_ref(), input.if_none_match.as_ref())?;
         let listed = input
             .multipart_upload
             .as_ref()
@@ -191,13 +202,13 @@ impl Gateway {
         }
         if let Some(size) = input.mpu_object_size {
             let of = (input.upload_id.as_str(), parts.as_slice(), size);
-            match whole::check_size(&objects, name, of).await {
-                // It may be completed already, which the OM knows.
+            match multipart_metadata::check_size(&objects, name, of).await {
+                // This may be a retry of a completed upload. Completion is idempotent, so let the OM decide.
                 Err(error) if error.code() == &S3ErrorCode::NoSuchUpload => {}
                 checked => checked?,
             }
         }
-        let etag = whole::tag(&parts);
+        let etag = multipart_metadata::etag(&parts);
         let key = S3Key {
             etag: Some(etag.clone()),
             if_absent,
@@ -207,7 +218,7 @@ impl Gateway {
         let completed = objects
             .complete_multipart(name, &input.upload_id, (&parts, key))
             .await;
-        completed.map_err(answer)?;
+        completed.map_err(to_s3_error)?;
         Ok(S3Response::new(CompleteMultipartUploadOutput {
             location: Some(format!("/{}/{}", input.bucket, input.key)),
             bucket: Some(input.bucket.clone()),
@@ -220,23 +231,27 @@ impl Gateway {
     pub(crate) async fn multipart_abort(
         &self,
         request: S3Request<AbortMultipartUploadInput>,
-    ) -> Answer<AbortMultipartUploadOutput> {
+    ) -> HandlerResult<AbortMultipartUploadOutput> {
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
         let name = self.name(&objects, &input.bucket, &input.key).await?;
         let aborted = objects.abort_multipart(name, &input.upload_id).await;
-        aborted.map_err(answer)?;
+        aborted.map_err(to_s3_error)?;
         Ok(S3Response::new(AbortMultipartUploadOutput::default()))
     }
 
     pub(crate) async fn multipart_parts(
         &self,
         request: S3Request<ListPartsInput>,
-    ) -> Answer<ListPartsOutput> {
+    ) -> HandlerResult<ListPartsOutput> {
         let input = &request.input;
         let expected = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, expected).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, expected)
+            .await?;
         let name = self.name(&objects, &input.bucket, &input.key).await?;
         let limit = page_size(input.max_parts)?;
         let after = input
@@ -247,7 +262,7 @@ impl Gateway {
         let page = objects
             .list_parts(name, &input.upload_id, (after, limit))
             .await;
-        let mut page = page.map_err(answer)?;
+        let mut page = page.map_err(to_s3_error)?;
         if limit == 0 {
             page.parts_list.clear();
             page.is_truncated = None;

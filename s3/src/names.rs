@@ -1,4 +1,4 @@
-//! Names: which bucket and key a request means, and which of S3's keys a filesystem cannot have.
+//! Key validation. A filesystem bucket accepts only keys that are valid paths.
 
 use ozone_client::Objects;
 use ozone_client::objects::KeyName;
@@ -7,51 +7,51 @@ use ozone_common::names::validate_key_component;
 use s3s::validation::NameValidation;
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
-use crate::error::{answer, refuse};
+use crate::error::{error_with_message, to_s3_error};
 
-/// The longest key, in bytes, as Amazon has it.
+/// S3's maximum key length, in bytes.
 const MAX_KEY: usize = 1024;
 
-/// What the names of what snapshots hold begin with.
-pub(crate) const SNAPSHOTS: &str = ".snapshot/";
+/// The prefix of keys inside snapshots.
+pub(crate) const SNAPSHOT_PREFIX: &str = ".snapshot/";
 
-/// Whether the key is a snapshot itself, and nothing that it holds.
+/// Whether the key names a snapshot's root rather than an object inside the snapshot.
 pub(crate) fn is_snapshot(key: &str) -> bool {
-    let name = key.strip_prefix(SNAPSHOTS);
+    let name = key.strip_prefix(SNAPSHOT_PREFIX);
     name.is_some_and(|name| !name.trim_end_matches('/').contains('/'))
 }
 
-/// Takes any bucket name: whether a bucket has it is for the OM to say, which names the rule that a bad one breaks.
-pub(crate) struct AnyName;
+/// Accepts any non-empty bucket name. The OM validates names, and its errors state the violated rule.
+pub(crate) struct AnyBucketName;
 
-impl NameValidation for AnyName {
+impl NameValidation for AnyBucketName {
     fn validate_bucket_name(&self, name: &str) -> bool {
         !name.is_empty()
     }
 }
 
-/// The key of a request, if its bucket can hold it. A tree cannot hold every key of S3's: two names that it would take
-/// for one are never mixed up. How the bucket keeps its names is asked only for keys that a tree cannot hold.
+/// Validates a key for its bucket. A filesystem bucket rejects non-canonical paths, so that two keys never alias one
+/// file. Only such keys cost an OM request, to look up the bucket layout.
 pub(crate) async fn key<'a>(
     objects: &Objects,
     volume: &'a str,
     bucket: &'a str,
     key: &'a str,
 ) -> S3Result<KeyName<'a>> {
-    checked(objects, volume, bucket, key, as_path(key)).await
+    checked(objects, volume, bucket, key, check_path(key)).await
 }
 
-/// As [`key`], of a key that has content in any case: a directory of a tree has none.
+/// Like [`key`], for an object with content: a filesystem bucket also rejects a trailing slash.
 pub(crate) async fn file<'a>(
     objects: &Objects,
     volume: &'a str,
     bucket: &'a str,
     key: &'a str,
 ) -> S3Result<KeyName<'a>> {
-    let directory = "a name with a trailing slash is a directory's".to_owned();
+    let directory = "a trailing slash denotes a directory".to_owned();
     let allowed = match key.ends_with('/') {
         true => Err(directory),
-        false => as_path(key),
+        false => check_path(key),
     };
     checked(objects, volume, bucket, key, allowed).await
 }
@@ -61,14 +61,17 @@ async fn checked<'a>(
     volume: &'a str,
     bucket: &'a str,
     key: &'a str,
-    in_tree: Result<(), String>,
+    path_check: Result<(), String>,
 ) -> S3Result<KeyName<'a>> {
     if key.len() > MAX_KEY {
-        let message = format!("a key has {MAX_KEY} bytes at most, not {}", key.len());
-        return Err(refuse(S3ErrorCode::KeyTooLongError, message));
+        let message = format!("the key has {} bytes; the limit is {MAX_KEY}", key.len());
+        return Err(error_with_message(S3ErrorCode::KeyTooLongError, message));
     }
-    if let Err(reason) = in_tree {
-        let info = objects.info_bucket(volume, bucket).await.map_err(answer)?;
+    if let Err(reason) = path_check {
+        let info = objects
+            .info_bucket(volume, bucket)
+            .await
+            .map_err(to_s3_error)?;
         if info.bucket_layout() != BucketLayoutProto::ObjectStore {
             return Err(bad(key, &reason));
         }
@@ -80,8 +83,8 @@ async fn checked<'a>(
     })
 }
 
-/// Whether the key is a path of a filesystem; why not.
-fn as_path(key: &str) -> Result<(), String> {
+/// Checks that the key is a valid filesystem path. The error is the reason.
+fn check_path(key: &str) -> Result<(), String> {
     let path = key.strip_suffix('/').unwrap_or(key);
     let mut parts = path.split('/');
     parts.try_for_each(|part| validate_key_component(part).map_err(|error| error.to_string()))
@@ -91,7 +94,7 @@ fn bad(key: &str, reason: &str) -> S3Error {
     let message = format!(
         "{key:?} cannot be a key in this bucket, whose keys are paths of a filesystem: {reason}"
     );
-    refuse(S3ErrorCode::InvalidArgument, message)
+    error_with_message(S3ErrorCode::InvalidArgument, message)
 }
 
 #[cfg(test)]
@@ -100,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_that_are_no_paths_are_known() {
+    fn keys_that_are_invalid_paths_are_detected() {
         for good in [
             "a",
             "a/b",
@@ -112,11 +115,11 @@ mod tests {
             "a\\b",
             "\u{1}",
         ] {
-            as_path(good).unwrap();
+            check_path(good).unwrap();
         }
         for bad in ["/", "/a", "a//b", "a//", ".", "..", "a/../b", "./a", "a\0b"] {
-            as_path(bad).unwrap_err();
+            check_path(bad).unwrap_err();
         }
-        as_path(&"x".repeat(256)).unwrap_err();
+        check_path(&"x".repeat(256)).unwrap_err();
     }
 }

@@ -1,4 +1,4 @@
-//! Keys: put and deleted.
+//! PutObject, DeleteObject and DeleteObjects.
 
 use futures::StreamExt;
 use ozone_client::Objects;
@@ -6,23 +6,22 @@ use ozone_client::objects::S3Key;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::attributes::{headers, tags_of_header};
-use crate::body::{self, Promised};
+use crate::attributes::{headers, tags_from_header};
+use crate::body::{self, Declared};
+use crate::body_digests;
 use crate::conditions;
-use crate::documents;
-use crate::error::{answer, is_xml, refuse};
-use crate::gateway::{Answer, Gateway};
+use crate::error::{error_with_message, is_xml_char, to_s3_error};
+use crate::gateway::{Gateway, HandlerResult};
 use crate::names;
 
-/// Keys that one request may delete.
+/// Maximum number of keys per DeleteObjects request.
 const MAX_DELETES: usize = 1000;
-/// Keys that are deleted at a time.
-const CONCURRENT: usize = 32;
+const DELETE_CONCURRENCY: usize = 32;
 
-/// What the headers of an upload say of its bytes.
-macro_rules! promised {
+/// Extracts the declared length and digests from an upload request.
+macro_rules! declared {
     ($request:expr, $input:expr) => {
-        Promised {
+        Declared {
             length: $input.content_length.and_then(|n| u64::try_from(n).ok()),
             md5: $input.content_md5.take(),
             checksum: Checksum {
@@ -41,9 +40,9 @@ macro_rules! promised {
         }
     };
 }
-pub(crate) use promised;
+pub(crate) use declared;
 
-/// The answer about bytes that were received: what they came to.
+/// Builds an upload's output from the computed ETag and checksums.
 macro_rules! stored {
     ($output:ident, $received:expr) => {{
         let received = $received;
@@ -64,21 +63,23 @@ impl Gateway {
     pub(crate) async fn object_put(
         &self,
         mut request: S3Request<PutObjectInput>,
-    ) -> Answer<PutObjectOutput> {
+    ) -> HandlerResult<PutObjectOutput> {
         let owner = request.input.expected_bucket_owner.clone();
         let bucket = request.input.bucket.clone();
-        let objects = self.objects_of(&request, &bucket, owner.as_ref()).await?;
-        let promised = promised!(request, request.input);
+        let objects = self
+            .objects_for_bucket(&request, &bucket, owner.as_ref())
+            .await?;
+        let declared = declared!(request, request.input);
         let input = &mut request.input;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         let (if_absent, if_match) =
-            conditions::of_write(input.if_match.as_ref(), input.if_none_match.as_ref())?;
+            conditions::for_write(input.if_match.as_ref(), input.if_none_match.as_ref())?;
         let metadata = headers!(input).into_pairs()?;
-        let tags = tags_of_header(input.tagging.as_deref())?;
+        let tags = tags_from_header(input.tagging.as_deref())?;
         let mut upload = objects.upload(name, None);
-        let mut held = self.memory.hold();
-        let to = (&mut upload, &mut held);
-        let received = body::receive(input.body.take(), promised, to).await?;
+        let mut reservation = self.memory.upload_reservation();
+        let to = (&mut upload, &mut reservation);
+        let received = body::receive(input.body.take(), declared, to).await?;
         let key = S3Key {
             etag: Some(received.etag.clone()),
             metadata,
@@ -86,25 +87,27 @@ impl Gateway {
             if_absent,
             if_match,
         };
-        upload.put(key).await.map_err(answer)?;
+        upload.put(key).await.map_err(to_s3_error)?;
         Ok(S3Response::new(stored!(PutObjectOutput, received)))
     }
 
     pub(crate) async fn object_delete(
         &self,
         request: S3Request<DeleteObjectInput>,
-    ) -> Answer<DeleteObjectOutput> {
+    ) -> HandlerResult<DeleteObjectOutput> {
         let input = &request.input;
-        refuse_versions(input.version_id.as_ref())?;
+        reject_versions(input.version_id.as_ref())?;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
-        let if_match = conditions::of_write(input.if_match.as_ref(), None)?.1;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
+        let if_match = conditions::for_write(input.if_match.as_ref(), None)?.1;
         self.delete(&objects, (&input.bucket, &input.key), if_match)
             .await?;
         Ok(S3Response::new(DeleteObjectOutput::default()))
     }
 
-    /// Deletes a key; one that is not there is as good as deleted.
+    /// Deletes a key. Without `if_match` this is idempotent: a missing key is not an error.
     async fn delete(
         &self,
         objects: &Objects,
@@ -113,43 +116,45 @@ impl Gateway {
     ) -> S3Result<()> {
         let name = names::key(objects, &self.volume, bucket, key).await?;
         match objects.delete_object(name, if_match.clone()).await {
-            Err(error) if error.is_not_found() && if_match.is_none() => match answer(error) {
+            Err(error) if error.is_not_found() && if_match.is_none() => match to_s3_error(error) {
                 error if error.code() == &s3s::S3ErrorCode::NoSuchKey => Ok(()),
                 error => Err(error),
             },
-            deleted => deleted.map_err(answer),
+            deleted => deleted.map_err(to_s3_error),
         }
     }
 
     pub(crate) async fn objects_delete(
         &self,
         request: S3Request<DeleteObjectsInput>,
-    ) -> Answer<DeleteObjectsOutput> {
-        documents::verify(&request)?;
+    ) -> HandlerResult<DeleteObjectsOutput> {
+        body_digests::verify(&request)?;
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, owner).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, owner)
+            .await?;
         if input.delete.objects.len() > MAX_DELETES {
             return Err(s3_error!(
                 MalformedXML,
-                "at most 1000 keys are deleted at once"
+                "a request can delete at most 1000 keys"
             ));
         }
-        let unnameable = |item: &&ObjectIdentifier| !item.key.chars().all(is_xml);
+        let unnameable = |item: &&ObjectIdentifier| !item.key.chars().all(is_xml_char);
         if let Some(item) = input.delete.objects.iter().find(unnameable) {
             let message = format!(
-                "XML cannot hold the key {:?}: delete it by itself",
+                "XML cannot represent the key {:?}: use DeleteObject",
                 item.key
             );
-            return Err(refuse(s3s::S3ErrorCode::MalformedXML, message));
+            return Err(error_with_message(s3s::S3ErrorCode::MalformedXML, message));
         }
-        // Whether there is such a bucket is said once, not for each key.
+        // Report a missing bucket once rather than for each key.
         let info = objects.info_bucket(&self.volume, &input.bucket).await;
-        info.map_err(answer)?;
-        let one = |item: &ObjectIdentifier| {
+        info.map_err(to_s3_error)?;
+        let delete_one = |item: &ObjectIdentifier| {
             let (key, etag) = (item.key.clone(), item.e_tag.as_ref());
             let etag = etag.map(|etag| etag.value().to_owned());
-            let refused = refuse_versions(item.version_id.as_ref()).and(refuse_conditions(item));
+            let refused = reject_versions(item.version_id.as_ref()).and(reject_conditions(item));
             let objects = &objects;
             async move {
                 refused.map_err(|error| (key.clone(), error))?;
@@ -157,8 +162,8 @@ impl Gateway {
                 deleted.map(|()| key.clone()).map_err(|error| (key, error))
             }
         };
-        let outcomes: Vec<_> = futures::stream::iter(input.delete.objects.iter().map(one))
-            .buffered(CONCURRENT)
+        let outcomes: Vec<_> = futures::stream::iter(input.delete.objects.iter().map(delete_one))
+            .buffered(DELETE_CONCURRENCY)
             .collect()
             .await;
         let quiet = input.delete.quiet == Some(true);
@@ -186,8 +191,8 @@ impl Gateway {
     }
 }
 
-/// Deletions depend on ETags only.
-fn refuse_conditions(item: &ObjectIdentifier) -> S3Result<()> {
+/// Rejects delete preconditions other than the ETag.
+fn reject_conditions(item: &ObjectIdentifier) -> S3Result<()> {
     match (item.size, &item.last_modified_time) {
         (None, None) => Ok(()),
         _ => Err(s3_error!(
@@ -197,8 +202,8 @@ fn refuse_conditions(item: &ObjectIdentifier) -> S3Result<()> {
     }
 }
 
-/// There are no versions but the one that there is.
-pub(crate) fn refuse_versions(version: Option<&String>) -> S3Result<()> {
+/// Rejects any version id except `null`: versioning is not implemented.
+pub(crate) fn reject_versions(version: Option<&String>) -> S3Result<()> {
     match version.map(String::as_str) {
         None | Some("" | "null") => Ok(()),
         Some(_) => Err(s3_error!(NotImplemented, "versions are not implemented")),

@@ -1,7 +1,7 @@
-//! Keys: read, whole or in part, and described.
+//! GetObject and HeadObject.
 //!
-//! `s3s` verifies the signature of such a request and hands it over as it came. Taken apart by `s3s`, a range or a
-//! condition that makes no sense would be an error, a list of ETags one, too, and HEAD would tell of no range.
+//! These use a custom route, so `s3s` only verifies the signature. Its own parser would reject malformed ranges and
+//! dates as well as ETag lists, and its HEAD response would not report the range.
 
 use std::ops::Range as Bytes;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -17,22 +17,22 @@ use s3s::dto::Range;
 use s3s::route::S3Route;
 use s3s::{Body, S3Error, S3Request, S3Response, S3Result, s3_error};
 
-use crate::asked::Asked;
 use crate::attributes::{Headers, from_pairs, http_date};
 use crate::buckets::timestamp;
 use crate::conditions::{Conditions, State};
 use crate::content::content;
-use crate::error::{answer, custom};
-use crate::front::{key_of, parameters};
+use crate::error::{custom, to_s3_error};
 use crate::gateway::Gateway;
-use crate::{names, told, unconfigured, understood};
+use crate::get_request::GetRequest;
+use crate::preflight::{bucket_and_key, parameters};
+use crate::{names, query_params, response_headers, unconfigured};
 
-/// The ETag of no bytes, which a directory has.
-pub(crate) const EMPTY: &str = "d41d8cd98f00b204e9800998ecf8427e";
-/// Where all keys are, as S3 names it.
+/// The ETag of empty content, also used for directories.
+pub(crate) const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
+/// The storage class of all objects.
 const STANDARD: HeaderValue = HeaderValue::from_static("STANDARD");
-/// Parameters that ask for something else than the key.
-const OTHERS: [&str; 7] = [
+/// Query parameters that select a subresource instead of the object.
+const SUBRESOURCES: [&str; 7] = [
     "acl",
     "attributes",
     "legal-hold",
@@ -42,14 +42,14 @@ const OTHERS: [&str; 7] = [
     "uploadId",
 ];
 
-/// What a key is, as S3 tells of it.
+/// An object's metadata and ETag.
 pub(crate) struct Key {
     pub(crate) info: KeyInfo,
     pub(crate) etag: String,
 }
 
-/// Whether the name of a key has a slash at its end: that of a directory, and in an object store any name that was
-/// given so. Other things than files and directories are no keys.
+/// Whether the inode's key ends with a slash: true for a directory, and for an object-store key created with one.
+/// Returns `None` for inodes other than files and directories, which S3 does not expose.
 fn has_slash(info: &KeyInfo) -> Option<bool> {
     let inode = info.inode.as_ref()?;
     match inode.row.as_ref()?.kind() {
@@ -60,14 +60,14 @@ fn has_slash(info: &KeyInfo) -> Option<bool> {
 }
 
 impl Key {
-    /// Refuses what is no key: a directory by the name of a file, and the other way round.
-    pub(crate) fn new(info: KeyInfo, asked: &str) -> S3Result<Self> {
-        if has_slash(&info) != Some(asked.ends_with('/')) {
+    /// Fails with `NoSuchKey` if a directory was requested as a file or vice versa, or if the inode is neither.
+    pub(crate) fn new(info: KeyInfo, requested: &str) -> S3Result<Self> {
+        if has_slash(&info) != Some(requested.ends_with('/')) {
             return Err(no_such_key());
         }
         let etag = info.etag.clone();
         Ok(Self {
-            etag: etag.unwrap_or_else(|| EMPTY.to_owned()),
+            etag: etag.unwrap_or_else(|| EMPTY_ETAG.to_owned()),
             info,
         })
     }
@@ -79,7 +79,6 @@ impl Key {
         }
     }
 
-    /// What was stored beside its bytes.
     fn headers(&self) -> Headers {
         let pairs = self.info.metadata.iter();
         from_pairs(pairs.map(|pair| (pair.key.clone(), pair.value.clone().unwrap_or_default())))
@@ -96,11 +95,13 @@ impl Key {
         }
     }
 
-    /// Which bytes a range means.
-    fn range(&self, asked: Option<&Range>) -> S3Result<Option<Bytes<u64>>> {
-        let Some(asked) = asked else { return Ok(None) };
-        // Of no bytes there are no last ones, either.
-        match asked.check(self.size()) {
+    /// Resolves a requested range against the object size.
+    fn range(&self, requested: Option<&Range>) -> S3Result<Option<Bytes<u64>>> {
+        let Some(requested) = requested else {
+            return Ok(None);
+        };
+        // A suffix range of an empty object is also unsatisfiable.
+        match requested.check(self.size()) {
             Ok(range) if !range.is_empty() => Ok(Some(range)),
             _ => Err(s3_error!(
                 InvalidRange,
@@ -109,14 +110,14 @@ impl Key {
         }
     }
 
-    /// The sizes of the parts that the content was uploaded in, those of the same size together.
+    /// Returns the run-length encoded part sizes of a multipart object; empty for other objects.
     fn parts(&self) -> &[PartRun] {
         let row = self
             .info
             .inode
             .as_ref()
             .and_then(|inode| inode.row.as_ref());
-        // The content may have changed since.
+        // The part sizes are stale if the content has changed since the upload.
         let same = |row: &&InodeRow| {
             (row.etag_data_version, row.etag_size) == (row.data_version, row.size)
         };
@@ -124,8 +125,9 @@ impl Key {
         uploaded.map_or(&[], |uploaded| &uploaded.runs)
     }
 
-    /// The bytes of a part. A key that was not uploaded in parts is one.
+    /// Returns the byte range of a part, numbered from 1. A non-multipart object has one part.
     fn part(&self, number: u32) -> S3Result<Option<Bytes<u64>>> {
+        debug_assert!(number >= 1, "part numbers must be validated when parsed");
         let whole = [PartRun {
             size: self.size(),
             count: 1,
@@ -151,17 +153,23 @@ impl Key {
         ))
     }
 
-    /// The head of an answer with these bytes.
-    fn told(&self, (range, modified): (Option<&Bytes<u64>>, String)) -> S3Result<HeaderMap> {
-        let mut headers = told::stored(self.headers())?;
+    fn response_headers(
+        &self,
+        (range, modified): (Option<&Bytes<u64>>, String),
+    ) -> S3Result<HeaderMap> {
+        let mut headers = response_headers::stored(self.headers())?;
         let size = self.size();
         let length = range.map_or(size, |range| range.end - range.start);
-        let mut set = |name, value| told::add(&mut headers, name, value);
+        let mut set = |name, value| response_headers::add(&mut headers, name, value);
         set(ACCEPT_RANGES, "bytes".to_owned())?;
         set(CONTENT_LENGTH, length.to_string())?;
         set(ETAG, format!("\"{}\"", self.etag))?;
         set(LAST_MODIFIED, modified)?;
         if let Some(range) = range {
+            debug_assert!(
+                !range.is_empty(),
+                "Content-Range cannot describe an empty range"
+            );
             let last = range.end - 1;
             set(
                 CONTENT_RANGE,
@@ -180,11 +188,11 @@ fn no_such_key() -> S3Error {
     s3_error!(NoSuchKey, "The specified key does not exist.")
 }
 
-/// Takes GET and HEAD of keys, and requests for subresources that nothing has.
-pub(crate) struct Reads(pub(crate) Gateway);
+/// The custom route for GetObject, HeadObject and [`unconfigured`] subresources.
+pub(crate) struct ReadRoute(pub(crate) Gateway);
 
 #[async_trait::async_trait]
-impl S3Route for Reads {
+impl S3Route for ReadRoute {
     fn is_match(&self, method: &Method, uri: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
         if unconfigured::is_match(method, uri) {
             return true;
@@ -193,10 +201,10 @@ impl S3Route for Reads {
         let other = || {
             query
                 .iter()
-                .any(|(name, _)| OTHERS.contains(&name.as_str()))
+                .any(|(name, _)| SUBRESOURCES.contains(&name.as_str()))
         };
         let reads = *method == Method::HEAD || (*method == Method::GET && !other());
-        reads && key_of(uri.path()).is_some()
+        reads && bucket_and_key(uri.path()).is_some()
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
@@ -207,12 +215,12 @@ impl S3Route for Reads {
             true => "HeadObject",
             false => "GetObject",
         };
-        understood::check(operation, &request.uri)?;
+        query_params::check(operation, &request.uri)?;
         self.0.object_read(&request).await
     }
 }
 
-/// A key and what reads it. A snapshot itself is described as the directory that it is.
+/// Looks up a key and opens a reader. HEAD requests and snapshot roots, which are directories, get no reader.
 async fn find(
     objects: &Objects,
     name: KeyName<'_>,
@@ -226,33 +234,35 @@ async fn find(
 
 impl Gateway {
     async fn object_read(&self, request: &S3Request<Body>) -> S3Result<S3Response<Body>> {
-        let asked = Asked::new(request)?;
-        let owner = asked.owner.as_ref();
-        let objects = self.objects_of(request, &asked.bucket, owner).await?;
-        let name = names::key(&objects, &self.volume, &asked.bucket, &asked.key).await?;
-        let found = find(&objects, name, asked.head).await;
-        let (info, reader) = found.map_err(answer)?;
-        let key = Key::new(info, &asked.key)?;
-        check(&asked.conditions, &key)?;
+        let requested = GetRequest::new(request)?;
+        let owner = requested.owner.as_ref();
+        let objects = self
+            .objects_for_bucket(request, &requested.bucket, owner)
+            .await?;
+        let name = names::key(&objects, &self.volume, &requested.bucket, &requested.key).await?;
+        let found = find(&objects, name, requested.head).await;
+        let (info, reader) = found.map_err(to_s3_error)?;
+        let key = Key::new(info, &requested.key)?;
+        check(&requested.conditions, &key)?;
         let modified = http_date(&timestamp(key.info.modification_time))?;
-        let range = match asked.part {
+        let range = match requested.part {
             Some(number) => key.part(number)?,
-            None => key.range(asked.range(&key.etag, &modified))?,
+            None => key.range(requested.range(&key.etag, &modified))?,
         };
-        let mut headers = key.told((range.as_ref(), modified))?;
+        let mut headers = key.response_headers((range.as_ref(), modified))?;
         let parts: u32 = key.parts().iter().map(|run| run.count).sum();
-        if asked.part.is_some() && parts > 0 {
+        if requested.part.is_some() && parts > 0 {
             headers.insert("x-amz-mp-parts-count", parts.into());
         }
-        headers.extend(asked.replaced);
-        if asked.head {
+        headers.extend(requested.header_overrides);
+        if requested.head {
             headers.insert("x-amz-storage-class", STANDARD);
         }
         let status = match range.is_some() {
             true => StatusCode::PARTIAL_CONTENT,
             false => StatusCode::OK,
         };
-        let body = match asked.head {
+        let body = match requested.head {
             true => Body::empty(),
             false => {
                 let range = range.unwrap_or(0..key.size());
@@ -265,7 +275,7 @@ impl Gateway {
     }
 }
 
-/// Conditions of a read; who has the key already is told which it is.
+/// Checks the preconditions of a read. A 304 or 412 response carries the current ETag.
 fn check(conditions: &Conditions, key: &Key) -> S3Result<()> {
     conditions
         .check(&key.state())

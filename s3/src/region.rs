@@ -1,15 +1,14 @@
-//! The one region that there is. Requests may be signed for any name of a region; what is none (s3cmd signs for `US`
-//! until it knows better) is answered as Amazon answers a wrong one, which tells the client what to sign for.
+//! The gateway's single region. A request may be signed for any well-formed region name. A malformed name (s3cmd first
+//! tries `US`) gets S3's wrong-region error, from which the client learns the region to use.
 
 use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode, header};
 use s3s::Body;
 
-/// Where everything is.
 pub(crate) const REGION: &str = "us-east-1";
 
-/// The answer to a request that is signed for what is no region.
-pub(crate) fn refuse(request: &Parts) -> Option<Response<Body>> {
+/// Returns an error response if the request is signed for a malformed region name.
+pub(crate) fn error_response(request: &Parts) -> Option<Response<Body>> {
     let authorization = request.headers.get(header::AUTHORIZATION)?;
     let (_, rest) = authorization.to_str().ok()?.split_once("Credential=")?;
     // `<access id>/<day>/<region>/s3/aws4_request`
@@ -25,13 +24,13 @@ pub(crate) fn refuse(request: &Parts) -> Option<Response<Body>> {
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\
          <Error><Code>{code}</Code><Message>{message}</Message><Region>{REGION}</Region></Error>"
     );
-    let mut answer = Response::new(Body::from(text));
-    *answer.status_mut() = StatusCode::BAD_REQUEST;
-    let headers = answer.headers_mut();
+    let mut response = Response::new(Body::from(text));
+    *response.status_mut() = StatusCode::BAD_REQUEST;
+    let headers = response.headers_mut();
     let xml = HeaderValue::from_static("application/xml");
     headers.insert(header::CONTENT_TYPE, xml);
     headers.insert("x-amz-bucket-region", HeaderValue::from_static(REGION));
-    Some(answer)
+    Some(response)
 }
 
 #[cfg(test)]
@@ -41,11 +40,11 @@ mod tests {
 
     fn refused(authorization: &str) -> bool {
         let request = http::Request::builder().header("authorization", authorization);
-        refuse(&request.body(()).unwrap().into_parts().0).is_some()
+        error_response(&request.body(()).unwrap().into_parts().0).is_some()
     }
 
     #[test]
-    fn only_what_can_be_a_region_is_let_through() {
+    fn malformed_region_names_are_rejected() {
         let signed = |region: &str| {
             let scope = format!("bil/bo/20260101/{region}/s3/aws4_request");
             format!("AWS4-HMAC-SHA256 Credential={scope}, SignedHeaders=host, Signature=0")
@@ -54,6 +53,6 @@ mod tests {
         assert!(!refused(&signed("eu-central-1")));
         assert!(refused(&signed("US")));
         assert!(refused(&signed("")));
-        assert!(!refused("AWS bilbo:abc"), "that is refused for what it is");
+        assert!(!refused("AWS bilbo:abc"), "left to the signature check");
     }
 }

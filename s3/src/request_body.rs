@@ -1,4 +1,4 @@
-//! The body of a request, as it comes from the connection.
+//! Wraps a request body to track its completion and to drain it after a rejection.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,18 +10,18 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
-/// How long the rest of a refused body is read.
-const LINGER: Duration = Duration::from_secs(30);
-/// How long the client may send nothing of it.
-const SILENCE: Duration = Duration::from_secs(5);
+/// Maximum time spent draining the body of a rejected request.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum wait for more data while draining.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether a connection owes a response: it has received a request whole, which may have taken effect.
+/// Set while a connection must still respond to a fully received request, which may have taken effect.
 #[derive(Clone, Default)]
-pub(crate) struct Owed(Arc<AtomicBool>);
+pub(crate) struct ResponsePending(Arc<AtomicBool>);
 
-impl Owed {
-    pub(crate) fn set(&self, owed: bool) {
-        self.0.store(owed, Ordering::Relaxed);
+impl ResponsePending {
+    pub(crate) fn set(&self, response_pending: bool) {
+        self.0.store(response_pending, Ordering::Relaxed);
     }
 
     pub(crate) fn get(&self) -> bool {
@@ -29,22 +29,26 @@ impl Owed {
     }
 }
 
-/// A body whose rest is read and discarded when it is dropped. Many clients read no response before they have sent all
-/// of their request; if the connection closed before, they would see a broken connection instead of the refusal.
+/// A body that is drained when dropped. Many clients read the response only after sending the whole request. If the
+/// connection closed earlier, they would see a broken connection instead of the error.
 pub(crate) struct RequestBody {
     inner: Option<Incoming>,
     /// The client sends nothing before the body is read for the first time (`Expect: 100-continue`).
-    waits: bool,
-    owed: Owed,
+    awaits_continue: bool,
+    response_pending: ResponsePending,
 }
 
 impl RequestBody {
-    pub(crate) fn new(inner: Incoming, waits: bool, owed: Owed) -> Self {
-        owed.set(inner.is_end_stream());
+    pub(crate) fn new(
+        inner: Incoming,
+        awaits_continue: bool,
+        response_pending: ResponsePending,
+    ) -> Self {
+        response_pending.set(inner.is_end_stream());
         Self {
             inner: Some(inner),
-            waits,
-            owed,
+            awaits_continue,
+            response_pending,
         }
     }
 }
@@ -57,13 +61,13 @@ impl Body for RequestBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        self.waits = false;
+        self.awaits_continue = false;
         let Some(inner) = &mut self.inner else {
             return Poll::Ready(None);
         };
         let polled = Pin::new(&mut *inner).poll_frame(context);
         if matches!(polled, Poll::Ready(None)) || inner.is_end_stream() {
-            self.owed.set(true);
+            self.response_pending.set(true);
         }
         polled
     }
@@ -82,15 +86,16 @@ impl Body for RequestBody {
 impl Drop for RequestBody {
     fn drop(&mut self) {
         let rest = self.inner.take().filter(|inner| !inner.is_end_stream());
-        if let Some(rest) = rest.filter(|_| !self.waits) {
+        if let Some(rest) = rest.filter(|_| !self.awaits_continue) {
             tokio::spawn(discard(rest));
         }
     }
 }
 
 async fn discard(mut rest: Incoming) {
-    let all =
-        async { while let Ok(Some(Ok(_))) = tokio::time::timeout(SILENCE, rest.frame()).await {} };
-    // The connection closes when `rest` is dropped, whatever has been read.
-    let _ = tokio::time::timeout(LINGER, all).await;
+    let all = async {
+        while let Ok(Some(Ok(_))) = tokio::time::timeout(IDLE_TIMEOUT, rest.frame()).await {}
+    };
+    // After a timeout, dropping `rest` closes the connection.
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, all).await;
 }

@@ -1,4 +1,4 @@
-//! The listener: a bounded number of HTTP/1.1 connections, whose requests `s3s` answers.
+//! The HTTP/1.1 listener. It limits the number of connections and passes requests to `s3s`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use ozone_client::Client;
 use ozone_client::wire::om::BucketLayoutProto;
 use ozone_common::config::{Config, check_listener, listener_hint};
+use ozone_common::metric;
 use ozone_common::net::{BoxStream, Net, NetListener};
 use ozone_common::request;
 use s3s::service::{S3Service, S3ServiceBuilder};
@@ -23,30 +24,29 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::auth::Users;
+use crate::body_digests;
 use crate::chunks;
-use crate::documents;
-use crate::error::{explain, is_unknown};
-use crate::front;
+use crate::error::{add_error_details, is_outcome_unknown};
 use crate::gateway::Gateway;
 use crate::memory::Memory;
-use crate::names::AnyName;
-use crate::read::Reads;
-use crate::request_body::{Owed, RequestBody};
-use crate::understood::Understood;
+use crate::names::AnyBucketName;
+use crate::preflight;
+use crate::query_params::AccessCheck;
+use crate::read::ReadRoute;
+use crate::request_body::{RequestBody, ResponsePending};
+use crate::stalled::StallGuard;
 use crate::{region, signature};
 
-/// Which key says where to listen.
-const ADDRESS: &str = "ozone.s3g.http-address";
-/// Connections at a time.
-const CONNECTIONS: usize = 4096;
-/// How long a client may take to send the head of a request, the wait for a next one included.
-const HEAD: Duration = Duration::from_secs(30);
-/// Pause after a failed accept, such as one for want of file descriptors.
+const ADDRESS_KEY: &str = "ozone.s3g.http-address";
+const MAX_CONNECTIONS: usize = 4096;
+/// Time allowed for a request's headers, including idle time between requests.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause after a failed accept, for example at the file descriptor limit.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a stopping gateway lets clients send requests and receive content.
-const GRACE: Duration = Duration::from_secs(5);
-/// How long it waits for the response to a request that it has received whole.
-const LAST_RESPONSE: Duration = Duration::from_secs(60);
+/// How long transfers may continue after shutdown starts.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+/// How much longer shutdown waits for the response to a fully received request.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a gateway could not start.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +58,7 @@ pub struct S3Error(String);
 #[error("the outcome of a change is unknown")]
 struct NoResponse;
 
-fn start(error: impl std::fmt::Display) -> S3Error {
+fn start_error(error: impl std::fmt::Display) -> S3Error {
     S3Error(error.to_string())
 }
 
@@ -67,75 +67,80 @@ fn start(error: impl std::fmt::Display) -> S3Error {
 pub struct S3Server {
     address: SocketAddr,
     stop: CancellationToken,
-    cut: CancellationToken,
+    abort: CancellationToken,
     connections: TaskTracker,
     accepting: JoinHandle<()>,
 }
 
 impl S3Server {
-    /// Listens where the configuration says. What is asked goes to the cluster of `client`, whose user has to be an
-    /// administrator of S3.
+    /// Listens on `ozone.s3g.http-address` and serves requests through `client`, whose user must be an S3
+    /// administrator. Fails if the configuration is invalid or the address cannot be bound.
     pub fn start<'a>(
         config: &'a Config,
         net: &'a dyn Net,
         client: Client,
     ) -> BoxFuture<'a, Result<Self, S3Error>> {
         Box::pin(async move {
-            let wanted = config.get_address(ADDRESS).map_err(start)?;
+            let wanted = config.get_address(ADDRESS_KEY).map_err(start_error)?;
             let resolving = wanted.clone();
             let resolved = tokio::task::spawn_blocking(move || resolving.resolve()).await;
-            let address = resolved.map_err(start)?;
-            let address = address.map_err(|e| S3Error(format!("{ADDRESS}: {wanted}: {e}")))?;
-            let secure = config.get_bool("ozone.security.enabled").map_err(start)?;
-            check_listener(address, secure).map_err(|e| S3Error(format!("{ADDRESS}: {e}")))?;
+            let address = resolved.map_err(start_error)?;
+            let address = address.map_err(|e| S3Error(format!("{ADDRESS_KEY}: {wanted}: {e}")))?;
+            let secure = config
+                .get_bool("ozone.security.enabled")
+                .map_err(start_error)?;
+            check_listener(address, secure).map_err(|e| S3Error(format!("{ADDRESS_KEY}: {e}")))?;
             let fail = |e: std::io::Error| {
-                let hint = listener_hint(ADDRESS, &e);
+                let hint = listener_hint(ADDRESS_KEY, &e);
                 S3Error(format!("cannot listen on {address} for S3: {e}: {hint}"))
             };
             let listener = net.bind(address).await.map_err(fail)?;
             let address = listener.local_addr().map_err(fail)?;
-            let volume = config.get_str("ozone.s3g.volume.name").map_err(start)?;
+            let volume = config
+                .get_str("ozone.s3g.volume.name")
+                .map_err(start_error)?;
             let layout = config.get_str("ozone.s3g.default.bucket.layout");
-            let layout = BucketLayoutProto::from_str_name(layout.map_err(start)?);
+            let layout = BucketLayoutProto::from_str_name(layout.map_err(start_error)?);
             let layout = layout.unwrap_or(BucketLayoutProto::ObjectStore);
-            let memory = Memory::new(config.get_size("ozone.s3g.memory").map_err(start)?);
-            let service = service(client, (volume.to_owned(), layout), memory);
-            let (stop, cut) = (CancellationToken::new(), CancellationToken::new());
+            let memory = Memory::new(config.get_size("ozone.s3g.memory").map_err(start_error)?);
+            let service = service(client, (volume.to_owned(), layout), memory.clone());
+            let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
             let connections = TaskTracker::new();
             let acceptor = Acceptor {
+                memory,
                 service,
                 stop: stop.clone(),
-                cut: cut.clone(),
+                abort: abort.clone(),
                 connections: connections.clone(),
             };
             Ok(Self {
                 address,
                 stop,
-                cut,
+                abort,
                 connections,
                 accepting: tokio::spawn(acceptor.run(listener)),
             })
         })
     }
 
-    /// Where it listens.
+    /// Returns the bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Stops accepting connections, and responds to the requests that were received. A client that lost the response to
-    /// a change would make it again.
+    /// Stops accepting connections and finishes the requests already received. A client that lost the response to a
+    /// write would repeat the write.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.stop.cancel();
-            // It ends by itself.
+            // The accept loop exits on `stop`.
             let _ = self.accepting.await;
             self.connections.close();
-            if tokio::time::timeout(GRACE, self.connections.wait())
+            if tokio::time::timeout(SHUTDOWN_GRACE, self.connections.wait())
                 .await
                 .is_err()
             {
-                self.cut.cancel();
+                self.abort.cancel();
                 self.connections.wait().await;
             }
         })
@@ -156,28 +161,29 @@ fn service(
     };
     let mut builder = S3ServiceBuilder::new(gateway.clone());
     builder.set_auth(users);
-    builder.set_access(Understood(memory));
-    builder.set_route(Reads(gateway));
-    builder.set_validation(AnyName);
+    builder.set_access(AccessCheck(memory));
+    builder.set_route(ReadRoute(gateway));
+    builder.set_validation(AnyBucketName);
     builder.build()
 }
 
 struct Acceptor {
+    memory: Memory,
     service: S3Service,
     stop: CancellationToken,
-    cut: CancellationToken,
+    abort: CancellationToken,
     connections: TaskTracker,
 }
 
 impl Acceptor {
     async fn run(self, listener: Box<dyn NetListener>) {
-        let room = Arc::new(Semaphore::new(CONNECTIONS));
+        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         loop {
             let accepted = async {
-                let place = room.clone().acquire_owned().await;
-                (place, listener.accept().await)
+                let permit = slots.clone().acquire_owned().await;
+                (permit, listener.accept().await)
             };
-            let (place, accepted) = tokio::select! {
+            let (permit, accepted) = tokio::select! {
                 () = self.stop.cancelled() => return,
                 accepted = accepted => accepted,
             };
@@ -185,7 +191,7 @@ impl Acceptor {
                 Ok((stream, _)) => {
                     let serving = self.serve(stream);
                     self.connections.spawn(async move {
-                        let _place = place;
+                        let _permit = permit;
                         serving.await;
                     });
                 }
@@ -198,17 +204,18 @@ impl Acceptor {
     }
 
     fn serve(&self, stream: BoxStream) -> impl Future<Output = ()> + use<> {
+        let stream = StallGuard::new(stream, self.memory.clone());
         let service = self.service.clone();
-        let (stop, cut) = (self.stop.clone(), self.cut.clone());
+        let (stop, abort) = (self.stop.clone(), self.abort.clone());
         async move {
-            let owed = Owed::default();
-            let owing = owed.clone();
-            let answering =
-                service_fn(move |request| answer(service.clone(), request, owing.clone()));
+            let response_pending = ResponsePending::default();
+            let pending = response_pending.clone();
+            let handler =
+                service_fn(move |request| handle(service.clone(), request, pending.clone()));
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())
-                .header_read_timeout(HEAD)
-                .serve_connection(TokioIo::new(stream), answering);
+                .header_read_timeout(HEADER_TIMEOUT)
+                .serve_connection(TokioIo::new(stream), handler);
             tokio::pin!(connection);
             let served = tokio::select! {
                 served = &mut connection => served,
@@ -216,11 +223,11 @@ impl Acceptor {
                     connection.as_mut().graceful_shutdown();
                     tokio::select! {
                         served = &mut connection => served,
-                        () = cut.cancelled() => {
-                            if !owed.get() {
+                        () = abort.cancelled() => {
+                            if !response_pending.get() {
                                 return;
                             }
-                            let last = tokio::time::timeout(LAST_RESPONSE, connection).await;
+                            let last = tokio::time::timeout(LAST_RESPONSE_TIMEOUT, connection).await;
                             last.unwrap_or(Ok(()))
                         }
                     }
@@ -233,10 +240,10 @@ impl Acceptor {
     }
 }
 
-async fn answer(
+async fn handle(
     service: S3Service,
     request: Request<Incoming>,
-    owed: Owed,
+    response_pending: ResponsePending,
 ) -> Result<Response<Body>, NoResponse> {
     let started = Instant::now();
     let (method, target) = (request.method().clone(), request.uri().path().to_owned());
@@ -245,13 +252,14 @@ async fn answer(
         let (mut parts, body) = request.into_parts();
         let has_body = !body.is_end_stream();
         let expects = parts.headers.contains_key(http::header::EXPECT);
-        let body = RequestBody::new(body, expects, owed.clone());
-        let refusal = front::inspect(&parts).and_then(|()| signature::take_headers(&mut parts));
-        let answer = match (region::refuse(&parts), refusal) {
+        let body = RequestBody::new(body, expects, response_pending.clone());
+        let refusal =
+            preflight::inspect(&parts).and_then(|()| signature::copy_query_headers(&mut parts));
+        let response = match (region::error_response(&parts), refusal) {
             (Some(refused), _) => Ok(refused),
             (None, Ok(())) => {
                 let body = chunks::bounded(&parts.headers, body);
-                let body = documents::watch(&mut parts, body);
+                let body = body_digests::watch(&mut parts, body);
                 let request = Request::from_parts(parts, body);
                 service.call(request).await.map_err(text)
             }
@@ -259,43 +267,44 @@ async fn answer(
                 .to_http_response()
                 .map_err(|error| error.to_string()),
         };
-        let mut answer = answer.unwrap_or_else(|error| {
-            tracing::error!(error, "an S3 request ended without an answer");
+        let mut response = response.unwrap_or_else(|error| {
+            tracing::error!(error, "cannot build the S3 response: returning 500");
             let mut broken = Response::new(Body::empty());
             *broken.status_mut() = http::StatusCode::INTERNAL_SERVER_ERROR;
             broken
         });
-        explain(&mut answer, date.as_deref());
-        // The rest of a refused body may never come: a client that expects "100 Continue" keeps it. With an empty body,
-        // such a client takes the next response for this one (boto3).
-        if (has_body && !answer.status().is_success()) || (expects && !has_body) {
+        add_error_details(&mut response, date.as_deref());
+        // The body of a rejected request may never arrive, because the client may be waiting for "100 Continue". If the
+        // body is empty, such a client (boto3) confuses this response with the next one.
+        if (has_body && !response.status().is_success()) || (expects && !has_body) {
             let close = HeaderValue::from_static("close");
-            answer.headers_mut().insert(http::header::CONNECTION, close);
+            response
+                .headers_mut()
+                .insert(http::header::CONNECTION, close);
         }
-        sign(&mut answer);
-        let status = answer.status().as_u16();
-        match answer.status() == http::StatusCode::INTERNAL_SERVER_ERROR {
+        add_common_headers(&mut response);
+        let status = response.status().as_u16();
+        match response.status() == http::StatusCode::INTERNAL_SERVER_ERROR {
             true => tracing::warn!(%method, target, status, "S3"),
             false => tracing::debug!(%method, target, status, "S3"),
         }
-        answer
+        response
     };
-    let answer = request::begin("s3", work).await;
-    if is_unknown(&answer) {
-        tracing::error!("no S3 response: the outcome of a change is unknown");
+    let response = request::begin("s3", work).await;
+    if is_outcome_unknown(&response) {
+        tracing::error!("closing the S3 connection: the outcome of a change is unknown");
         return Err(NoResponse);
     }
-    // Content may take long, and its client finds out when it ends early.
-    owed.set(answer.body().bytes().is_some());
-    let status = answer.status().as_u16().to_string();
-    metrics::counter!("s3_requests_total", "status" => status).increment(1);
-    metrics::histogram!("s3_request_seconds").record(started.elapsed().as_secs_f64());
-    Ok(answer)
+    // Shutdown does not wait for a streamed body: it may take long, and the client detects truncation.
+    response_pending.set(response.body().bytes().is_some());
+    let status = response.status().as_u16().to_string();
+    metrics::counter!(metric::S3_REQUESTS, "status" => status).increment(1);
+    metrics::histogram!(metric::S3_REQUEST_SECONDS).record(started.elapsed().as_secs_f64());
+    Ok(response)
 }
 
-/// Headers of every answer.
-fn sign(answer: &mut Response<Body>) {
-    let headers = answer.headers_mut();
+fn add_common_headers(response: &mut Response<Body>) {
+    let headers = response.headers_mut();
     headers.insert(http::header::SERVER, HeaderValue::from_static("Ozone"));
     let id = request::current_id().unwrap_or_default();
     if let Ok(id) = HeaderValue::from_str(&id) {

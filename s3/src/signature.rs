@@ -1,7 +1,7 @@
 //! Finds the signature of a request and checks its form; `s3s` verifies it.
 //!
-//! AWS Signature Version 4 is served in the Authorization header and in presigned URLs. Version 2 is served only in
-//! presigned URLs of keys, which boto3 makes by default: it leaves most parameters of a bucket's URL unsigned.
+//! AWS Signature Version 4 is accepted in the Authorization header and in presigned URLs. Version 2, boto3's default
+//! for presigned URLs, is accepted only in presigned object URLs: it leaves most parameters of a bucket URL unsigned.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,16 +9,16 @@ use http::request::Parts;
 use http::{HeaderName, HeaderValue, header};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
-use crate::error::refuse;
-use crate::front::{key_of, parameters};
+use crate::error::error_with_message;
+use crate::preflight::{bucket_and_key, parameters};
 
-/// Seconds for which a presigned URL may be valid: a week.
+/// Maximum lifetime of a presigned URL, in seconds.
 const MAX_EXPIRES: u64 = 7 * 24 * 3600;
-/// The difference between the clocks of client and server that is accepted, in seconds.
+/// Maximum clock skew between client and server, in seconds.
 pub(crate) const MAX_SKEW: u64 = 15 * 60;
 /// The algorithm of Version 4.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-/// Parameters of Version 4 that are no headers.
+/// The query parameters of a Version 4 signature.
 const V4: [&str; 6] = [
     "x-amz-algorithm",
     "x-amz-credential",
@@ -27,16 +27,16 @@ const V4: [&str; 6] = [
     "x-amz-signedheaders",
     "x-amz-signature",
 ];
-/// Parameters of Version 2 that are no headers.
+/// The query parameters of a Version 2 signature.
 const V2: [&str; 3] = ["AWSAccessKeyId", "Signature", "Expires"];
-/// Headers without the prefix of Amazon's that Version 2 signs, and that boto3 puts among the parameters.
+/// Headers outside `x-amz-*` that Version 2 signs and that boto3 puts in the query.
 const V2_HEADERS: [&str; 2] = ["content-type", "content-md5"];
-/// The payload hash of presigned URLs, which is the default.
+/// The default payload hash of presigned URLs.
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 /// The end of a credential scope.
 const SCOPE_END: &str = "/s3/aws4_request";
 /// Checksums of empty content.
-const EMPTY_SUMS: [(&str, &str); 5] = [
+const EMPTY_CHECKSUMS: [(&str, &str); 5] = [
     ("x-amz-checksum-crc32", "AAAAAA=="),
     ("x-amz-checksum-crc32c", "AAAAAA=="),
     ("x-amz-checksum-crc64nvme", "AAAAAAAAAAA="),
@@ -56,20 +56,20 @@ pub(crate) enum Presigned {
 
 /// The headers that a signature covers.
 pub(crate) enum Signed {
-    /// Those with these names, in lower case. A presigned URL may be used by others than its maker.
+    /// Version 4: the listed headers, in lower case. A presigned URL may be used by a third party.
     Named { names: Vec<String>, presigned: bool },
-    /// All of Amazon's, as Version 2 signs them.
-    Amazons,
+    /// Version 2: all `x-amz-*` headers.
+    AllAmz,
 }
 
 impl Signed {
-    /// Whether the header changes nothing, or is signed.
+    /// Whether the header is signed or exempt from signing.
     pub(crate) fn covers(&self, header: &str) -> bool {
         let Self::Named { names, presigned } = self else {
             return true;
         };
         let exempt = match header {
-            // In a presigned URL it can only make the request fail.
+            // With a presigned URL, this header can only make the request fail.
             "x-amz-content-sha256" => *presigned,
             "x-amz-user-agent" => true,
             _ => !header.starts_with("x-amz-"),
@@ -77,12 +77,12 @@ impl Signed {
         exempt || is_among(header, names)
     }
 
-    /// Whether the request is bound to this server.
+    /// Whether the signature covers the `Host` header, where that is required.
     pub(crate) fn has_host(&self) -> bool {
         match self {
             Self::Named { names, .. } => is_among("host", names),
-            // Version 2 never signs it.
-            Self::Amazons => true,
+            // Version 2 never signs the host.
+            Self::AllAmz => true,
         }
     }
 }
@@ -91,7 +91,7 @@ fn is_among(header: &str, names: &[String]) -> bool {
     names.iter().any(|name| name == header)
 }
 
-/// The version of the signature among the parameters of a URL, if there is one.
+/// Returns the signature version if the query is that of a presigned URL.
 pub(crate) fn presigned(query: &[(String, String)]) -> Option<Presigned> {
     let any = |wanted: &dyn Fn(&str) -> bool| query.iter().any(|(name, _)| wanted(name));
     if any(&|name| name.eq_ignore_ascii_case("x-amz-signature")) {
@@ -100,14 +100,14 @@ pub(crate) fn presigned(query: &[(String, String)]) -> Option<Presigned> {
     any(&|name| V2.contains(&name) && name != "Expires").then_some(Presigned::V2)
 }
 
-/// Whether a parameter belongs to the signature, or is a header of the request.
-pub(crate) fn is_own(name: &str, version: Presigned) -> bool {
+/// Whether a parameter of a presigned URL is part of the signature or carries a header.
+pub(crate) fn is_presigned_parameter(name: &str, version: Presigned) -> bool {
     let lower = name.to_ascii_lowercase();
     let of_v2 = || V2.contains(&name) || V2_HEADERS.contains(&lower.as_str());
     lower.starts_with("x-amz-") || (version == Presigned::V2 && of_v2())
 }
 
-/// The time at which a request was signed, as it says.
+/// Returns the signing time that the request claims.
 pub(crate) fn date<T>(request: &http::Request<T>) -> Option<String> {
     if let Some(date) = request.headers().get("x-amz-date") {
         return date.to_str().ok().map(str::to_owned);
@@ -117,7 +117,7 @@ pub(crate) fn date<T>(request: &http::Request<T>) -> Option<String> {
     date.map(|(_, value)| value)
 }
 
-/// Finds the only signature of a request.
+/// Returns the signed headers. Fails unless the request has exactly one well-formed signature.
 pub(crate) fn find(request: &Parts) -> S3Result<Signed> {
     let query = parameters(request.uri.query().unwrap_or_default());
     let presigned = presigned(&query);
@@ -129,27 +129,27 @@ pub(crate) fn find(request: &Parts) -> S3Result<Signed> {
         )),
         (Some(_), Some(_), _) | (Some(_), None, Some(_)) => Err(s3_error!(
             InvalidArgument,
-            "Only one way of signing is allowed: an Authorization header, or parameters of the address"
+            "Only one auth mechanism is allowed: an Authorization header or query parameters"
         )),
-        (Some(header), None, None) => in_header(header.to_str().unwrap_or_default()),
-        (None, _, Some(Presigned::V4)) => in_query(&query),
-        (None, _, Some(Presigned::V2)) => in_old_query(request.uri.path(), &query),
+        (Some(header), None, None) => parse_header(header.to_str().unwrap_or_default()),
+        (None, _, Some(Presigned::V4)) => parse_v4_query(&query),
+        (None, _, Some(Presigned::V2)) => parse_v2_query(request.uri.path(), &query),
     }
 }
 
-fn other_algorithm() -> S3Error {
+fn unsupported_algorithm() -> S3Error {
     let message =
         format!("The authorization mechanism you have provided is not supported: use {ALGORITHM}");
-    refuse(S3ErrorCode::AccessDenied, message)
+    error_with_message(S3ErrorCode::AccessDenied, message)
 }
 
-fn in_header(header: &str) -> S3Result<Signed> {
+fn parse_header(header: &str) -> S3Result<Signed> {
     let Some(fields) = header.strip_prefix(ALGORITHM) else {
-        return Err(other_algorithm());
+        return Err(unsupported_algorithm());
     };
-    let malformed = |what: &str| {
-        let message = format!("The authorization header you provided is invalid: {what}");
-        refuse(S3ErrorCode::AuthorizationHeaderMalformed, message)
+    let malformed = |reason: &str| {
+        let message = format!("The authorization header you provided is invalid: {reason}");
+        error_with_message(S3ErrorCode::AuthorizationHeaderMalformed, message)
     };
     let field = |name: &str| {
         let mut found = fields
@@ -166,17 +166,17 @@ fn in_header(header: &str) -> S3Result<Signed> {
     })
 }
 
-fn in_query(query: &[(String, String)]) -> S3Result<Signed> {
+fn parse_v4_query(query: &[(String, String)]) -> S3Result<Signed> {
     let one = |name: &str| {
         let mut found = query.iter().filter(|(key, _)| key == name);
         found.next().map(|(_, value)| value.as_str())
     };
-    let malformed = |what: &str| {
-        let message = format!("The parameters of the signature are not valid: {what}");
-        refuse(S3ErrorCode::AuthorizationQueryParametersError, message)
+    let malformed = |reason: &str| {
+        let message = format!("The parameters of the signature are not valid: {reason}");
+        error_with_message(S3ErrorCode::AuthorizationQueryParametersError, message)
     };
     if query.iter().any(|(name, _)| V2.contains(&name.as_str())) {
-        return Err(malformed("they are of two versions"));
+        return Err(malformed("they mix Signature Versions 2 and 4"));
     }
     if one("X-Amz-Algorithm") != Some(ALGORITHM) {
         return Err(malformed("X-Amz-Algorithm must be AWS4-HMAC-SHA256"));
@@ -196,14 +196,14 @@ fn in_query(query: &[(String, String)]) -> S3Result<Signed> {
     })
 }
 
-/// Version 2 signs a parameter only if it is there once, and none that is younger than itself. Those that are left
-/// change nothing about a key.
-fn in_old_query(path: &str, query: &[(String, String)]) -> S3Result<Signed> {
-    let denied = |what: &str| {
-        let message = format!("Access Denied: {what}; sign with Signature Version 4 (s3v4)");
-        refuse(S3ErrorCode::AccessDenied, message)
+/// Version 2 signs neither repeated parameters nor those added to S3 later. The former are rejected; the latter do not
+/// affect object operations.
+fn parse_v2_query(path: &str, query: &[(String, String)]) -> S3Result<Signed> {
+    let denied = |reason: &str| {
+        let message = format!("Access Denied: {reason}; sign with Signature Version 4 (s3v4)");
+        error_with_message(S3ErrorCode::AccessDenied, message)
     };
-    if key_of(path).is_none() {
+    if bucket_and_key(path).is_none() {
         return Err(denied(
             "Signature Version 2 is accepted for keys only, not for buckets",
         ));
@@ -211,14 +211,14 @@ fn in_old_query(path: &str, query: &[(String, String)]) -> S3Result<Signed> {
     let mut names: Vec<&str> = query.iter().map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
     if names.windows(2).any(|pair| pair[0] == pair[1]) {
-        return Err(denied("a parameter is there twice"));
+        return Err(denied("duplicate query parameter"));
     }
     let expires = query.iter().find(|(name, _)| name == "Expires");
     let expires = expires.and_then(|(_, value)| value.parse::<u64>().ok());
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let latest = now.map_or(0, |now| now.as_secs()) + MAX_EXPIRES + MAX_SKEW;
     match expires {
-        Some(expires) if expires <= latest => Ok(Signed::Amazons),
+        Some(expires) if expires <= latest => Ok(Signed::AllAmz),
         _ => Err(denied("a presigned URL is valid for a week at most")),
     }
 }
@@ -233,10 +233,10 @@ fn check_scope(credential: &str) -> Result<(), ()> {
     }
 }
 
-/// Copies the headers that a presigned URL has among its parameters to the headers of the request.
+/// Copies the headers carried in a presigned URL's query into the request headers.
 ///
-/// A checksum of empty content is left out: the SDK for JavaScript signs it when the content is not yet known.
-pub(crate) fn take_headers(request: &mut Parts) -> S3Result<()> {
+/// Skips a checksum of empty content: the JavaScript SDK signs one when the content is not yet known.
+pub(crate) fn copy_query_headers(request: &mut Parts) -> S3Result<()> {
     let query = parameters(request.uri.query().unwrap_or_default());
     let Some(version) = presigned(&query) else {
         return Ok(());
@@ -245,21 +245,21 @@ pub(crate) fn take_headers(request: &mut Parts) -> S3Result<()> {
         let lower = name.to_ascii_lowercase();
         let of_signature = V4.contains(&lower.as_str()) || V2.contains(&name.as_str());
         let default = lower == "x-amz-content-sha256" && value == UNSIGNED;
-        let empty = EMPTY_SUMS.contains(&(lower.as_str(), value.as_str()));
-        if !is_own(&name, version) || of_signature || default || empty {
+        let empty = EMPTY_CHECKSUMS.contains(&(lower.as_str(), value.as_str()));
+        if !is_presigned_parameter(&name, version) || of_signature || default || empty {
             continue;
         }
         let invalid = || {
-            refuse(
+            error_with_message(
                 S3ErrorCode::InvalidArgument,
-                format!("{lower} is no header"),
+                format!("{lower} is not a valid header"),
             )
         };
         let value = HeaderValue::try_from(value).map_err(|_| invalid())?;
         let header = HeaderName::try_from(&lower).map_err(|_| invalid())?;
         match version {
             Presigned::V4 => drop(request.headers.append(header, value)),
-            // Version 2 signs headers, wherever they are: a client that sends them has them twice.
+            // Version 2 signs these as headers, so the client may also have sent them. Avoid a duplicate.
             Presigned::V2 => drop(request.headers.entry(header).or_insert(value)),
         }
     }
@@ -302,23 +302,23 @@ mod tests {
     }
 
     #[test]
-    fn headers_among_the_parameters_become_headers() {
+    fn presigned_query_parameters_become_headers() {
         let target = "/b/k?X-Amz-Signature=0&X-Amz-Date=d&x-amz-meta-a=b%20c&X-Amz-Tagging=t%3D1\
                       &X-Amz-Content-Sha256=UNSIGNED-PAYLOAD&response-expires=x&content-type=x";
-        let mut link = request(target);
-        take_headers(&mut link).unwrap();
-        let text = |name| link.headers.get(name).map(|value| value.to_str().unwrap());
+        let mut url = request(target);
+        copy_query_headers(&mut url).unwrap();
+        let text = |name| url.headers.get(name).map(|value| value.to_str().unwrap());
         assert_eq!(text("x-amz-meta-a"), Some("b c"));
         assert_eq!(text("x-amz-tagging"), Some("t=1"));
-        assert_eq!(link.headers.len(), 3, "{:?}", link.headers);
+        assert_eq!(url.headers.len(), 3, "{:?}", url.headers);
         let mut plain = request("/b/k?x-amz-meta-a=b");
-        take_headers(&mut plain).unwrap();
+        copy_query_headers(&mut plain).unwrap();
         assert_eq!(plain.headers.len(), 1);
         let mut old = request(
             "/b/k?AWSAccessKeyId=b&Signature=x&Expires=1&content-type=a%2Fb&x-amz-meta-a=b",
         );
         old.headers.insert("x-amz-meta-a", "b".parse().unwrap());
-        take_headers(&mut old).unwrap();
+        copy_query_headers(&mut old).unwrap();
         assert_eq!(old.headers.get("content-type").unwrap(), "a/b");
         assert_eq!(old.headers.len(), 3, "{:?}", old.headers);
     }
@@ -326,9 +326,9 @@ mod tests {
     #[test]
     fn a_checksum_of_empty_content_in_a_presigned_url_is_ignored() {
         let checksum = |parameter: &str| {
-            let mut link = request(&format!("/b/k?X-Amz-Signature=0&{parameter}"));
-            take_headers(&mut link).unwrap();
-            link.headers.len() > 1
+            let mut url = request(&format!("/b/k?X-Amz-Signature=0&{parameter}"));
+            copy_query_headers(&mut url).unwrap();
+            url.headers.len() > 1
         };
         assert!(!checksum("x-amz-checksum-crc32=AAAAAA%3D%3D"));
         assert!(checksum("x-amz-checksum-crc32=NhCmhg%3D%3D"));

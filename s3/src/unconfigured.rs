@@ -1,36 +1,34 @@
-//! Subresources that no bucket and no key here can have: CORS rules, policies, lifecycle rules and the like. Reading one
-//! gives what Amazon answers where it is not configured, which clients take for an ordinary answer; deleting one
-//! succeeds. Setting one is refused, as all that is not implemented.
+//! Unimplemented subresources, such as CORS rules, policies and lifecycle rules. GET returns S3's "not configured"
+//! response, which clients treat as normal. DELETE succeeds, and PUT yields `NotImplemented`.
 
 use http::{HeaderValue, Method, StatusCode, Uri, header};
 use s3s::{Body, S3Request, S3Response, S3Result};
 
 use crate::buckets::OWNER_ID;
-use crate::error::{answer, custom, is_xml};
-use crate::front::{key_of, parameters};
+use crate::error::{custom, is_xml_char, to_s3_error};
 use crate::gateway::Gateway;
+use crate::preflight::{bucket_and_key, parameters};
 use crate::read::Key;
-use crate::{names, understood};
+use crate::{names, query_params};
 
-/// The answer to a request for a subresource.
+/// The response to a GET of an unconfigured subresource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Absent {
-    /// An error: its code, and its message.
+enum DefaultResponse {
+    /// A 404 error: code and message.
     Missing(&'static str, &'static str),
-    /// A document: the name of its element, and what is inside.
+    /// An XML document: root element and content.
     Document(&'static str, &'static str),
-    /// The access control list: the owner may do everything.
+    /// An ACL that grants the owner full control.
     Acl,
 }
 
-use Absent::{Acl, Document, Missing};
+use DefaultResponse::{Acl, Document, Missing};
 
 const NO_LOCK: &str = "Object Lock configuration does not exist for this bucket";
 const NO_POLICY: &str = "The bucket policy does not exist";
 const ONE_PAGE: &str = "<IsTruncated>false</IsTruncated>";
 
-/// Subresources of buckets.
-const OF_BUCKETS: [(&str, Absent); 20] = [
+const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 20] = [
     ("accelerate", Document("AccelerateConfiguration", "")),
     ("acl", Acl),
     (
@@ -115,8 +113,7 @@ const OF_BUCKETS: [(&str, Absent); 20] = [
         ),
     ),
 ];
-/// Subresources of keys.
-const OF_KEYS: [(&str, Absent); 3] = [
+const OBJECT_SUBRESOURCES: [(&str, DefaultResponse); 3] = [
     ("acl", Acl),
     (
         "legal-hold",
@@ -127,37 +124,37 @@ const OF_KEYS: [(&str, Absent); 3] = [
         Missing("NoSuchObjectLockConfiguration", NO_LOCK),
     ),
 ];
-/// With the id of a configuration, these ask for that one.
+/// Subresources where an `id` parameter selects one of several configurations.
 const WITH_IDS: [&str; 4] = ["analytics", "intelligent-tiering", "inventory", "metrics"];
 
-/// The subresource that a request reads or deletes, if it is one of these.
-fn find(method: &Method, uri: &Uri) -> Option<(&'static str, Absent)> {
+/// Returns the unconfigured subresource that a request reads or deletes, if any.
+fn find(method: &Method, uri: &Uri) -> Option<(&'static str, DefaultResponse)> {
     let query = parameters(uri.query()?);
     let has = |wanted: &str| query.iter().any(|(name, _)| name == wanted);
-    let of_key = key_of(uri.path()).is_some();
-    let known = match of_key {
-        true => &OF_KEYS[..],
-        // The root has none.
-        false if uri.path().len() > 1 => &OF_BUCKETS[..],
+    let is_object = bucket_and_key(uri.path()).is_some();
+    let known = match is_object {
+        true => &OBJECT_SUBRESOURCES[..],
+        // The root has no subresources.
+        false if uri.path().len() > 1 => &BUCKET_SUBRESOURCES[..],
         false => &[],
     };
-    let (name, absent) = *known.iter().find(|(name, _)| has(name))?;
-    let of_many = WITH_IDS.contains(&name);
+    let (name, default) = *known.iter().find(|(name, _)| has(name))?;
+    let has_ids = WITH_IDS.contains(&name);
     match *method {
-        Method::GET if of_many && has("id") => {
+        Method::GET if has_ids && has("id") => {
             let message = "The specified configuration does not exist.";
             Some((name, Missing("NoSuchConfiguration", message)))
         }
-        Method::GET => Some((name, absent)),
-        Method::DELETE if matches!(absent, Missing(..)) && !of_key => {
+        Method::GET => Some((name, default)),
+        Method::DELETE if matches!(default, Missing(..)) && !is_object => {
             let deletable = !matches!(name, "object-lock" | "policyStatus");
-            deletable.then_some((name, absent))
+            deletable.then_some((name, default))
         }
         _ => None,
     }
 }
 
-/// Whether the request is answered here.
+/// Whether this module handles the request.
 pub(crate) fn is_match(method: &Method, uri: &Uri) -> bool {
     find(method, uri).is_some()
 }
@@ -169,47 +166,49 @@ fn document(element: &str, inside: &str) -> String {
     )
 }
 
-/// The access control list of what belongs to `owner`.
+/// Returns an ACL document that grants `owner` full control.
 fn acl(owner: &str) -> String {
     let owner: String = owner
         .chars()
-        .filter(|c| is_xml(*c) && !matches!(c, '<' | '>' | '&'))
+        .filter(|c| is_xml_char(*c) && !matches!(c, '<' | '>' | '&'))
         .collect();
-    let who = format!("<ID>{OWNER_ID}</ID><DisplayName>{owner}</DisplayName>");
+    let identity = format!("<ID>{OWNER_ID}</ID><DisplayName>{owner}</DisplayName>");
     let grantee = format!(
-        "<Grantee xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=\"CanonicalUser\">{who}</Grantee>"
+        "<Grantee xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=\"CanonicalUser\">{identity}</Grantee>"
     );
     let grant = format!("<Grant>{grantee}<Permission>FULL_CONTROL</Permission></Grant>");
-    let inside = format!("<Owner>{who}</Owner><AccessControlList>{grant}</AccessControlList>");
+    let inside = format!("<Owner>{identity}</Owner><AccessControlList>{grant}</AccessControlList>");
     document("AccessControlPolicy", &inside)
 }
 
 impl Gateway {
-    /// Answers a request for which [`is_match`] holds, if there is such a bucket and such a key.
+    /// Handles a request accepted by [`is_match`]. Fails if the bucket or key does not exist.
     pub(crate) async fn unconfigured(
         &self,
         request: &S3Request<Body>,
     ) -> S3Result<S3Response<Body>> {
-        let Some((name, absent)) = find(&request.method, &request.uri) else {
+        let Some((name, default)) = find(&request.method, &request.uri) else {
             return Err(s3s::s3_error!(NotImplemented, "Unknown operation"));
         };
-        understood::check_parameters(name, &[name, "id", "versionId"], &request.uri)?;
+        query_params::check_parameters(name, &[name, "id", "versionId"], &request.uri)?;
         let owner = request.headers.get("x-amz-expected-bucket-owner");
         let owner = owner
             .and_then(|owner| owner.to_str().ok())
             .map(str::to_owned);
-        let key = key_of(request.uri.path());
-        let path = crate::front::bucket_of(request.uri.path());
-        let objects = self.objects_of(request, &path, owner.as_ref()).await?;
+        let key = bucket_and_key(request.uri.path());
+        let path = crate::preflight::bucket_of(request.uri.path());
+        let objects = self
+            .objects_for_bucket(request, &path, owner.as_ref())
+            .await?;
         let owner = match &key {
             Some((bucket, key)) => {
                 let name = names::key(&objects, &self.volume, bucket, key).await?;
-                let info = objects.head_object(name).await.map_err(answer)?;
+                let info = objects.head_object(name).await.map_err(to_s3_error)?;
                 Key::new(info, key)?.info.owner_name
             }
             None => {
                 let info = objects.info_bucket(&self.volume, &path).await;
-                info.map_err(answer)?.owner
+                info.map_err(to_s3_error)?.owner
             }
         };
         if request.method == Method::DELETE {
@@ -218,7 +217,7 @@ impl Gateway {
                 StatusCode::NO_CONTENT,
             ));
         }
-        let text = match absent {
+        let text = match default {
             Missing(code, message) => {
                 return Err(custom(code, StatusCode::NOT_FOUND, message.to_owned()));
             }
@@ -237,12 +236,12 @@ impl Gateway {
 mod tests {
     use super::*;
 
-    fn found(method: Method, target: &str) -> Option<Absent> {
-        find(&method, &target.parse().unwrap()).map(|(_, absent)| absent)
+    fn found(method: Method, target: &str) -> Option<DefaultResponse> {
+        find(&method, &target.parse().unwrap()).map(|(_, default)| default)
     }
 
     #[test]
-    fn only_reads_and_deletions_of_subresources_are_answered() {
+    fn only_get_and_delete_of_subresources_are_handled() {
         for target in [
             "/b?cors",
             "/b/?policy=",

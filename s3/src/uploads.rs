@@ -9,38 +9,37 @@ use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result};
 
 use crate::buckets::{owner, timestamp};
-use crate::error::answer;
-use crate::gateway::{Answer, Gateway};
+use crate::error::to_s3_error;
+use crate::gateway::{Gateway, HandlerResult};
 use crate::list::Encoding;
 use crate::multipart::page_size;
 
-/// Uploads that one call to the OM returns.
-const READ: u32 = 1000;
+/// Uploads per OM request.
+const SCAN_PAGE_SIZE: u32 = 1000;
 
-/// A place in a listing: a key and the id of an upload, or a common prefix and nothing.
-type Place = (String, String);
+/// A position in a listing: a key and an upload id, or a common prefix and an empty string.
+type Marker = (String, String);
 
-/// One page of a listing.
 #[derive(Default)]
 struct Page {
     uploads: Vec<MultipartUploadInfo>,
     prefixes: Vec<String>,
-    /// The last entry, if there are more behind it.
-    next: Option<Place>,
+    /// The last entry, if the listing is truncated.
+    next: Option<Marker>,
 }
 
-/// Groups uploads by a delimiter, and keeps the first of them.
+/// Groups uploads by a delimiter and keeps the first `limit + 1` entries after the marker.
 struct Groups<'a> {
     prefix: &'a str,
     delimiter: &'a str,
-    after: Place,
+    after: Marker,
     limit: usize,
     /// An entry without an upload is a common prefix.
-    first: BTreeMap<Place, Option<MultipartUploadInfo>>,
+    first: BTreeMap<Marker, Option<MultipartUploadInfo>>,
 }
 
 impl Groups<'_> {
-    /// The common prefix of a key, if the delimiter is behind the prefix of the request.
+    /// Returns the key's common prefix, if the delimiter occurs after the request's prefix.
     fn group(&self, key: &str) -> Option<String> {
         let rest = key.strip_prefix(self.prefix)?;
         let at = rest.find(self.delimiter)?;
@@ -48,20 +47,20 @@ impl Groups<'_> {
     }
 
     fn add(&mut self, upload: MultipartUploadInfo) {
-        let (place, upload) = match self.group(&upload.key_name) {
+        let (marker, upload) = match self.group(&upload.key_name) {
             Some(group) => ((group, String::new()), None),
             None => {
-                let place = (upload.key_name.clone(), upload.upload_id.clone());
-                (place, Some(upload))
+                let marker = (upload.key_name.clone(), upload.upload_id.clone());
+                (marker, Some(upload))
             }
         };
-        // Without the id of an upload, the marker is behind all uploads of its key.
-        let behind = match self.after.1.is_empty() {
-            true => place.0 > self.after.0,
-            false => place > self.after,
+        // A marker without an upload id skips all uploads of its key.
+        let is_after = match self.after.1.is_empty() {
+            true => marker.0 > self.after.0,
+            false => marker > self.after,
         };
-        if behind {
-            self.first.insert(place, upload);
+        if is_after {
+            self.first.insert(marker, upload);
         }
         if self.first.len() > self.limit + 1 {
             self.first.pop_last();
@@ -69,11 +68,18 @@ impl Groups<'_> {
     }
 
     fn page(mut self) -> Page {
+        debug_assert!(
+            self.first.len() <= self.limit + 1,
+            "at most one entry beyond the page is buffered"
+        );
         let more = self.first.len() > self.limit;
         while self.first.len() > self.limit {
             self.first.pop_last();
         }
-        let last = self.first.last_key_value().map(|(place, _)| place.clone());
+        let last = self
+            .first
+            .last_key_value()
+            .map(|(marker, _)| marker.clone());
         let mut page = Page {
             next: last.filter(|_| more),
             ..Page::default()
@@ -89,14 +95,14 @@ impl Groups<'_> {
 }
 
 impl Gateway {
-    /// A page of uploads as the OM has them.
+    /// Returns a page of uploads in the OM's order.
     async fn plain_page(
         &self,
         objects: &Objects,
         (bucket, page): (&str, UploadsPage),
     ) -> S3Result<Page> {
         let found = objects.list_multipart(&self.volume, bucket, page).await;
-        let found = found.map_err(answer)?;
+        let found = found.map_err(to_s3_error)?;
         let more = found.is_truncated();
         let last = found.uploads_list.last().filter(|_| more);
         Ok(Page {
@@ -106,8 +112,8 @@ impl Gateway {
         })
     }
 
-    /// A page with common prefixes. The OM's order is not that of keys: uploads of `a/b` are between those of `a`. So
-    /// all uploads with the prefix are read, and no more than a page of them is held.
+    /// Returns a page with common prefixes. The OM does not sort strictly by key: uploads of `a/b` fall between those
+    /// of `a`. So this scans all uploads under the prefix, keeping only one page in memory.
     async fn grouped_page(
         &self,
         objects: &Objects,
@@ -121,13 +127,13 @@ impl Gateway {
             limit: page.limit as usize,
             first: BTreeMap::new(),
         };
-        let mut after = Place::default();
+        let mut after = Marker::default();
         loop {
             let next = UploadsPage {
                 prefix: page.prefix.clone(),
                 key_marker: after.0,
                 id_marker: after.1,
-                limit: READ,
+                limit: SCAN_PAGE_SIZE,
             };
             let read = self.plain_page(objects, (bucket, next)).await?;
             read.uploads
@@ -143,10 +149,12 @@ impl Gateway {
     pub(crate) async fn multipart_list(
         &self,
         request: S3Request<ListMultipartUploadsInput>,
-    ) -> Answer<ListMultipartUploadsOutput> {
+    ) -> HandlerResult<ListMultipartUploadsOutput> {
         let input = &request.input;
         let expected = input.expected_bucket_owner.as_ref();
-        let objects = self.objects_of(&request, &input.bucket, expected).await?;
+        let objects = self
+            .objects_for_bucket(&request, &input.bucket, expected)
+            .await?;
         let encoding = Encoding::new(input.encoding_type.as_ref())?;
         let limit = page_size(input.max_uploads)?;
         let wanted = UploadsPage {
@@ -200,9 +208,9 @@ impl Gateway {
 mod tests {
     use super::*;
 
-    /// All pages of such a size, their entries joined.
+    /// Lists with page size `limit` and returns the entries of all pages.
     fn pages(uploads: &[(&str, &str)], prefix: &str, limit: usize) -> Vec<String> {
-        let mut after = Place::default();
+        let mut after = Marker::default();
         let mut found = Vec::new();
         loop {
             let mut groups = Groups {
@@ -233,7 +241,7 @@ mod tests {
 
     #[test]
     fn each_upload_and_each_common_prefix_is_on_one_page() {
-        // As the OM lists them: by key, a slash, and id.
+        // The OM's order: sorted by `key/id`.
         let uploads = [
             ("a!", "5"),
             ("a", "1"),

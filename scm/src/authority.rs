@@ -1,64 +1,63 @@
-//! The certificate authority that SCM is.
+//! SCM's certificate authority (CA).
 //!
-//! The SCM that formats a cluster makes the root (`scm/ca`) and a sub-authority below it
-//! (`scm/sub-ca`). The sub-authority signs the certificates of OMs, datanodes and clients; the root
-//! only those of the sub-authorities of other SCMs. Serial numbers come from the replicated counter
-//! and every issued certificate is on record.
+//! The SCM that formats a cluster creates the root CA (`scm/ca`) and a sub-CA (`scm/sub-ca`). The sub-CA signs the
+//! certificates of OMs, datanodes and clients. The root signs only sub-CAs. Certificates issued on request take their
+//! serial numbers from a replicated counter and are stored in the database.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ozone_common::config::Config;
 use ozone_proto::scm::{SignCertificateRequest, SignCertificateResponse};
-use ozone_security::ca::{CertificateAuthority, Grant, IssuedChain, KeyRequest, Standing};
+use ozone_security::ca::{CertificateAuthority, Grant, IssuedChain, KeyRequest, TrustLevel};
 use ozone_security::chain::serial;
 use ozone_security::credentials::{CredentialError, Credentials, Owner, to_pem};
 use ozone_security::identity::{Role, Subject};
-use ozone_security::settings::{machine_name, tls_wanted};
+use ozone_security::settings::{local_hostname, tls_enabled};
 
 use crate::error::{ScmError, StartError};
 use crate::layout::Identity;
 use crate::ops::{Command, SequenceRange, StoreCertificate, sequence};
 use crate::scm::Scm;
 
-/// Serial number of the sub-authority of the SCM that made the root, which has the one before.
+/// Serial number of the first SCM's sub-CA.
 const FIRST_SUB_SERIAL: u64 = ozone_security::ca::ROOT_SERIAL + 1;
 
-/// What certificates are issued on.
+/// Lifetimes and trust level of issued certificates.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Terms {
-    /// How long authorities are good for.
+pub(crate) struct CertificatePolicy {
+    /// Lifetime of CA certificates.
     authority: Duration,
-    /// How long everyone else is.
+    /// Lifetime of server and client certificates.
     server: Duration,
-    /// What those that are asked for are worth: only with TLS it is known who asks.
-    standing: Standing,
+    /// Trust level of requested certificates. Requesters are authenticated only when TLS is on.
+    trust_level: TrustLevel,
 }
 
-impl Terms {
+impl CertificatePolicy {
     pub(crate) fn from_config(config: &Config) -> Result<Self, StartError> {
-        let standing = match tls_wanted(config)? {
-            true => Standing::Proven,
-            false => Standing::Unproven,
+        let trust_level = match tls_enabled(config)? {
+            true => TrustLevel::Authenticated,
+            false => TrustLevel::Unauthenticated,
         };
         Ok(Self {
             authority: config.get_duration("hdds.x509.max.duration")?,
             server: config.get_duration("hdds.x509.default.duration")?,
-            standing,
+            trust_level,
         })
     }
 }
 
-/// The authority of one SCM.
+/// The CAs that this SCM holds keys for.
 #[derive(Debug)]
 pub(crate) struct Authority {
     sub: CertificateAuthority,
-    /// Only where the cluster was formatted.
+    /// Present only on the SCM that formatted the cluster.
     root: Option<CertificateAuthority>,
-    terms: Terms,
+    policy: CertificatePolicy,
 }
 
-/// Where keys and certificates lie.
+/// Directories of the CA keys and certificates.
 struct Dirs {
     root: PathBuf,
     sub: PathBuf,
@@ -82,20 +81,25 @@ fn fail(dir: &Path) -> impl Fn(CredentialError) -> StartError + '_ {
 }
 
 impl Authority {
-    /// Makes root and sub-authority below `base`, where there are none. Blocks.
+    /// Creates the root CA and the sub-CA under `base` unless they exist. Blocking.
     pub(crate) fn create(
         base: &Path,
         identity: &Identity,
-        terms: Terms,
+        policy: CertificatePolicy,
         now_ms: u64,
     ) -> Result<(), StartError> {
         let dirs = Dirs::below(base);
         let grant = |role, serial| Grant {
-            subject: subject(role, machine_name(), identity.scm_id.to_string(), identity),
+            subject: subject(
+                role,
+                local_hostname(),
+                identity.scm_id.to_string(),
+                identity,
+            ),
             serial,
             now_ms,
-            lifetime: terms.authority,
-            standing: Standing::Proven,
+            lifetime: policy.authority,
+            trust_level: TrustLevel::Authenticated,
         };
         let root = match load(&dirs.root)? {
             Some(root) => root,
@@ -117,27 +121,27 @@ impl Authority {
         Ok(())
     }
 
-    /// Reads what is below `base`; none if this SCM has no sub-authority. Blocks.
-    pub(crate) fn load(base: &Path, terms: Terms) -> Result<Option<Self>, StartError> {
+    /// Loads the CAs under `base`. Returns `None` if this SCM has no sub-CA. Blocking.
+    pub(crate) fn load(base: &Path, policy: CertificatePolicy) -> Result<Option<Self>, StartError> {
         let dirs = Dirs::below(base);
         let root = load(&dirs.root)?;
-        Ok(load(&dirs.sub)?.map(|sub| Self { sub, root, terms }))
+        Ok(load(&dirs.sub)?.map(|sub| Self { sub, root, policy }))
     }
 
-    /// The number of the sub-authority's certificate.
+    /// Returns the serial number of the sub-CA certificate.
     pub(crate) fn serial(&self) -> Result<String, StartError> {
         let own = self.sub.credentials().certificate();
         serial(own).map_err(|error| StartError::Tls(error.to_string()))
     }
 
-    /// The sub-authority's certificate and the root's, as PEM.
+    /// Returns the sub-CA and root certificates as PEM.
     pub(crate) fn chain(&self) -> Vec<String> {
         let own = self.sub.credentials();
         let all = std::iter::once(own.certificate()).chain(own.authorities());
         all.map(to_pem).collect()
     }
 
-    /// A key and certificate for this SCM's own listeners.
+    /// Issues a key and a certificate for this SCM's own listeners.
     pub(crate) fn own_credentials(
         &self,
         identity: &Identity,
@@ -152,8 +156,8 @@ impl Authority {
             subject,
             serial,
             now_ms,
-            lifetime: self.terms.server,
-            standing: Standing::Proven,
+            lifetime: self.policy.server,
+            trust_level: TrustLevel::Authenticated,
         };
         let issued = self.sub.sign_request(request.der(), &grant)?;
         request.into_credentials(issued)
@@ -165,7 +169,8 @@ impl Authority {
             return self.sub.sign_request(request, &grant).map_err(refuse);
         }
         let root = self.root.as_ref().ok_or_else(|| {
-            let reason = "only the SCM that formatted the cluster certifies other SCMs";
+            let reason =
+                "only the SCM that formatted the cluster can issue certificates to other SCMs";
             ScmError::Authority(reason.to_owned())
         })?;
         root.sign_sub(request, &grant).map_err(refuse)
@@ -189,31 +194,31 @@ fn subject(role: Role, host: String, id: String, identity: &Identity) -> Subject
     }
 }
 
-/// The signing request in a PEM text.
+/// Decodes a PEM certificate signing request to DER.
 fn request_der(pem_text: &str) -> Result<Vec<u8>, ScmError> {
     let parsed = pem::parse(pem_text);
     let parsed = parsed.map_err(|e| ScmError::BadRequest(format!("signing request: {e}")))?;
     match parsed.tag() {
         "CERTIFICATE REQUEST" => Ok(parsed.into_contents()),
         other => Err(ScmError::BadRequest(format!(
-            "a PEM of CERTIFICATE REQUEST is asked for, this is {other}"
+            "expected a PEM block of type CERTIFICATE REQUEST, got {other}"
         ))),
     }
 }
 
 impl Scm {
-    /// Issues a certificate and puts it on record.
+    /// Issues a certificate and stores it through Raft.
     pub(crate) async fn sign_certificate(
         &self,
         request: SignCertificateRequest,
     ) -> Result<SignCertificateResponse, ScmError> {
         self.log.require_leader()?;
-        let none = || ScmError::Authority("this SCM has no authority: bootstrap it".to_owned());
+        let none = || ScmError::Authority("this SCM has no sub-CA: bootstrap it first".to_owned());
         let authority = self.authority.as_ref().ok_or_else(none)?;
         let role = Role::of_node_type(&request.node_type).ok_or_else(|| {
-            let asked = &request.node_type;
+            let requested = &request.node_type;
             ScmError::BadRequest(format!(
-                "node type {asked:?}: OM, DATANODE, SCM, CLIENT or JOIN"
+                "invalid node type {requested:?}: expected OM, DATANODE, SCM, CLIENT or JOIN"
             ))
         })?;
         let csr = request_der(&request.csr_pem)?;
@@ -224,16 +229,16 @@ impl Scm {
         let number = self.log.propose(Command::SequenceRange(range)).await?;
         let serial = FIRST_SUB_SERIAL + number;
         let now_ms = self.clock.wall_ms();
-        let asked = Duration::from_millis(request.valid_ms);
-        let usual = match role {
-            // An operator says how long a join bundle is good for.
-            Role::ScmSub | Role::Join => authority.terms.authority,
-            _ => authority.terms.server,
+        let requested = Duration::from_millis(request.valid_ms);
+        let default_lifetime = match role {
+            // The operator chooses the lifetime of a join bundle, up to the CA lifetime.
+            Role::ScmSub | Role::Join => authority.policy.authority,
+            _ => authority.policy.server,
         };
-        let lifetime = if asked.is_zero() {
-            usual
+        let lifetime = if requested.is_zero() {
+            default_lifetime
         } else {
-            usual.min(asked)
+            default_lifetime.min(requested)
         };
         let grant = Grant {
             subject: subject(
@@ -245,7 +250,7 @@ impl Scm {
             serial,
             now_ms,
             lifetime,
-            standing: authority.terms.standing,
+            trust_level: authority.policy.trust_level,
         };
         let issued = authority.sign(&csr, grant)?;
         let pem = to_pem(&issued.certificate);
@@ -264,7 +269,7 @@ impl Scm {
         })
     }
 
-    /// Certificates of the authorities of this cluster.
+    /// Returns the CA chain as PEM, or an empty list if this SCM has no CA.
     pub(crate) fn authority_certificates(&self) -> Vec<String> {
         self.authority
             .as_ref()

@@ -1,8 +1,8 @@
-//! The one loop that acts: it looks at reports and replicated state, lets the pure decisions say
-//! what follows, and carries that out through the log and the datanodes' command queues.
+//! SCM's reconciliation loop. Each pass feeds reports and replicated state to the pure decision functions, and executes
+//! the results through Raft and the datanodes' command queues.
 //!
-//! Reports only note what changed and ask for a look, so decisions are never made twice at once.
-//! Between reports a slow tick looks for silence and repeats what had no effect.
+//! Report handlers only record changes and request a pass, so decisions never run concurrently. A periodic pass detects
+//! missed heartbeats and retries actions that had no effect.
 
 mod containers;
 mod pipelines;
@@ -23,20 +23,18 @@ use crate::error::ScmError;
 use crate::node::Health;
 use crate::ops::{AddDatanode, Command, RotateSecretKey};
 use crate::rows::uuid_bytes;
-use crate::safemode::Facts;
+use crate::safemode::ReportCounts;
 use crate::scm::Scm;
 
-/// Name of the worker.
 pub(crate) const NAME: &str = "scm-coordinator";
-/// Proposals under way at a time.
-const PROPOSALS: usize = 256;
+/// Maximum number of concurrent Raft proposals.
+const MAX_CONCURRENT_PROPOSALS: usize = 256;
 
-/// The loop.
 pub(crate) struct Coordinator {
     scm: Arc<Scm>,
-    /// When everything was last looked at, not only what changed.
+    /// Monotonic time of the last pass over all containers in a transitional state.
     last_sweep: Option<Duration>,
-    /// The term in which this SCM served when it last looked.
+    /// The last term in which this SCM ran a pass as the leader.
     term: Option<u64>,
 }
 
@@ -47,11 +45,11 @@ impl Worker for Coordinator {
     }
 
     async fn work(&mut self, _: &CancellationToken) -> Result<Next, WorkError> {
-        let ticket = self.scm.attention.wanted();
-        let looked = self.look().await;
-        self.scm.attention.finish(ticket);
-        match looked {
-            // Whoever leads now will decide.
+        let ticket = self.scm.work_queue.requested();
+        let result = self.run_pass().await;
+        self.scm.work_queue.finish(ticket);
+        match result {
+            // The next leader takes over.
             Ok(()) | Err(ScmError::NotLeader { .. } | ScmError::ShuttingDown) => {
                 Ok(Next::After(self.scm.settings.health_interval))
             }
@@ -69,12 +67,12 @@ impl Coordinator {
         }
     }
 
-    async fn look(&mut self) -> Result<(), ScmError> {
+    async fn run_pass(&mut self) -> Result<(), ScmError> {
         let now = self.scm.clock.monotonic();
         let term = self.scm.log.serving_term();
         if term.is_some() && self.term != term {
-            // Only now is it certain that the tables hold everything that was acknowledged.
-            self.scm.expect_the_known(now);
+            // Only a serving leader is sure to have applied all committed entries.
+            self.scm.seed_soft_state(now);
             self.term = term;
         }
         self.refresh_health(now);
@@ -86,40 +84,41 @@ impl Coordinator {
             }
             self.rotate_key().await?;
             self.record_datanodes().await?;
-            let changed = self.look_at_pipelines(now).await?;
+            let changed = self.reconcile_pipelines(now).await?;
             if sweep || changed {
-                let unsettled: Vec<ContainerId> = self.scm.store.model().unsettled().collect();
-                self.scm.attention.mark(unsettled);
+                let in_transition: Vec<ContainerId> =
+                    self.scm.store.model().in_transition().collect();
+                self.scm.work_queue.mark(in_transition);
             }
-            self.look_at_containers(now).await?;
-            // After the containers: they close better while their pipeline is still there.
-            self.tell_members(now);
+            self.reconcile_containers(now).await?;
+            // Containers go first, because they can close cleanly only while their pipeline exists.
+            self.queue_pipeline_commands(now);
         }
-        self.judge_safe_mode(now);
+        self.check_safe_mode(now);
         Ok(())
     }
 
-    /// Notes who fell silent, and gives up what the dead held.
+    /// Updates datanode health and discards the reports of dead datanodes.
     fn refresh_health(&self, now: Duration) {
         let changes = self.scm.nodes.refresh(now);
         for (node, health) in &changes {
-            tracing::warn!(%node, %health, "datanode fell silent");
+            tracing::warn!(%node, %health, "datanode missed its heartbeats");
             if *health == Health::Dead {
-                self.give_up(*node);
+                self.discard_reports(*node);
             }
         }
         if changes.iter().any(|(_, health)| *health == Health::Dead) {
-            self.scm.look_at_all_replicas();
+            self.scm.request_replication_sweep();
             self.scm.workers.wake(deleted_blocks::NAME);
         }
     }
 
-    /// Forgets the reports of a dead datanode, unless it has registered again meanwhile.
-    fn give_up(&self, node: DatanodeId) {
-        let Some(arrivals) = self.scm.nodes.arrivals(node) else {
+    /// Discards the reports of a dead datanode, unless it has registered again in the meantime.
+    fn discard_reports(&self, node: DatanodeId) {
+        let Some(report_sequence) = self.scm.nodes.report_sequence(node) else {
             return;
         };
-        let _no_report = arrivals.lock();
+        let _guard = report_sequence.lock();
         let view = self.scm.nodes.view(node);
         if view.is_some_and(|view| view.health == Health::Dead) {
             self.scm.reports.drop_node(node);
@@ -128,7 +127,7 @@ impl Coordinator {
         }
     }
 
-    /// Makes the first signing key, and a new one when the newest is old.
+    /// Creates the first signing key, or a new key when rotation is due.
     async fn rotate_key(&self) -> Result<(), ScmError> {
         let (policy, now_ms) = (&self.scm.settings.keys, self.scm.clock.wall_ms());
         let known: Vec<_> = self.scm.store.model().keys().to_vec();
@@ -150,7 +149,7 @@ impl Coordinator {
         self.propose_all(vec![rotate]).await.map(|_| ())
     }
 
-    /// Puts on record who registered, perhaps while nobody led.
+    /// Persists new and changed registrations, including any that arrived while there was no leader.
     async fn record_datanodes(&self) -> Result<(), ScmError> {
         let registered = self.scm.nodes.registrations();
         let commands: Vec<_> = {
@@ -175,19 +174,19 @@ impl Coordinator {
         self.propose_all(commands).await.map(|_| ())
     }
 
-    /// Proposes all at once, so that they share the log's fsyncs. Refusals are logged: state moved
-    /// on, and the next look sees it. Gives how many took effect.
+    /// Proposes commands concurrently, so that they share fsyncs, and returns how many were applied. A refusal is only
+    /// logged: the state has changed, and the next pass decides again.
     async fn propose_all(&self, commands: Vec<Command>) -> Result<usize, ScmError> {
         let mut done = 0;
         let mut commands = commands.into_iter().peekable();
         while commands.peek().is_some() {
-            let some = commands.by_ref().take(PROPOSALS);
+            let some = commands.by_ref().take(MAX_CONCURRENT_PROPOSALS);
             let proposed = join_all(some.map(|command| self.scm.log.propose(command))).await;
             for outcome in proposed {
                 match outcome {
                     Ok(_) => done += 1,
                     Err(ScmError::Refused(reason) | ScmError::NotFound(reason)) => {
-                        tracing::debug!(reason, "decision overtaken");
+                        tracing::debug!(reason, "proposal refused because the state has changed");
                     }
                     Err(error) => return Err(error),
                 }
@@ -196,29 +195,29 @@ impl Coordinator {
         Ok(done)
     }
 
-    fn judge_safe_mode(&self, now: Duration) {
+    fn check_safe_mode(&self, now: Duration) {
         let safemode = &self.scm.safemode;
         if !safemode.is_on() {
             return;
         }
-        // Members that have not come back by now hold up nobody else's pipelines.
+        // After the grace period, unreported pipelines no longer keep the whole cluster in safe mode.
         let grace = (self.scm.settings.heartbeat * 2).max(Duration::from_secs(10));
-        let waiting = self.scm.nodes.listened(now) < grace;
-        let mut facts = Facts {
+        let waiting = self.scm.nodes.uptime(now) < grace;
+        let mut counts = ReportCounts {
             datanodes: self.scm.nodes.registered(),
-            ..Facts::default()
+            ..ReportCounts::default()
         };
         for pipeline in self.pipelines().iter().filter(|p| p.is_open()) {
             if self.scm.reports.is_reported(pipeline) {
-                facts.pipelines_reported += 1;
+                counts.pipelines_reported += 1;
             } else if waiting {
-                facts.pipelines_awaited += 1;
+                counts.pipelines_awaited += 1;
             }
         }
-        if safemode.judge(facts) {
-            tracing::info!(datanodes = facts.datanodes, "safe mode is over");
+        if safemode.check_exit(counts) {
+            tracing::info!(datanodes = counts.datanodes, "left safe mode");
             self.scm.workers.wake(deleted_blocks::NAME);
-            self.scm.look_at_all_replicas();
+            self.scm.request_replication_sweep();
         }
     }
 }

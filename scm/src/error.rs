@@ -1,4 +1,4 @@
-//! What can go wrong in SCM, and how clients are told.
+//! SCM's errors and their mapping to protocol status codes.
 
 use ozone_common::config::{ConfigError, UnsafeListener};
 use ozone_common::version_file::VersionError;
@@ -7,64 +7,63 @@ use ozone_raft::{Peer, RaftError};
 
 use crate::state_machine::StoreError;
 
-/// A request that was not done.
+/// The failure of a request.
 #[derive(Debug, thiserror::Error)]
 pub enum ScmError {
-    /// Another SCM leads, or none does at the moment. Nothing was done.
+    /// This SCM is not the serving leader.
     #[error("this SCM is not the leader{}", leader.as_ref().map(|l| format!(", {l} is")).unwrap_or_default())]
     NotLeader {
-        /// `host:port` of the leader's Raft listener, where known.
+        /// `host:port` of the leader's Raft listener, if known.
         leader: Option<String>,
     },
-    /// SCM does not know enough yet to hand out blocks.
+    /// SCM is in safe mode and does not allocate blocks.
     #[error("SCM is in safe mode: {reason}")]
     SafeMode {
-        /// What it waits for.
+        /// The exit rule that is not met yet.
         reason: String,
     },
-    /// No pipeline of the wanted kind takes blocks.
+    /// No pipeline with the requested replication is open.
     #[error("no open {replication} pipeline: {reason}")]
     NoPipeline {
-        /// The wanted kind.
+        /// The requested replication.
         replication: String,
-        /// Why there is none.
         reason: String,
     },
-    /// A block that is larger than a container, or none at all.
+    /// The block size or count is out of range.
     #[error(
-        "{count} blocks of {size} bytes asked for: a block has 1 to {limit} bytes, and at most {most} are handed out at a time"
+        "cannot allocate {count} blocks of {size} bytes: the size must be 1 to {limit} bytes and the count 1 to {max_count}"
     )]
     BadSize {
-        /// Blocks asked for.
+        /// Requested number of blocks.
         count: u64,
-        /// Their size.
+        /// Requested block size in bytes.
         size: u64,
-        /// Most bytes of a block.
+        /// Maximum block size in bytes.
         limit: u64,
-        /// Most blocks of a request.
-        most: u64,
+        /// Maximum number of blocks per request.
+        max_count: u64,
     },
-    /// A kind of replication that this system has not.
-    #[error("replication {asked} is not supported: RATIS/ONE and RATIS/THREE are")]
+    /// The replication type or factor is not supported.
+    #[error("replication {requested} is not supported: use RATIS/ONE or RATIS/THREE")]
     Unsupported {
-        /// What was asked for.
-        asked: String,
+        /// The requested type and factor.
+        requested: String,
     },
-    /// What it is about does not exist.
+    /// The container, pipeline or datanode does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// The replicated state refused.
+    /// The state machine refused the command.
     #[error("{0}")]
     Refused(String),
-    /// A request that makes no sense.
+    /// The request is malformed.
     #[error("bad request: {0}")]
     BadRequest(String),
-    /// Whoever asks is of another cluster.
-    #[error("asked by a server of cluster {theirs}, this SCM serves cluster {ours}")]
+    /// The caller belongs to another cluster.
+    #[error("the caller belongs to cluster {theirs}, but this SCM serves cluster {ours}")]
     OtherCluster {
-        /// The cluster of whoever asks.
+        /// The caller's cluster id.
         theirs: String,
-        /// Ours.
+        /// This SCM's cluster id.
         ours: String,
     },
     /// Replication failed.
@@ -76,7 +75,7 @@ pub enum ScmError {
     /// The certificate authority refused or failed.
     #[error("certificate authority: {0}")]
     Authority(String),
-    /// SCM is being stopped.
+    /// SCM is shutting down.
     #[error("SCM is shutting down")]
     ShuttingDown,
 }
@@ -97,7 +96,7 @@ impl From<RaftError> for ScmError {
 }
 
 impl ScmError {
-    /// As Ozone's block protocol says it.
+    /// Returns the status code in Ozone's block protocol.
     pub(crate) fn status(&self) -> Status {
         match self {
             Self::NotLeader { .. } => Status::ScmNotLeader,
@@ -114,7 +113,7 @@ impl ScmError {
         }
     }
 
-    /// As a gRPC status, for services that have no error fields of their own.
+    /// Converts to a gRPC status, for services whose responses have no error fields.
     pub(crate) fn grpc(&self) -> tonic::Status {
         let code = match self {
             Self::NotLeader { .. } | Self::ShuttingDown => tonic::Code::Unavailable,
@@ -135,82 +134,78 @@ impl ScmError {
 /// SCM could not be formatted or started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The configuration is wrong.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A `VERSION` file is wrong, or of another cluster.
+    /// The `VERSION` file is invalid or belongs to another cluster.
     #[error(transparent)]
     Version(#[from] VersionError),
-    /// There is nothing to start.
+    /// The directories are not formatted.
     #[error("{} is not formatted: run `ozone scm --init` first", dir.display())]
     NotFormatted {
-        /// Where the `VERSION` file should be.
+        /// The directory that should contain `VERSION`.
         dir: std::path::PathBuf,
     },
-    /// A cluster id that is none.
+    /// The cluster id is malformed.
     #[error("cluster id {found:?} should be CID-<uuid>")]
     ClusterId {
-        /// What was found.
+        /// The malformed id.
         found: String,
     },
-    /// A listener would serve the network unprotected.
+    /// A listener would be exposed to the network without TLS.
     #[error(transparent)]
     Unsafe(#[from] UnsafeListener),
-    /// An address is taken or not ours.
+    /// An address is in use or is not local.
     #[error("{what}: {reason}")]
     Bind {
-        /// Which listener.
+        /// The listener's name.
         what: &'static str,
-        /// Why not, and what to do.
+        /// The cause and the remedy.
         reason: String,
     },
     /// An address cannot be resolved.
     #[error("{key} is {address}: {reason}")]
     Listen {
-        /// Where it is configured.
+        /// The configuration key.
         key: &'static str,
-        /// Where.
+        /// The configured address.
         address: String,
-        /// Why not.
+        /// The resolver's error.
         reason: String,
     },
-    /// This SCM is none of those that the configuration names.
+    /// This SCM cannot be identified among the configured SCMs.
     #[error("{0}")]
     Members(String),
     /// The database cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The Raft group cannot be opened with the log that is there.
+    /// The Raft log is missing or does not match the database.
     #[error("{key}: {source}")]
     Log {
-        /// Where the directory of the log is configured.
+        /// The configuration key of the log directory.
         key: String,
-        /// Why not.
         source: RaftError,
     },
     /// The Raft group cannot be opened.
     #[error(transparent)]
     Raft(#[from] RaftError),
-    /// The certificate authority cannot be made or read.
+    /// The certificate authority cannot be created or loaded.
     #[error("certificate authority in {}: {reason}", dir.display())]
     Authority {
-        /// Its directory.
+        /// The CA directory.
         dir: std::path::PathBuf,
-        /// Why not.
         reason: String,
     },
-    /// TLS is wanted and cannot be set up.
+    /// TLS is enabled but cannot be set up.
     #[error("TLS: {0}")]
     Tls(String),
-    /// A directory or file cannot be made.
+    /// A directory or file cannot be created.
     #[error("{}: {source}", path.display())]
     Io {
-        /// What.
         path: std::path::PathBuf,
-        /// Why not.
         source: std::io::Error,
     },
-    /// Nobody led in time.
+    /// No leader was elected within the timeout.
     #[error("no leader within {0:?}")]
     NoLeader(std::time::Duration),
 }

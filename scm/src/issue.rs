@@ -1,7 +1,7 @@
-//! Certificates that an operator asks for on an SCM's host: for users, and for servers to come.
+//! Issues client and join certificates for an operator on an SCM host.
 //!
-//! Whoever can read the authority's key may ask for anybody; the running SCM signs all the same, so
-//! that the certificate is numbered and on record.
+//! Read access to the CA key authorizes any certificate. The request still goes to the running SCM, which assigns the
+//! serial number and stores the certificate.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,44 +12,43 @@ use ozone_kv::blocking;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_security::credentials::Credentials;
 use ozone_security::identity::Role;
-use ozone_security::live::Live;
-use ozone_security::settings::{SecuritySettings, machine_name};
-use ozone_security::signer::{Signer, Wanted};
+use ozone_security::live::LiveCredentials;
+use ozone_security::settings::{SecuritySettings, local_hostname};
+use ozone_security::signer::{CertificateSpec, Signer};
 use ozone_security::tls::client_config;
 
-use crate::authority::{Authority, Terms};
+use crate::authority::{Authority, CertificatePolicy};
 use crate::error::StartError;
 use crate::layout::Layout;
 use crate::members::Members;
 use crate::server::ScmOptions;
 use crate::transport::OwnCertificate;
 
-/// Whom a certificate is for.
+/// The recipient of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CertificateFor {
     /// A user of the cluster.
     User(String),
-    /// Servers that are to join, by node type: `OM`, `DATANODE`, `SCM`.
+    /// Servers that will join the cluster, by node type: `OM`, `DATANODE`, `SCM`.
     Servers(Vec<String>),
 }
 
-/// Has the running SCM of this configuration certify somebody, for at most `valid`, and writes the
-/// bundle to `file`.
+/// Requests a certificate from the running SCM and writes the bundle to `file`. `valid` caps the lifetime.
 pub fn issue<'a>(
     options: &'a ScmOptions,
-    whom: CertificateFor,
+    recipient: CertificateFor,
     valid: Option<Duration>,
     file: &'a Path,
 ) -> BoxFuture<'a, Result<(), StartError>> {
     Box::pin(async move {
-        let (role, id) = match whom {
+        let (role, id) = match recipient {
             CertificateFor::User(user) => (Role::Client, user),
             CertificateFor::Servers(kinds) => (Role::Join, kinds.join(",")),
         };
-        let wanted = Wanted {
+        let wanted = CertificateSpec {
             role,
             id,
-            hosts: vec![machine_name()],
+            hosts: vec![local_hostname()],
             valid,
         };
         let issued = sign(options, &wanted).await?;
@@ -60,11 +59,11 @@ pub fn issue<'a>(
     })
 }
 
-async fn sign(options: &ScmOptions, wanted: &Wanted) -> Result<Credentials, StartError> {
+async fn sign(options: &ScmOptions, wanted: &CertificateSpec) -> Result<Credentials, StartError> {
     let tls = |error: String| StartError::Tls(error);
     let settings = SecuritySettings::from_config(&options.config)?;
     if !settings.tls {
-        let text = "security is off (ozone.security.enabled): nobody needs a certificate";
+        let text = "security is off (ozone.security.enabled): no certificate is needed";
         return Err(tls(text.to_owned()));
     }
     let reading = options.clone();
@@ -81,13 +80,16 @@ async fn sign(options: &ScmOptions, wanted: &Wanted) -> Result<Credentials, Star
     signed.map_err(|error| tls(error.to_string()))
 }
 
-/// Credentials of this SCM, with which it asks itself.
-fn own(options: &ScmOptions) -> Result<Arc<Live>, StartError> {
+/// Issues SCM credentials from the local CA key, to authenticate the request.
+fn own(options: &ScmOptions) -> Result<Arc<LiveCredentials>, StartError> {
     let layout = Layout::new(&options.config, &Members::find(&options.config)?)?;
     let identity = layout.identity(options.disk.as_ref())?;
-    let authority = Authority::load(&layout.authority, Terms::from_config(&options.config)?)?;
+    let authority = Authority::load(
+        &layout.authority,
+        CertificatePolicy::from_config(&options.config)?,
+    )?;
     let own = OwnCertificate {
-        hosts: vec![machine_name()],
+        hosts: vec![local_hostname()],
         clock: options.clock.clone(),
         rng: options.rng.clone(),
     };

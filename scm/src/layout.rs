@@ -1,10 +1,10 @@
-//! Where SCM keeps what on disk, and how it is formatted.
+//! SCM's directory layout and formatting.
 //!
 //! ```text
 //! <ozone.scm.db.dirs>/scm.db                        the replicated state
-//! <ozone.scm.db.dirs>/scm/current/VERSION           who this SCM is, and of which cluster
-//! <ozone.scm.db.dirs>/db.checkpoints, snapshot      copies of the state for others
-//! <ozone.scm.ratis.storage.dir>/<group>/current     the log; the group is the UUID of the cluster
+//! <ozone.scm.db.dirs>/scm/current/VERSION           SCM id and cluster id
+//! <ozone.scm.db.dirs>/db.checkpoints, snapshot      database checkpoints
+//! <ozone.scm.ratis.storage.dir>/<group>/current     the Raft log; <group> is the cluster's UUID
 //! <hdds.scm.ca.location>/scm/{ca,sub-ca}            keys and certificates
 //! ```
 
@@ -21,21 +21,21 @@ use uuid::Uuid;
 use crate::error::StartError;
 use crate::members::Members;
 
-/// Newest layout of data that this software knows.
+/// Newest on-disk layout version that this software supports.
 pub const LAYOUT_VERSION: u32 = 1;
 
-/// Who an SCM is, and of which cluster.
+/// The identity of an SCM, from its `VERSION` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// `CID-<uuid>`, the same on all servers of the cluster.
     pub cluster_id: String,
-    /// This SCM; also its id in the Raft group.
+    /// This SCM's id, also used in the Raft group.
     pub scm_id: Uuid,
-    /// The Raft group of the SCMs: the UUID of the cluster id.
+    /// Id of the SCM Raft group: the UUID part of the cluster id.
     pub group: Uuid,
-    /// When the cluster was formatted; ms since 1970.
+    /// Creation time of the cluster, in ms since the epoch.
     pub c_time: u64,
-    /// Layout of the data.
+    /// On-disk layout version.
     pub layout_version: u32,
 }
 
@@ -50,13 +50,13 @@ impl Identity {
         })
     }
 
-    /// When the cluster was formatted, as messages carry it.
+    /// Returns `c_time` in its signed protobuf form.
     pub(crate) fn c_time_wire(&self) -> i64 {
         i64::try_from(self.c_time).unwrap_or(i64::MAX)
     }
 }
 
-/// The UUID in a cluster id.
+/// Parses the UUID part of a cluster id.
 fn group_of(cluster_id: &str) -> Result<Uuid, StartError> {
     let uuid = cluster_id
         .strip_prefix("CID-")
@@ -66,7 +66,7 @@ fn group_of(cluster_id: &str) -> Result<Uuid, StartError> {
     })
 }
 
-/// Keys of the directories of an SCM.
+/// Configuration keys of SCM's directories.
 const DIRS: [&str; 3] = [
     "ozone.scm.db.dirs",
     "ozone.scm.ratis.storage.dir",
@@ -80,9 +80,9 @@ pub struct Layout {
     pub db: PathBuf,
     /// Holds `VERSION`.
     pub version: PathBuf,
-    /// Copies of the state for external tools.
+    /// Database checkpoints for external tools.
     pub checkpoints: PathBuf,
-    /// Copies of the state in the making.
+    /// Snapshots under construction.
     pub snapshots: PathBuf,
     /// Holds the directory of the Raft group.
     pub ratis: PathBuf,
@@ -104,7 +104,7 @@ impl Layout {
         })
     }
 
-    /// Reads who this SCM is. Blocks.
+    /// Reads and validates the `VERSION` file. Blocking.
     pub(crate) fn identity(&self, disk: &dyn Disk) -> Result<Identity, StartError> {
         let Some(file) = VersionFile::read(disk, &self.version)? else {
             return Err(StartError::NotFormatted {
@@ -115,11 +115,11 @@ impl Layout {
         Identity::from_file(&file)
     }
 
-    /// Makes the directories that are not made by what lives in them. Blocks.
-    pub(crate) fn make_dirs(&self, disk: &dyn Disk) -> Result<(), StartError> {
+    /// Creates the directories that no component creates by itself. Blocking.
+    pub(crate) fn create_dirs(&self, disk: &dyn Disk) -> Result<(), StartError> {
         for dir in [&self.checkpoints, &self.snapshots, &self.ratis] {
-            let made = disk.create_dir_all(dir);
-            made.map_err(|source| StartError::Io {
+            let created = disk.create_dir_all(dir);
+            created.map_err(|source| StartError::Io {
                 path: dir.clone(),
                 source,
             })?;
@@ -128,8 +128,8 @@ impl Layout {
     }
 }
 
-/// What formatting takes from the machine.
-pub(crate) struct Machine<'a> {
+/// The injectable interfaces that formatting uses.
+pub(crate) struct Environment<'a> {
     pub(crate) disk: &'a dyn Disk,
     pub(crate) clock: &'a dyn Clock,
     pub(crate) rng: &'a dyn Rng,
@@ -140,46 +140,46 @@ pub(crate) struct Machine<'a> {
 pub struct Cluster {
     /// `CID-<uuid>`.
     pub cluster_id: String,
-    /// When it was formatted; ms since 1970. None: now.
+    /// Creation time of the cluster, in ms since the epoch. `None` means now.
     pub c_time: Option<u64>,
 }
 
-/// Writes the `VERSION` file, unless there is one already: then it has to be of the same cluster.
+/// Writes the `VERSION` file. Idempotent: an existing file is kept, but must belong to the same cluster.
 pub(crate) fn format(
     config: &Config,
     cluster: Option<&Cluster>,
-    machine: &Machine<'_>,
+    env: &Environment<'_>,
 ) -> Result<(Layout, Identity), StartError> {
     let members = Members::find(config)?;
     let layout = Layout::new(config, &members)?;
     let dirs = DIRS.map(|key| members.key(config, key));
-    config.make_dirs(&dirs)?;
+    config.create_dirs(&dirs)?;
     let wanted = cluster.map(|cluster| cluster.cluster_id.as_str());
-    if let Some(file) = VersionFile::read(machine.disk, &layout.version)? {
+    if let Some(file) = VersionFile::read(env.disk, &layout.version)? {
         let wanted = wanted.unwrap_or("");
         file.check(&layout.version, NodeType::Scm, wanted, LAYOUT_VERSION)?;
-        layout.make_dirs(machine.disk)?;
+        layout.create_dirs(env.disk)?;
         let identity = Identity::from_file(&file)?;
         return Ok((layout, identity));
     }
     let cluster_id = match wanted {
         Some(id) => id.to_owned(),
-        None => format!("CID-{}", machine.rng.uuid()),
+        None => format!("CID-{}", env.rng.uuid()),
     };
     let own = members.own_id(group_of(&cluster_id)?);
     let file = VersionFile {
         node_type: NodeType::Scm,
         cluster_id,
-        uuid: own.unwrap_or_else(|| machine.rng.uuid()),
+        uuid: own.unwrap_or_else(|| env.rng.uuid()),
         c_time: cluster
             .and_then(|c| c.c_time)
-            .unwrap_or_else(|| machine.clock.wall_ms()),
+            .unwrap_or_else(|| env.clock.wall_ms()),
         layout_version: LAYOUT_VERSION,
         extra: BTreeMap::new(),
     };
     let identity = Identity::from_file(&file)?;
-    layout.make_dirs(machine.disk)?;
-    file.write(machine.disk, &layout.version)?;
+    layout.create_dirs(env.disk)?;
+    file.write(env.disk, &layout.version)?;
     Ok((layout, identity))
 }
 
@@ -206,7 +206,7 @@ mod tests {
         cluster: Option<&str>,
         seed: u64,
     ) -> Result<(Layout, Identity), StartError> {
-        let machine = Machine {
+        let env = Environment {
             disk: &RealDisk,
             clock: &ManualClock::new(1_000 + seed),
             rng: &SeededRng::new(seed),
@@ -215,11 +215,11 @@ mod tests {
             cluster_id: id.to_owned(),
             c_time: None,
         });
-        format(&config(dir), cluster.as_ref(), &machine)
+        format(&config(dir), cluster.as_ref(), &env)
     }
 
     #[test]
-    fn directories_are_those_of_the_documents() {
+    fn format_creates_the_documented_layout() {
         let dir = tempfile::tempdir().unwrap();
         let (layout, _) = run(dir.path(), None, 1).unwrap();
         let base = dir.path();
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn another_cluster_and_no_format_are_refused() {
+    fn unformatted_directories_and_wrong_cluster_ids_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let members = Members::find(&config(dir.path())).unwrap();
         let layout = Layout::new(&config(dir.path()), &members).unwrap();

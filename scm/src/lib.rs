@@ -1,18 +1,15 @@
-//! The Storage Container Manager: the block space of the cluster.
+//! The Storage Container Manager (SCM) manages the block space of the cluster.
 //!
-//! SCM knows which datanodes, pipelines and containers exist, hands out blocks, sees to it that
-//! blocks that nobody refers to are deleted and lost replicas made anew, and keeps the keys and
-//! certificates with which the cluster's servers trust one another. It never sees a name of the
-//! namespace, and no data.
+//! SCM tracks datanodes, pipelines and containers, allocates blocks, deletes unreferenced blocks, replaces lost
+//! replicas, and issues the cluster's keys and certificates. It never sees file names or data.
 //!
-//! What must not be lost is replicated: [`ops`] are the changes, [`state_machine`] applies them to
-//! [`model`] and [`tables`]. What datanodes report is soft state ([`node`], [`pipeline::reports`],
-//! [`container::replicas`]), rebuilt after a start while [`safemode`] lasts. Decisions are pure
-//! functions ([`pipeline::create`], [`pipeline::transition`], [`container::transition`],
-//! [`replication`], [`deleted_blocks::progress`], [`block::choose`]); the [`coordinator`] and a few
-//! workers carry them out.
+//! Durable state is replicated through Raft: [`state_machine`] applies [`ops`] to [`model`] and [`tables`]. Datanode
+//! reports are soft state ([`node`], [`pipeline::reports`], [`container::replicas`]), rebuilt during [`safemode`] after
+//! a start. Decisions are pure functions ([`pipeline::create`], [`pipeline::transition`], [`container::transition`],
+//! [`replication`], [`deleted_blocks::progress`], [`block::choose`]); the [`coordinator`] and a few workers execute
+//! them.
 //!
-//! [`init`] formats the directories, [`ScmServer::start`] runs an SCM in this process.
+//! [`init`] formats the directories, and [`ScmServer::start`] runs an SCM in this process.
 #![allow(rustdoc::private_intra_doc_links)]
 
 mod authority;

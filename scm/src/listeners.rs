@@ -1,5 +1,4 @@
-//! The listeners of SCM: one address per audience, as Ozone has them. Audiences that are given the
-//! same address share a listener.
+//! SCM's listeners: one address per kind of caller, as in Apache Ozone. Equal addresses share a listener.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,7 +25,7 @@ use crate::service::block::BlockService;
 use crate::service::datanode::DatanodeService;
 use crate::service::security::SecurityService;
 
-/// Who an address is for.
+/// The kind of caller that an address is meant for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Audience {
     Block,
@@ -62,8 +61,8 @@ impl Audience {
     }
 }
 
-/// Everything that SCM answers. Each listener answers all of it: who may ask what is a matter of
-/// who they are, not of the port that they found.
+/// Returns all services. Every listener serves all of them, because authorization depends on the caller's identity and
+/// not on the port.
 fn routes(scm: &Arc<Scm>) -> Routes {
     let block = ScmBlockLocationProtocolServiceServer::new(BlockService(scm.clone()));
     let datanode = ScmDatanodeServiceServer::new(DatanodeService(scm.clone()));
@@ -73,45 +72,45 @@ fn routes(scm: &Arc<Scm>) -> Routes {
         .add_service(ScmSecurityServiceServer::new(SecurityService(scm.clone())))
 }
 
-/// What listeners are bound on, and how they show who they are.
-pub(crate) struct Place {
+/// The network and the TLS identity of the listeners.
+pub(crate) struct BindContext {
     pub(crate) net: Arc<dyn Net>,
     pub(crate) transport: Transport,
 }
 
-/// Binds one address.
+/// Binds `address`. The listener's name and configuration key go into the error message.
 pub(crate) async fn bind(
-    place: &Place,
+    context: &BindContext,
     (what, key): (&'static str, &str),
     address: SocketAddr,
 ) -> Result<Listener, StartError> {
-    let identity = place.transport.listener.clone();
-    let bound = Listener::bind(place.net.as_ref(), address, identity).await;
+    let identity = context.transport.listener.clone();
+    let bound = Listener::bind(context.net.as_ref(), address, identity).await;
     bound.map_err(|error| StartError::Bind {
         what,
         reason: error.hint(key),
     })
 }
 
-/// Bound addresses that do not answer yet.
+/// Listeners that are bound but not serving yet.
 pub(crate) struct Listeners {
     bound: Vec<(Listener, Vec<Audience>)>,
 }
 
 impl Listeners {
     pub(crate) async fn bind(
-        place: &Place,
+        context: &BindContext,
         config: &Config,
         members: &Members,
     ) -> Result<Self, StartError> {
         let (config, members) = (config.clone(), members.clone());
-        let asked = blocking(move || addresses(&config, &members)).await;
-        let asked = asked.map_err(|e| StartError::Members(e.to_string()))??;
+        let requested = blocking(move || addresses(&config, &members)).await;
+        let requested = requested.map_err(|e| StartError::Members(e.to_string()))??;
         let mut bound = Vec::new();
-        for (address, audiences) in share(asked) {
-            let whose = audiences.first().copied().unwrap_or(Audience::Client);
-            let name = (whose.what(), whose.key());
-            bound.push((bind(place, name, address).await?, audiences));
+        for (address, audiences) in group_by_address(requested) {
+            let audience = audiences.first().copied().unwrap_or(Audience::Client);
+            let name = (audience.what(), audience.key());
+            bound.push((bind(context, name, address).await?, audiences));
         }
         Ok(Self { bound })
     }
@@ -124,7 +123,7 @@ impl Listeners {
         found.map_or(or, |(listener, _)| listener.address())
     }
 
-    /// Where everybody is answered.
+    /// Returns the bound addresses.
     pub(crate) fn addresses(&self, ratis: SocketAddr, http: SocketAddr) -> Addresses {
         Addresses {
             block: self.of(Audience::Block, ratis),
@@ -136,7 +135,6 @@ impl Listeners {
         }
     }
 
-    /// Starts to answer.
     pub(crate) fn serve(self, scm: &Arc<Scm>) -> Vec<ServerHandle> {
         let routes = routes(scm);
         let bound = self.bound.into_iter();
@@ -146,7 +144,7 @@ impl Listeners {
     }
 }
 
-/// The addresses that are configured.
+/// Returns the configured addresses, in the order of [`ALL`].
 pub(crate) fn configured(config: &Config, members: &Members) -> Result<Vec<HostPort>, StartError> {
     let address =
         |audience: Audience| Ok(config.get_address(&members.key(config, audience.key()))?);
@@ -160,15 +158,15 @@ fn addresses(
     let configured = configured(config, members)?;
     let resolved = ALL.into_iter().zip(&configured);
     resolved
-        .map(|(audience, asked)| Ok((resolve(audience.key(), asked)?, audience)))
+        .map(|(audience, requested)| Ok((resolve(audience.key(), requested)?, audience)))
         .collect()
 }
 
-/// Audiences by address; each that lets the system pick a port has a listener of its own.
-fn share(asked: Vec<(SocketAddr, Audience)>) -> Vec<(SocketAddr, Vec<Audience>)> {
+/// Groups audiences by address. An address with port 0 always gets its own listener.
+fn group_by_address(requested: Vec<(SocketAddr, Audience)>) -> Vec<(SocketAddr, Vec<Audience>)> {
     let mut shared: BTreeMap<SocketAddr, Vec<Audience>> = BTreeMap::new();
     let mut own = Vec::new();
-    for (address, audience) in asked {
+    for (address, audience) in requested {
         match address.port() {
             0 => own.push((address, vec![audience])),
             _ => shared.entry(address).or_default().push(audience),
@@ -186,7 +184,7 @@ mod tests {
     #[test]
     fn equal_addresses_share_a_listener_and_free_ports_do_not() {
         let at = |text: &str| text.parse::<SocketAddr>().unwrap();
-        let shared = share(vec![
+        let shared = group_by_address(vec![
             (at("127.0.0.1:5"), Audience::Block),
             (at("127.0.0.1:0"), Audience::Datanode),
             (at("127.0.0.1:5"), Audience::Client),

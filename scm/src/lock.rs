@@ -1,29 +1,27 @@
-//! The lock order of SCM.
+//! Ranked locks that enforce SCM's lock order.
 //!
-//! A thread takes a lock only while it holds none of the same or a later [`Rank`]. Then no thread
-//! waits for itself, and no two threads wait for each other. Reading twice counts too: a reader that
-//! comes back for the same lock waits behind a writer that waits for the reader.
+//! A thread may acquire a lock only if all locks that it holds have a lower [`Rank`], which rules out deadlocks. This
+//! also forbids recursive read locks: the second read would queue behind a writer that waits for the first.
 //!
-//! Each lock is checked against those that the thread holds. In tests a wrong order panics, even when
-//! no other thread is there to deadlock with ([`enforce_lock_order`]). `clippy.toml` keeps locks
-//! without a rank out of this crate. Guards are not `Send`, so that the compiler refuses to spawn a
-//! future that holds one across an await.
+//! Every acquisition is checked. In tests a violation panics, even without a second thread ([`enforce_lock_order`]).
+//! `clippy.toml` bans unranked locks from this crate. Guards are not `Send`, so a future that holds one across an await
+//! cannot be spawned.
 #![allow(clippy::disallowed_types)]
 
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// When a lock may be taken: after those before it.
+/// Lock ranks, in acquisition order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
-    /// The reports of one datanode, which are taken one after the other.
+    /// Serializes the reports of one datanode.
     Report,
     /// The database, which is replaced as a whole when a snapshot is installed.
     Database,
-    /// The replicated state in memory. Each batch of the log waits for its readers.
+    /// The replicated state in memory. Readers block the apply thread.
     Model,
-    /// Soft state. Whoever holds one of these locks takes no other.
+    /// Soft state. These are leaf locks.
     #[default]
     Soft,
 }
@@ -32,11 +30,11 @@ thread_local! {
     static HELD: RefCell<Vec<Rank>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Notes that the thread holds a lock.
+/// Records in [`HELD`] that the current thread holds a lock.
 #[derive(Debug)]
-struct Held(Rank);
+struct HeldRank(Rank);
 
-impl Held {
+impl HeldRank {
     fn enter(rank: Rank) -> Self {
         let in_order = HELD.with_borrow(|held| held.iter().all(|other| *other < rank));
         if !in_order {
@@ -47,7 +45,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for HeldRank {
     fn drop(&mut self) {
         HELD.with_borrow_mut(|held| {
             if let Some(last) = held.iter().rposition(|rank| *rank == self.0) {
@@ -57,12 +55,12 @@ impl Drop for Held {
     }
 }
 
-/// Whether a wrong order is a panic.
+/// Whether a violation panics.
 static STRICT: AtomicBool = AtomicBool::new(cfg!(test));
-/// Whether a wrong order was logged.
+/// Whether a violation has been logged.
 static LOGGED: AtomicBool = AtomicBool::new(false);
 
-/// From now on a wrong lock order panics: for tests. Otherwise the first one is logged.
+/// Makes lock order violations panic, for tests. By default only the first violation is logged.
 pub fn enforce_lock_order() {
     STRICT.store(true, Ordering::Relaxed);
 }
@@ -75,21 +73,16 @@ fn report(rank: Rank) {
         "{rank:?} is locked while {held:?} is held"
     );
     if !LOGGED.swap(true, Ordering::Relaxed) {
-        tracing::error!(
-            ?rank,
-            ?held,
-            "locks taken in a wrong order: SCM may deadlock"
-        );
+        tracing::error!(?rank, ?held, "lock order violation: SCM may deadlock");
     }
 }
 
-/// Access to what a lock guards.
 #[derive(Debug)]
 #[clippy::has_significant_drop]
 pub(crate) struct Guard<G> {
-    // Declared first: the lock is released before it is struck off.
+    // Declared first, so that the lock is released before its rank is removed.
     inner: G,
-    _held: Held,
+    _held: HeldRank,
 }
 
 impl<G: Deref> Deref for Guard<G> {
@@ -106,14 +99,11 @@ impl<G: DerefMut> DerefMut for Guard<G> {
     }
 }
 
-/// Shared access.
 pub(crate) type ReadGuard<'a, T> = Guard<parking_lot::RwLockReadGuard<'a, T>>;
-/// Exclusive access.
 pub(crate) type WriteGuard<'a, T> = Guard<parking_lot::RwLockWriteGuard<'a, T>>;
-/// Access to what a [`Mutex`] guards.
 pub(crate) type MutexGuard<'a, T> = Guard<parking_lot::MutexGuard<'a, T>>;
 
-/// A mutex; of soft state unless made with another rank.
+/// A ranked mutex. The default rank is [`Rank::Soft`].
 #[derive(Debug, Default)]
 pub(crate) struct Mutex<T> {
     rank: Rank,
@@ -133,7 +123,7 @@ impl<T> Mutex<T> {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
-        let held = Held::enter(self.rank);
+        let held = HeldRank::enter(self.rank);
         Guard {
             inner: self.inner.lock(),
             _held: held,
@@ -141,7 +131,7 @@ impl<T> Mutex<T> {
     }
 }
 
-/// A lock for many readers or one writer; of soft state unless made with another rank.
+/// A ranked reader-writer lock. The default rank is [`Rank::Soft`].
 #[derive(Debug, Default)]
 pub(crate) struct RwLock<T> {
     rank: Rank,
@@ -161,7 +151,7 @@ impl<T> RwLock<T> {
     }
 
     pub(crate) fn read(&self) -> ReadGuard<'_, T> {
-        let held = Held::enter(self.rank);
+        let held = HeldRank::enter(self.rank);
         Guard {
             inner: self.inner.read(),
             _held: held,
@@ -169,7 +159,7 @@ impl<T> RwLock<T> {
     }
 
     pub(crate) fn write(&self) -> WriteGuard<'_, T> {
-        let held = Held::enter(self.rank);
+        let held = HeldRank::enter(self.rank);
         Guard {
             inner: self.inner.write(),
             _held: held,
@@ -217,7 +207,7 @@ mod tests {
             let _soft = soft.lock();
             drop(other.read());
         }));
-        // What panicked holds nothing any more.
+        // Unwinding has released all ranks.
         drop((model.write(), soft.lock()));
     }
 }

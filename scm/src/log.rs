@@ -1,7 +1,7 @@
-//! SCM's end of the replicated log: proposals, and whether this SCM serves.
+//! SCM's interface to Raft: proposals and leadership.
 //!
-//! A leader serves only once it has applied everything that leaders before it acknowledged; until
-//! then decisions would be made on old state.
+//! A new leader starts serving only after it has applied all entries committed in earlier terms. Before that, it would
+//! decide on stale state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,13 +14,13 @@ use prost::Message;
 use crate::error::ScmError;
 use crate::ops::{COMMAND_VERSION, Command, Entry, Reply, ReplyCode};
 
-/// Pause before a barrier that failed is tried again.
-const RETRY: Duration = Duration::from_millis(100);
+/// Delay before a failed read barrier is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The log, as SCM uses it.
+/// The Raft group and this SCM's serving state.
 pub(crate) struct Log {
     group: Arc<Group>,
-    /// The term that this SCM serves in; 0 while it does not.
+    /// The term in which this SCM is the serving leader, or 0.
     serving: AtomicU64,
 }
 
@@ -32,23 +32,23 @@ impl Log {
         }
     }
 
-    /// The group.
     pub(crate) fn group(&self) -> &Arc<Group> {
         &self.group
     }
 
-    /// Replicates and applies a command; gives the number of its answer.
+    /// Replicates and applies a command, and returns the value of its reply.
     pub(crate) async fn propose(&self, command: Command) -> Result<u64, ScmError> {
         let entry = Entry {
             version: COMMAND_VERSION,
             command: Some(command),
         };
-        let answer = self
+        let response = self
             .group
             .propose(Bytes::from(entry.encode_to_vec()))
             .await?;
-        let reply = Reply::decode(answer);
-        let reply = reply.map_err(|e| ScmError::Refused(format!("bad answer of apply: {e}")))?;
+        let reply = Reply::decode(response);
+        let reply =
+            reply.map_err(|e| ScmError::Refused(format!("invalid state machine reply: {e}")))?;
         match ReplyCode::try_from(reply.code) {
             Ok(ReplyCode::Ok) => Ok(reply.value),
             Ok(ReplyCode::NotFound) => Err(ScmError::NotFound(reply.message)),
@@ -56,13 +56,13 @@ impl Log {
         }
     }
 
-    /// The term that this SCM serves in, if it does.
+    /// Returns the current term if this SCM is the serving leader.
     pub(crate) fn serving_term(&self) -> Option<u64> {
         let term = self.serving.load(Ordering::Acquire);
         (term != 0).then_some(term)
     }
 
-    /// Fails unless this SCM serves.
+    /// Fails with [`ScmError::NotLeader`] unless this SCM is the serving leader.
     pub(crate) fn require_leader(&self) -> Result<(), ScmError> {
         match self.serving_term() {
             Some(_) => Ok(()),
@@ -73,8 +73,7 @@ impl Log {
         }
     }
 
-    /// Follows leadership until the group ends. `on_change` is called after each start and end of
-    /// service.
+    /// Tracks leadership until the group shuts down. Calls `on_change` whenever this SCM starts or stops serving.
     pub(crate) async fn follow_leadership(&self, on_change: impl Fn(Option<u64>)) {
         let mut watch = self.group.watch_leadership();
         loop {
@@ -92,13 +91,13 @@ impl Log {
                     }
                     Err(RaftError::ShuttingDown) => return,
                     Err(error) => {
-                        // While this SCM still leads, nobody else will: it tries again.
-                        tracing::warn!(%error, "this SCM leads and cannot serve yet");
-                        tokio::time::sleep(RETRY).await;
+                        // Retry, because no other SCM can serve while this one is the leader.
+                        tracing::warn!(%error, "read barrier failed on the new leader; retrying");
+                        tokio::time::sleep(RETRY_DELAY).await;
                         continue;
                     }
                 }
-                // What happened during the barrier counts too.
+                // Leadership may have changed during the barrier.
                 if watch.has_changed().unwrap_or(false) {
                     continue;
                 }

@@ -1,7 +1,7 @@
-//! The SCMs of the cluster, and which of them this one is.
+//! Membership of the SCM Raft group.
 //!
-//! A single SCM has a random id. With a service id, the ids of all SCMs follow from the cluster id
-//! and their node ids, so that each knows the members of the Raft group before they ever met.
+//! A single SCM has a random id. With a service id, SCM ids are derived from the cluster id and the node ids, so each
+//! SCM knows all members without contacting them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::error::StartError;
 
-/// The SCMs that the configuration names.
+/// The configured SCMs, and this SCM's index among them.
 #[derive(Debug, Clone)]
 pub(crate) struct Members {
     all: Vec<ServiceNode>,
@@ -19,8 +19,8 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// Finds this SCM among those configured: the only one, the one that `ozone.scm.node.id` names,
-    /// or the one with an address of this machine. Blocks: host names are resolved.
+    /// Identifies this SCM among the configured ones, by `ozone.scm.node.id` or else by a local address. Blocks on name
+    /// resolution.
     pub(crate) fn find(config: &Config) -> Result<Self, StartError> {
         let all = scm_nodes(config)?;
         if all.len() == 1 {
@@ -35,34 +35,34 @@ impl Members {
         let own = own.ok_or_else(|| {
             let ids = ids.join(", ");
             StartError::Members(format!(
-                "cannot tell which of the SCMs {ids} this is: set ozone.scm.node.id"
+                "cannot identify this SCM among {ids}: set ozone.scm.node.id"
             ))
         })?;
         Ok(Self { all, own })
     }
 
-    /// The name that a key has for this SCM.
+    /// Returns the variant of a configuration key that applies to this SCM.
     pub(crate) fn key(&self, config: &Config, key: &str) -> String {
         self.all[self.own].key(config, key)
     }
 
-    /// Where this SCM replicates with the others.
+    /// Returns this SCM's Raft address.
     pub(crate) fn ratis(&self) -> &HostPort {
         &self.all[self.own].ratis
     }
 
-    /// Whether there are others.
+    /// Whether several SCMs are configured.
     pub(crate) fn is_replicated(&self) -> bool {
         self.all.len() > 1
     }
 
-    /// The id that this SCM is formatted with, if it follows from the configuration.
+    /// Returns this SCM's derived id, or `None` for a single SCM.
     pub(crate) fn own_id(&self, group: Uuid) -> Option<Uuid> {
         self.is_replicated()
             .then(|| member_id(group, &self.all[self.own]))
     }
 
-    /// The members of the Raft group; `own` is this SCM, which listens on `own_address`.
+    /// Returns the members of the Raft group. `own` is this SCM, which listens on `own_address`.
     pub(crate) fn peers(&self, group: Uuid, own: Uuid, own_address: String) -> Vec<Peer> {
         let peer = |(index, node): (usize, &ServiceNode)| match index == self.own {
             true => Peer {
@@ -77,7 +77,7 @@ impl Members {
         self.all.iter().enumerate().map(peer).collect()
     }
 
-    /// Where OMs ask the SCM whose Raft listener has this address.
+    /// Maps an SCM's Raft address to its block service address.
     pub(crate) fn block_address(&self, config: &Config, ratis: &str) -> Option<String> {
         let node = self
             .all
@@ -97,7 +97,7 @@ fn member_id(group: Uuid, node: &ServiceNode) -> Uuid {
     Uuid::new_v5(&group, node.id.as_bytes())
 }
 
-/// The one node with an address of this machine; none if there are several or none.
+/// Returns the index of the node with a local address, if there is exactly one.
 fn only_local(all: &[ServiceNode]) -> Option<usize> {
     let is_local = |node: &ServiceNode| {
         let resolved = node.ratis.resolve();
@@ -110,7 +110,7 @@ fn only_local(all: &[ServiceNode]) -> Option<usize> {
     }
 }
 
-/// The own address from which this machine would send to another; nothing is sent.
+/// Returns the source address of the route to `to`. Sends no packet.
 fn source_of_route(to: SocketAddr) -> std::io::Result<IpAddr> {
     let any: IpAddr = match to.is_ipv4() {
         true => Ipv4Addr::UNSPECIFIED.into(),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_scm_is_itself() {
+    fn single_scm_is_the_only_peer() {
         let members = Members::find(&Config::default()).unwrap();
         assert!(!members.is_replicated());
         assert_eq!(members.own_id(Uuid::nil()), None);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn each_of_three_knows_the_ids_of_all() {
+    fn all_scms_derive_the_same_member_ids() {
         let group = Uuid::from_u128(7);
         let a = Members::find(&three("a")).unwrap();
         let b = Members::find(&three("b")).unwrap();
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_or_the_node_id_tells_which_one_this_is() {
+    fn scm_is_identified_by_address_or_node_id() {
         let found = Members::find(&three("")).unwrap();
         assert_eq!(found.all[found.own].id, "a");
         let text = Members::find(&three("x")).unwrap_err().to_string();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_is_named_by_the_address_that_oms_use() {
+    fn leader_hint_is_the_block_service_address() {
         let config = three("a");
         let members = Members::find(&config).unwrap();
         let hint = members.block_address(&config, "198.51.100.2:1234");

@@ -1,8 +1,8 @@
-//! The replicated state in memory: what every decision and every block allocation reads.
+//! The in-memory copy of the replicated state, read by all decisions and block allocations.
 //!
-//! It is built from the tables at start and changed only by [`Change`]s of applied commands, which
-//! are written to the tables in the same batch. Deleted-block transactions and certificates, of
-//! which there may be many, stay in the tables.
+//! The model is loaded from the tables at startup. After that only the [`Change`]s of applied commands modify it, and
+//! the same batch writes them to the tables. Deletion transactions and certificates can be numerous, so they are kept
+//! only in the tables.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,40 +10,36 @@ use std::sync::Arc;
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_security::secret_keys::SecretKey;
 
+use crate::container::lifecycle::{Step, step};
 use crate::container::{Container, LifeCycleState};
-use crate::pipeline::{Pipeline, Replication};
+use crate::pipeline::{Pipeline, PipelineState, Replication};
 use crate::rows::{CertificateRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, SequenceRow};
 
-/// One row that an applied command changes.
+/// A row mutation produced by an applied command.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Change {
-    /// A pipeline is new or different.
+    /// Inserts or updates a pipeline.
     Pipeline(Pipeline),
-    /// A pipeline is gone.
-    PipelineGone(PipelineId),
-    /// A container is new or different.
+    PipelineRemoved(PipelineId),
+    /// Inserts or updates a container.
     Container(Container),
-    /// A datanode is new or different.
+    /// Inserts or updates a datanode.
     Datanode(Datanode),
-    /// A counter moved to this last value.
+    /// Advances the named counter.
     Sequence(String, SequenceRow),
-    /// A signing key is new.
+    /// Inserts a signing key.
     SigningKey(SecretKey),
-    /// A signing key is no longer trusted.
-    SigningKeyGone(uuid::Uuid),
-    /// Blocks to be deleted, by transaction id.
+    SigningKeyRemoved(uuid::Uuid),
+    /// Inserts a deletion transaction with this id.
     DeletedBlocks(u64, DeletedBlocksRow),
-    /// A transaction is done.
-    DeletedBlocksGone(u64),
-    /// Sums over the queue of deleted blocks.
+    DeletedBlocksRemoved(u64),
+    /// Updates the totals of the deletion queue.
     DeletedBlocksSummary(DeletedBlocksSummary),
-    /// A certificate was issued, by serial number (big endian); to an SCM or to another node.
+    /// Stores an issued certificate under its big-endian serial number.
     Certificate {
-        /// Serial number.
         serial: Vec<u8>,
-        /// The certificate.
         row: CertificateRow,
-        /// Whether an SCM holds it.
+        /// Whether the certificate belongs to an SCM.
         scm: bool,
     },
 }
@@ -64,39 +60,34 @@ pub(crate) struct Model {
     open_containers: HashMap<PipelineId, BTreeSet<ContainerId>>,
     /// Derived: ids of open pipelines by replication.
     open_pipelines: BTreeMap<Replication, Vec<PipelineId>>,
-    /// Derived: containers that are in no final state and not open.
-    unsettled: BTreeSet<ContainerId>,
+    /// Derived: ids of closing, quasi-closed and deleting containers.
+    in_transition: BTreeSet<ContainerId>,
 }
 
 impl Model {
-    /// A pipeline.
     pub(crate) fn pipeline(&self, id: PipelineId) -> Option<&Arc<Pipeline>> {
         self.pipelines.get(&id)
     }
 
-    /// All pipelines.
     pub(crate) fn pipelines(&self) -> impl Iterator<Item = &Arc<Pipeline>> {
         self.pipelines.values()
     }
 
-    /// Ids of the open pipelines of a replication.
     pub(crate) fn open_pipelines(&self, replication: Replication) -> &[PipelineId] {
         self.open_pipelines
             .get(&replication)
             .map_or(&[], Vec::as_slice)
     }
 
-    /// A container.
     pub(crate) fn container(&self, id: ContainerId) -> Option<&Arc<Container>> {
         self.containers.get(&id)
     }
 
-    /// Containers from an id on, in order.
+    /// Returns the containers from `id` on, in id order.
     pub(crate) fn containers_from(&self, id: ContainerId) -> impl Iterator<Item = &Arc<Container>> {
         self.containers.range(id..).map(|(_, container)| container)
     }
 
-    /// Ids of the open containers of a pipeline.
     pub(crate) fn open_containers(
         &self,
         pipeline: PipelineId,
@@ -108,51 +99,83 @@ impl Model {
             .copied()
     }
 
-    /// Ids of the containers on their way from open to closed, or from closed to deleted.
-    pub(crate) fn unsettled(&self) -> impl Iterator<Item = ContainerId> + '_ {
-        self.unsettled.iter().copied()
+    /// Returns the ids of closing, quasi-closed and deleting containers.
+    pub(crate) fn in_transition(&self) -> impl Iterator<Item = ContainerId> + '_ {
+        self.in_transition.iter().copied()
     }
 
-    /// A datanode that registered once.
     pub(crate) fn datanode(&self, id: DatanodeId) -> Option<&Arc<Datanode>> {
         self.datanodes.get(&id)
     }
 
-    /// All datanodes that ever registered.
+    /// Returns all datanodes that have ever registered.
     pub(crate) fn datanodes(&self) -> impl Iterator<Item = &Arc<Datanode>> {
         self.datanodes.values()
     }
 
-    /// The last number that a counter gave; 0 if none.
+    /// Returns the last value allocated from a counter, or 0.
     pub(crate) fn last_of(&self, sequence: &str) -> u64 {
         self.sequences.get(sequence).copied().unwrap_or(0)
     }
 
-    /// Signing keys, oldest first.
+    /// Returns the signing keys, oldest first.
     pub(crate) fn keys(&self) -> &[Arc<SecretKey>] {
         &self.keys
     }
 
-    /// A number that differs when the keys differ: when the newest was made (ms), and how many.
+    /// Returns the version of the key set, derived from the newest key's creation time and the number of keys.
     pub(crate) fn keys_version(&self) -> u64 {
         self.keys_version
     }
 
-    /// Sums over the queue of deleted blocks.
+    /// Returns the totals of the deletion queue.
     pub(crate) fn deleted(&self) -> &DeletedBlocksSummary {
         &self.deleted
     }
 
-    /// Takes a change in.
-    pub(crate) fn absorb(&mut self, change: &Change) {
+    /// Whether a change keeps the invariants of the replicated state: lifecycles only move forward, members are
+    /// fixed, counters and sequence ids never decrease, and a new key is the newest.
+    pub(crate) fn allows(&self, change: &Change) -> bool {
         match change {
-            Change::Pipeline(pipeline) => self.absorb_pipeline(pipeline),
-            Change::PipelineGone(id) => {
+            Change::Pipeline(new) => match self.pipeline(new.id) {
+                None => new.state == PipelineState::PipelineAllocated,
+                Some(old) => {
+                    old.is_alive()
+                        && new.state != PipelineState::PipelineAllocated
+                        && new.members == old.members
+                }
+            },
+            Change::PipelineRemoved(id) => {
+                self.pipeline(*id).is_some_and(|old| !old.is_alive())
+                    && self.open_containers(*id).next().is_none()
+            }
+            Change::Container(new) => match self.container(new.id) {
+                None => new.state == LifeCycleState::Open,
+                Some(old) => {
+                    (new.state == old.state || step(old.state, new.state) == Step::Move)
+                        && new.sequence_id >= old.sequence_id
+                        && new.members == old.members
+                }
+            },
+            Change::Sequence(name, row) => row.last > self.last_of(name),
+            Change::SigningKey(new) => self
+                .keys
+                .last()
+                .is_none_or(|old| new.created_ms > old.created_ms),
+            _ => true,
+        }
+    }
+
+    /// Applies a change and updates the derived indexes.
+    pub(crate) fn apply(&mut self, change: &Change) {
+        match change {
+            Change::Pipeline(pipeline) => self.apply_pipeline(pipeline),
+            Change::PipelineRemoved(id) => {
                 self.pipelines.remove(id);
                 self.open_containers.remove(id);
-                self.list_open_pipelines();
+                self.index_open_pipelines();
             }
-            Change::Container(container) => self.absorb_container(container),
+            Change::Container(container) => self.apply_container(container),
             Change::Datanode(datanode) => {
                 self.datanodes
                     .insert(datanode.id, Arc::new(datanode.clone()));
@@ -164,26 +187,26 @@ impl Model {
                 self.keys.retain(|old| old.id != key.id);
                 self.keys.push(Arc::new(key.clone()));
                 self.keys.sort_by_key(|key| (key.created_ms, key.id));
-                self.number_keys();
+                self.update_keys_version();
             }
-            Change::SigningKeyGone(id) => {
+            Change::SigningKeyRemoved(id) => {
                 self.keys.retain(|key| key.id != *id);
-                self.number_keys();
+                self.update_keys_version();
             }
             Change::DeletedBlocksSummary(summary) => self.deleted = summary.clone(),
             Change::DeletedBlocks(..)
-            | Change::DeletedBlocksGone(_)
+            | Change::DeletedBlocksRemoved(_)
             | Change::Certificate { .. } => {}
         }
     }
 
-    fn absorb_pipeline(&mut self, pipeline: &Pipeline) {
+    fn apply_pipeline(&mut self, pipeline: &Pipeline) {
         self.pipelines
             .insert(pipeline.id, Arc::new(pipeline.clone()));
-        self.list_open_pipelines();
+        self.index_open_pipelines();
     }
 
-    fn list_open_pipelines(&mut self) {
+    fn index_open_pipelines(&mut self) {
         self.open_pipelines.clear();
         for pipeline in self.pipelines.values().filter(|p| p.is_open()) {
             let open = self.open_pipelines.entry(pipeline.replication).or_default();
@@ -191,7 +214,7 @@ impl Model {
         }
     }
 
-    fn absorb_container(&mut self, container: &Container) {
+    fn apply_container(&mut self, container: &Container) {
         let open = self.open_containers.entry(container.pipeline).or_default();
         match container.state {
             LifeCycleState::Open => open.insert(container.id),
@@ -202,25 +225,24 @@ impl Model {
         }
         match container.state {
             LifeCycleState::Closing | LifeCycleState::QuasiClosed | LifeCycleState::Deleting => {
-                self.unsettled.insert(container.id)
+                self.in_transition.insert(container.id)
             }
-            _ => self.unsettled.remove(&container.id),
+            _ => self.in_transition.remove(&container.id),
         };
         self.containers
             .insert(container.id, Arc::new(container.clone()));
     }
 
-    fn number_keys(&mut self) {
+    fn update_keys_version(&mut self) {
         // Equal on every replica and after every restart, unlike a count of changes.
         let newest = self.keys.last().map_or(0, |key| key.created_ms);
         self.keys_version = (newest << 8) | (self.keys.len() as u64 & 0xff);
     }
 }
 
-/// Deleted-block transactions, as an operation sees them: in the table, with the effects of the
-/// commands before it in the same batch.
+/// Read access to deletion transactions, including the effects of earlier commands in the batch.
 pub(crate) trait DeletedQueue {
-    /// A transaction that is not done.
+    /// Returns a pending transaction.
     fn transaction(&self, id: u64) -> Result<Option<DeletedBlocksRow>, QueueError>;
 }
 
@@ -229,11 +251,10 @@ pub(crate) trait DeletedQueue {
 #[error("deletedBlocks: {0}")]
 pub(crate) struct QueueError(#[source] pub(crate) Box<dyn std::error::Error + Send + Sync>);
 
-/// What an operation sees.
+/// The state that an operation reads.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
-    /// Everything that is in memory.
     pub(crate) model: &'a Model,
-    /// What is not.
+    /// Deletion transactions, which are not part of the model.
     pub(crate) queue: &'a dyn DeletedQueue,
 }

@@ -1,5 +1,5 @@
-//! Taking registrations and heartbeats: what they say is noted, a look is asked for if anything is
-//! new, and the answer carries what follows.
+//! Handles registrations and heartbeats: applies the reports, requests a coordinator pass if anything changed, and
+//! returns the resulting commands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,22 +13,22 @@ use crate::container::id_from_wire;
 use crate::deleted_blocks;
 use crate::error::ScmError;
 use crate::node::admission::admit;
-use crate::node::arrival::Arrival;
+use crate::node::report_order::ReportOrder;
 use crate::node::{CommandKey, Registration};
-use crate::pipeline::reports::Complaint;
+use crate::pipeline::reports::CloseRequest;
 use crate::replication;
 use crate::rows::datanode_id;
 use crate::scm::Scm;
 
-/// When to hear again of a datanode whose pipeline is about to open.
-const SOON: Duration = Duration::from_millis(50);
-/// When to hear again of a datanode that has just come, because others may be about to.
-const SHORTLY: Duration = Duration::from_millis(250);
-/// How long a datanode counts as having just come.
-const NEW: Duration = Duration::from_secs(15);
+/// Heartbeat interval of a datanode whose pipeline is about to open.
+const OPENING_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
+/// Heartbeat interval of a datanode that has queued commands, or that is new and may soon join a pipeline.
+const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a datanode counts as new after it registers.
+const NEW_NODE_PERIOD: Duration = Duration::from_secs(15);
 
 impl Scm {
-    /// A datanode registers.
+    /// Handles a registration. A refusal is part of the response, not an error.
     pub(crate) async fn register(
         self: &Arc<Self>,
         request: RegisterRequest,
@@ -38,7 +38,7 @@ impl Scm {
         let id = datanode_id(&details);
         let (accepted, refusal) = match (&refused, id) {
             (None, Some(id)) => {
-                self.take_registration(id, request).await;
+                self.accept_registration(id, request).await;
                 (true, String::new())
             }
             (refused, _) => {
@@ -56,7 +56,7 @@ impl Scm {
         };
         Ok(RegisterResponse {
             accepted,
-            refusal,
+            error: refusal,
             cluster_id: self.identity.cluster_id.clone(),
             c_time: self.identity.c_time_wire(),
             scm_id: self.identity.scm_id.to_string(),
@@ -65,38 +65,38 @@ impl Scm {
         })
     }
 
-    async fn take_registration(&self, id: DatanodeId, request: RegisterRequest) {
-        if self.note_registration(id, request) {
-            self.look_and_wait().await;
+    async fn accept_registration(&self, id: DatanodeId, request: RegisterRequest) {
+        if self.apply_registration(id, request) {
+            self.wait_for_pass().await;
         }
     }
 
-    /// False if a newer report of the datanode was taken before.
-    fn note_registration(&self, id: DatanodeId, request: RegisterRequest) -> bool {
+    /// Returns false if a newer report from the datanode was already applied.
+    fn apply_registration(&self, id: DatanodeId, request: RegisterRequest) -> bool {
         let now = self.clock.monotonic();
         let details = request.datanode.clone().unwrap_or_default();
-        let arrivals = self.nodes.expect(id, &details, now);
-        let mut arrivals = arrivals.lock();
-        if arrivals.register(request.incarnation, request.number) != Arrival::Next {
+        let report_sequence = self.nodes.track(id, &details, now);
+        let mut report_sequence = report_sequence.lock();
+        if report_sequence.register(request.incarnation, request.sequence) != ReportOrder::Next {
             return false;
         }
-        tracing::info!(datanode = %id, containers = request.containers.len(), "datanode registers");
+        tracing::info!(datanode = %id, containers = request.containers.len(), "datanode registered");
         let registration = Registration {
             details,
             layout_version: request.layout_version,
             storage: request.storage,
         };
         self.nodes.register(id, registration, now);
-        self.reports.take(id, &request.pipelines, true);
-        let changed = self.replicas.take(id, &request.containers, true);
-        self.replicas_changed(self.own_replicas(id, changed));
-        self.look_at_all_replicas();
-        self.deletions.forget_sent(id);
+        self.reports.apply_report(id, &request.pipelines, true);
+        let changed = self.replicas.apply_report(id, &request.containers, true);
+        self.replicas_changed(self.assigned_containers(id, changed));
+        self.request_replication_sweep();
+        self.deletions.schedule_resend(id);
         self.workers.wake(deleted_blocks::NAME);
         true
     }
 
-    /// A datanode gives a sign of life, and reports.
+    /// Handles a heartbeat and its reports.
     pub(crate) async fn heartbeat(
         self: &Arc<Self>,
         request: HeartbeatRequest,
@@ -106,65 +106,70 @@ impl Scm {
             ..HeartbeatResponse::default()
         };
         if !request.cluster_id.is_empty() && request.cluster_id != self.identity.cluster_id {
-            // Who registers is told what differs.
+            // The registration will be refused with a message that names both cluster ids.
             return Ok(reregister);
         }
         let now = self.clock.monotonic();
         let parsed = request.datanode_uuid.parse::<DatanodeId>();
         let id = parsed.map_err(|error| ScmError::BadRequest(error.to_string()))?;
         let returned = self.nodes.heartbeat(id, request.storage.clone(), now);
-        let (Some(returned), Some(arrivals)) = (returned, self.nodes.arrivals(id)) else {
+        let (Some(returned), Some(report_sequence)) = (returned, self.nodes.report_sequence(id))
+        else {
             return Ok(reregister);
         };
         let changed = {
-            let mut arrivals = arrivals.lock();
-            match arrivals.heartbeat(request.incarnation, request.number) {
-                Arrival::Next => self.take_reports(id, &request),
-                // Its sender no longer waits, and must not be given commands.
-                Arrival::Late => return Ok(HeartbeatResponse::default()),
-                Arrival::Foreign => return Ok(reregister),
+            let mut report_sequence = report_sequence.lock();
+            match report_sequence.heartbeat(request.incarnation, request.sequence) {
+                ReportOrder::Next => self.apply_reports(id, &request),
+                // The datanode no longer waits for this response, so commands in it would be lost.
+                ReportOrder::Late => return Ok(HeartbeatResponse::default()),
+                ReportOrder::OtherIncarnation => return Ok(reregister),
             }
         };
         if changed || returned {
-            self.look_and_wait().await;
+            self.wait_for_pass().await;
         }
-        Ok(self.answer(id, request.known_secret_keys_version))
+        Ok(self.heartbeat_response(id, request.known_secret_keys_version))
     }
 
-    /// True if anything is new.
-    fn take_reports(&self, id: DatanodeId, request: &HeartbeatRequest) -> bool {
+    /// Returns whether anything changed.
+    fn apply_reports(&self, id: DatanodeId, request: &HeartbeatRequest) -> bool {
         let replicas = self
             .replicas
-            .take(id, &request.containers, request.full_report);
-        let replicas = self.own_replicas(id, replicas);
+            .apply_report(id, &request.containers, request.full_report);
+        let replicas = self.assigned_containers(id, replicas);
         let mut changed = !replicas.is_empty();
         self.replicas_changed(replicas);
-        changed |= self.reports.take(id, &request.pipelines, false);
+        changed |= self.reports.apply_report(id, &request.pipelines, false);
         for action in &request.pipeline_actions {
             let Ok(pipeline) = action.pipeline_id.parse::<PipelineId>() else {
-                tracing::warn!(node = %id, ?action, "action on a pipeline without an id");
+                tracing::warn!(node = %id, ?action, "ignoring a pipeline action with an invalid id");
                 continue;
             };
-            let complaint = Complaint {
+            let close_request = CloseRequest {
                 reason: action.reason.clone(),
                 can_wait: action.can_wait,
             };
-            changed |= self.reports.complain(id, pipeline, complaint);
+            changed |= self.reports.request_close(id, pipeline, close_request);
         }
         let to_close = request.close_containers.iter();
         let to_close = to_close.filter_map(|id| id_from_wire(*id)).collect();
-        for container in self.own_replicas(id, to_close) {
-            self.attention.ask_to_close(container);
+        for container in self.assigned_containers(id, to_close) {
+            self.work_queue.request_close(container);
             changed = true;
         }
         for status in &request.command_status {
-            changed |= self.take_status(id, status);
+            changed |= self.apply_command_status(id, status);
         }
         changed
     }
 
-    /// Those of the containers that the datanode may have a replica of. It has no say in others.
-    fn own_replicas(&self, id: DatanodeId, mut containers: Vec<ContainerId>) -> Vec<ContainerId> {
+    /// Filters out the known containers that were never assigned to the datanode.
+    fn assigned_containers(
+        &self,
+        id: DatanodeId,
+        mut containers: Vec<ContainerId>,
+    ) -> Vec<ContainerId> {
         let reported = containers.len();
         let model = self.store.model();
         containers.retain(|container| {
@@ -174,13 +179,13 @@ impl Scm {
         drop(model);
         let ignored = reported - containers.len();
         if ignored > 0 {
-            tracing::warn!(node = %id, ignored, "ignoring reports of containers that this datanode was never given");
+            tracing::warn!(node = %id, ignored, "ignoring reports of containers that were never assigned to this datanode");
         }
         containers
     }
 
-    /// True if anything is new.
-    fn take_status(&self, id: DatanodeId, status: &CommandStatus) -> bool {
+    /// Applies the result of a command. Returns whether the coordinator must run.
+    fn apply_command_status(&self, id: DatanodeId, status: &CommandStatus) -> bool {
         if !status.success {
             let (command, message) = (status.id, &status.message);
             tracing::warn!(node = %id, command, message, "command failed");
@@ -191,7 +196,7 @@ impl Scm {
             self.deletions.acknowledge(id, done);
             self.workers.wake(deleted_blocks::NAME);
         }
-        match self.nodes.purpose(id, status.id) {
+        match self.nodes.command_key(id, status.id) {
             Some(CommandKey::ClosePipeline(pipeline)) if status.success => {
                 self.reports.left(pipeline, id);
                 true
@@ -199,7 +204,7 @@ impl Scm {
             Some(CommandKey::Replicate(container, _) | CommandKey::DeleteContainer(container))
                 if !status.success =>
             {
-                self.replication_due.fail(container);
+                self.replication_queue.fail(container);
                 self.workers.wake(replication::NAME);
                 false
             }
@@ -207,14 +212,15 @@ impl Scm {
         }
     }
 
-    fn answer(&self, id: DatanodeId, known_keys: u64) -> HeartbeatResponse {
+    fn heartbeat_response(&self, id: DatanodeId, known_keys: u64) -> HeartbeatResponse {
         let now = self.clock.monotonic();
         let version = self.store.model().keys_version();
         let (keys, version) = match version == known_keys {
             true => (Vec::new(), version),
             false => self.secret_keys(),
         };
-        // Only the leader decides; what waits here is from when this SCM was that.
+        // Only the leader sends commands. Anything still queued on a follower dates from a term in which it was the
+        // leader.
         let term = self.log.serving_term();
         let commands = match term {
             Some(_) => self.nodes.take_commands(id, now),
@@ -230,15 +236,18 @@ impl Scm {
         }
     }
 
-    /// When to hear again of a datanode, ms; 0 for the usual interval.
+    /// Returns the delay until the datanode's next heartbeat in ms, or 0 for the configured interval.
     fn next_heartbeat(&self, id: DatanodeId, now: Duration) -> u64 {
         let opening = self.store.model().pipelines().any(|pipeline| {
             pipeline.is_alive() && !pipeline.is_open() && pipeline.members.contains(&id)
         });
-        let is_new = self.nodes.age(id, now).is_some_and(|age| age < NEW);
+        let is_new = self
+            .nodes
+            .age(id, now)
+            .is_some_and(|age| age < NEW_NODE_PERIOD);
         let next = match (opening, is_new || self.nodes.queued(id) > 0) {
-            (true, _) => SOON,
-            (false, true) => SHORTLY,
+            (true, _) => OPENING_HEARTBEAT_INTERVAL,
+            (false, true) => FAST_HEARTBEAT_INTERVAL,
             (false, false) => return 0,
         };
         match next < self.settings.heartbeat {

@@ -1,7 +1,6 @@
-//! The rows of `scm.db`: versioned messages, and the typed values that the rest of SCM works with.
+//! The row formats of `scm.db`: versioned protobuf messages and their conversions to typed values.
 //!
-//! A row of a newer version than this software writes is refused when it is read: it may mean
-//! something that the fields known here do not say.
+//! Decoding refuses a row with a newer version, because unknown fields may change its meaning.
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_proto::hdds::{DatanodeDetailsProto, LifeCycleState, PipelineState, ReplicationType};
@@ -15,55 +14,41 @@ use crate::pipeline::{Pipeline, Replication};
 /// The version of the rows that this software writes.
 pub(crate) const ROW_VERSION: u32 = 1;
 
-/// A row that cannot be what it should be.
+/// A row cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RowError {
-    /// Its bytes are no message.
+    /// The bytes are not a valid message.
     #[error("{table}: {reason}")]
-    Decode {
-        /// The table.
-        table: &'static str,
-        /// What is wrong.
-        reason: String,
-    },
-    /// It was written by newer software.
-    #[error("{table}: row of version {found}, this software knows up to {ROW_VERSION}")]
-    Newer {
-        /// The table.
-        table: &'static str,
-        /// The row's version.
-        found: u32,
-    },
-    /// A field has a value that it cannot have.
+    Decode { table: &'static str, reason: String },
+    /// The row was written by newer software.
+    #[error("{table}: row of version {found}, this software supports up to {ROW_VERSION}")]
+    Newer { table: &'static str, found: u32 },
+    /// A field has an invalid value.
     #[error("{table}: bad {field}")]
     Field {
-        /// The table.
         table: &'static str,
-        /// The field.
         field: &'static str,
     },
 }
 
-/// A value that is kept as a row of its own.
+/// A value that is stored as one row.
 pub(crate) trait Row: Sized {
     /// Name of the table.
     const TABLE: &'static str;
-    /// The message that it is kept as.
+    /// The stored protobuf message.
     type Message: Message + Default;
 
-    /// The message, without its version.
+    /// Converts to a message of version [`ROW_VERSION`].
     fn to_message(&self) -> Self::Message;
-    /// The value of a message, or the name of the field that is wrong.
+    /// Converts from a message. The error is the name of the invalid field.
     fn from_message(message: Self::Message) -> Result<Self, &'static str>;
-    /// The message's version.
     fn version(message: &Self::Message) -> u32;
 
-    /// Its bytes.
     fn encode_row(&self) -> Vec<u8> {
         self.to_message().encode_to_vec()
     }
 
-    /// The value of its bytes.
+    /// Decodes a row and checks its version.
     fn decode_row(bytes: &[u8]) -> Result<Self, RowError> {
         let table = Self::TABLE;
         let message = Self::Message::decode(bytes).map_err(|e| RowError::Decode {
@@ -193,48 +178,42 @@ pub(crate) struct CertificateRow {
     pub(crate) issued_ms: u64,
 }
 
-/// Row of `statefulServiceConfig` that sums up the queue of deleted blocks.
+/// Row of `statefulServiceConfig` with the totals of the deletion queue.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct DeletedBlocksSummary {
     #[prost(uint32, tag = "1")]
     pub(crate) version: u32,
-    /// Transactions in the queue.
     #[prost(uint64, tag = "2")]
     pub(crate) transactions: u64,
-    /// Blocks in them.
     #[prost(uint64, tag = "3")]
     pub(crate) blocks: u64,
 }
 
-/// A datanode that registered once.
+/// The replicated record of a datanode.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Datanode {
-    /// Its id.
     pub(crate) id: DatanodeId,
-    /// Where it is reached.
     pub(crate) details: DatanodeDetailsProto,
-    /// Layout of its data.
     pub(crate) layout_version: u32,
-    /// When it first registered, or changed; ms since 1970.
+    /// Time of the first registration or the last change of details, in ms since the epoch.
     pub(crate) registered_ms: u64,
 }
 
-/// The 16 bytes of a UUID.
 pub(crate) fn uuid_bytes(id: impl Into<Uuid>) -> Vec<u8> {
     id.into().as_bytes().to_vec()
 }
 
-/// A UUID from its 16 bytes.
+/// Parses a UUID. Returns `None` unless there are exactly 16 bytes.
 pub(crate) fn uuid_from<T: From<Uuid>>(bytes: &[u8]) -> Option<T> {
     Uuid::from_slice(bytes).ok().map(T::from)
 }
 
-/// UUIDs from their bytes; none if one is wrong.
+/// Parses a list of UUIDs. Returns `None` if any is invalid.
 pub(crate) fn uuids_from<T: From<Uuid>>(all: &[Vec<u8>]) -> Option<Vec<T>> {
     all.iter().map(|bytes| uuid_from(bytes)).collect()
 }
 
-/// The id that a datanode's details carry.
+/// Parses the UUID in a datanode's details.
 pub(crate) fn datanode_id(details: &DatanodeDetailsProto) -> Option<DatanodeId> {
     details.uuid.as_deref()?.parse().ok()
 }
@@ -409,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_read_back_what_was_written() {
+    fn rows_round_trip() {
         let pipeline = Pipeline {
             id: PipelineId(Uuid::from_u128(1)),
             replication: Replication::Three,
@@ -442,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_newer_software_and_nonsense_are_refused() {
+    fn newer_and_malformed_rows_are_refused() {
         let newer = SequenceRow {
             version: 9,
             last: 1,

@@ -1,8 +1,8 @@
-//! Safe mode: after a start, SCM hands out no blocks until it knows enough of what exists.
+//! Safe mode: after a start, SCM allocates no blocks until it has rebuilt enough soft state.
 //!
-//! Enough is: as many datanodes as configured have registered, nearly every closed container that
-//! holds data has a reported replica, and the open pipelines are reported, at least one of them.
-//! It is judged again with every report, and once left it is never entered again.
+//! Safe mode ends when the configured number of datanodes has registered, the configured share of non-empty closed
+//! containers has a reported replica, and the open pipelines (at least one) are reported. Every coordinator pass checks
+//! these rules. A running SCM never re-enters safe mode.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -12,61 +12,52 @@ use ozone_common::ids::ContainerId;
 
 use crate::lock::Mutex;
 
-/// What has to be seen.
+/// The configured exit rules.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Rules {
-    /// Whether there is a safe mode at all.
     pub(crate) enabled: bool,
-    /// Datanodes that must have registered.
+    /// Minimum number of registered datanodes.
     pub(crate) min_datanodes: usize,
     /// Share of closed containers with data that must have a reported replica.
     pub(crate) container_share: f64,
 }
 
-/// What has been seen.
+/// The counts that the exit rules are checked against.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Facts {
-    /// Datanodes that registered.
+pub(crate) struct ReportCounts {
+    /// Registered datanodes.
     pub(crate) datanodes: usize,
     /// Closed containers with data.
     pub(crate) containers: usize,
-    /// Those of them without a reported replica.
+    /// Closed containers with data but no reported replica.
     pub(crate) containers_unseen: usize,
     /// Open pipelines that a member reports.
     pub(crate) pipelines_reported: usize,
-    /// Open pipelines that no member reports, though one may still do so.
+    /// Unreported open pipelines that are still within the grace period.
     pub(crate) pipelines_awaited: usize,
 }
 
-/// What is missing.
+/// An exit rule that is not met.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Wait {
+pub(crate) enum UnmetRule {
     /// Too few datanodes.
-    Datanodes {
-        /// Registered.
-        have: usize,
-        /// Needed.
-        need: usize,
-    },
+    Datanodes { have: usize, need: usize },
     /// Too many closed containers without a replica.
     Containers {
-        /// With a replica.
+        /// Containers with a reported replica.
         have: usize,
-        /// All of them.
+        /// All closed containers with data.
         of: usize,
-        /// Share that is needed.
+        /// Required fraction.
         share: f64,
     },
-    /// Open pipelines that nobody reports.
-    Pipelines {
-        /// How many.
-        awaited: usize,
-    },
+    /// Some open pipelines are not reported.
+    Pipelines { awaited: usize },
     /// No open pipeline at all.
     NoPipeline,
 }
 
-impl fmt::Display for Wait {
+impl fmt::Display for UnmetRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Datanodes { have, need } => {
@@ -85,25 +76,25 @@ impl fmt::Display for Wait {
     }
 }
 
-/// What is missing before safe mode may end; none if nothing is.
-pub(crate) fn judge(rules: &Rules, facts: &Facts) -> Option<Wait> {
-    if facts.datanodes < rules.min_datanodes {
-        return Some(Wait::Datanodes {
-            have: facts.datanodes,
+/// Returns the first exit rule that is not met.
+pub(crate) fn check_exit(rules: &Rules, counts: &ReportCounts) -> Option<UnmetRule> {
+    if counts.datanodes < rules.min_datanodes {
+        return Some(UnmetRule::Datanodes {
+            have: counts.datanodes,
             need: rules.min_datanodes,
         });
     }
-    let have = facts.containers.saturating_sub(facts.containers_unseen);
-    if (have as f64) < rules.container_share * facts.containers as f64 {
-        let (of, share) = (facts.containers, rules.container_share);
-        return Some(Wait::Containers { have, of, share });
+    let have = counts.containers.saturating_sub(counts.containers_unseen);
+    if (have as f64) < rules.container_share * counts.containers as f64 {
+        let (of, share) = (counts.containers, rules.container_share);
+        return Some(UnmetRule::Containers { have, of, share });
     }
-    if facts.pipelines_awaited > 0 {
-        return Some(Wait::Pipelines {
-            awaited: facts.pipelines_awaited,
+    if counts.pipelines_awaited > 0 {
+        return Some(UnmetRule::Pipelines {
+            awaited: counts.pipelines_awaited,
         });
     }
-    (facts.pipelines_reported == 0).then_some(Wait::NoPipeline)
+    (counts.pipelines_reported == 0).then_some(UnmetRule::NoPipeline)
 }
 
 /// Whether SCM is in safe mode, and why.
@@ -135,14 +126,14 @@ impl SafeMode {
         }
     }
 
-    /// Waits for these closed containers with data.
-    pub(crate) fn expect(&self, containers: HashSet<ContainerId>) {
+    /// Sets the containers whose replicas must be reported.
+    pub(crate) fn track(&self, containers: HashSet<ContainerId>) {
         let mut state = self.state.lock();
         state.containers = containers.len();
         state.unseen = containers;
     }
 
-    /// Replicas of these containers were reported.
+    /// Records that these containers have a reported replica.
     pub(crate) fn seen(&self, containers: &[ContainerId]) {
         if self.is_on() {
             let mut state = self.state.lock();
@@ -152,12 +143,11 @@ impl SafeMode {
         }
     }
 
-    /// Whether SCM is in safe mode.
     pub(crate) fn is_on(&self) -> bool {
         self.on.load(Ordering::Acquire)
     }
 
-    /// What is waited for; empty once safe mode is left.
+    /// Describes the unmet rule. Empty after safe mode has ended.
     pub(crate) fn reason(&self) -> String {
         match self.is_on() {
             true => self.state.lock().reason.clone(),
@@ -165,19 +155,19 @@ impl SafeMode {
         }
     }
 
-    /// Judges again; `facts` without the containers, which are counted here. True if this ended
-    /// safe mode.
-    pub(crate) fn judge(&self, facts: Facts) -> bool {
+    /// Checks the exit rules and returns true if this call ended safe mode. Fills in the container counts of `counts`
+    /// itself.
+    pub(crate) fn check_exit(&self, counts: ReportCounts) -> bool {
         if !self.is_on() {
             return false;
         }
         let mut state = self.state.lock();
-        let facts = Facts {
+        let counts = ReportCounts {
             containers: state.containers,
             containers_unseen: state.unseen.len(),
-            ..facts
+            ..counts
         };
-        match judge(&self.rules, &facts) {
+        match check_exit(&self.rules, &counts) {
             Some(wait) => {
                 state.reason = wait.to_string();
                 false
@@ -201,7 +191,7 @@ mod tests {
         min_datanodes: 2,
         container_share: 0.99,
     };
-    const ENOUGH: Facts = Facts {
+    const ENOUGH: ReportCounts = ReportCounts {
         datanodes: 2,
         containers: 100,
         containers_unseen: 1,
@@ -210,65 +200,65 @@ mod tests {
     };
 
     #[test]
-    fn each_rule_holds_it_and_is_named() {
-        assert_eq!(judge(&RULES, &ENOUGH), None);
+    fn each_unmet_rule_is_reported() {
+        assert_eq!(check_exit(&RULES, &ENOUGH), None);
         let cases = [
             (
-                Facts {
+                ReportCounts {
                     datanodes: 1,
                     ..ENOUGH
                 },
                 "1 of 2 datanodes",
             ),
             (
-                Facts {
+                ReportCounts {
                     containers_unseen: 2,
                     ..ENOUGH
                 },
                 "98 of 100 closed containers",
             ),
             (
-                Facts {
+                ReportCounts {
                     pipelines_awaited: 3,
                     ..ENOUGH
                 },
                 "3 open pipelines",
             ),
             (
-                Facts {
+                ReportCounts {
                     pipelines_reported: 0,
                     ..ENOUGH
                 },
                 "no pipeline",
             ),
         ];
-        for (facts, words) in cases {
-            let text = judge(&RULES, &facts).unwrap().to_string();
+        for (counts, words) in cases {
+            let text = check_exit(&RULES, &counts).unwrap().to_string();
             assert!(text.contains(words), "{text}");
         }
     }
 
     #[test]
-    fn it_is_left_once_for_all_when_the_last_container_shows_up() {
+    fn safe_mode_ends_permanently_when_the_last_container_is_reported() {
         let mode = SafeMode::new(RULES);
-        mode.expect(HashSet::from([ContainerId(1), ContainerId(2)]));
-        let facts = Facts {
+        mode.track(HashSet::from([ContainerId(1), ContainerId(2)]));
+        let counts = ReportCounts {
             containers: 0,
             containers_unseen: 0,
             ..ENOUGH
         };
         mode.seen(&[ContainerId(1), ContainerId(7)]);
-        assert!(!mode.judge(facts));
+        assert!(!mode.check_exit(counts));
         assert!(mode.reason().contains("1 of 2"), "{}", mode.reason());
         mode.seen(&[ContainerId(2)]);
-        assert!(mode.judge(facts));
+        assert!(mode.check_exit(counts));
         assert!(!mode.is_on());
-        assert!(!mode.judge(Facts::default()));
+        assert!(!mode.check_exit(ReportCounts::default()));
         assert!(!mode.is_on() && mode.reason().is_empty());
     }
 
     #[test]
-    fn it_can_be_switched_off() {
+    fn safe_mode_can_be_disabled() {
         assert!(
             !SafeMode::new(Rules {
                 enabled: false,

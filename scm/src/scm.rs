@@ -1,5 +1,4 @@
-//! Everything that a running SCM shares: the replicated state, what reports say, and the way to
-//! ask for a new look at both.
+//! The state shared by SCM's services and workers, and the coordinator's work queue.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -32,9 +31,8 @@ use crate::safemode::SafeMode;
 use crate::settings::Settings;
 use crate::state_machine::Store;
 
-/// Longest wait of a report for the decisions that follow from it, so that its answer can carry
-/// their commands.
-const DECISION_LIMIT: Duration = Duration::from_secs(1);
+/// How long a report handler waits for the coordinator, so that its response can carry the resulting commands.
+const PASS_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running SCM.
 pub(crate) struct Scm {
@@ -53,110 +51,110 @@ pub(crate) struct Scm {
     pub(crate) ids: LocalIds,
     pub(crate) allocator: Allocator,
     pub(crate) deletions: Deletions,
-    /// None on an SCM that has not been given one.
+    /// `None` if this SCM has no sub-CA.
     pub(crate) authority: Option<Authority>,
     pub(crate) workers: Workers,
-    pub(crate) attention: Attention,
-    pub(crate) replication_due: replication::Due,
+    pub(crate) work_queue: WorkQueue,
+    pub(crate) replication_queue: replication::CheckQueue,
 }
 
-/// What the coordinator has to look at, and how far it has come.
+/// The coordinator's pending work, with the tickets of requested and completed passes.
 #[derive(Debug)]
-pub(crate) struct Attention {
+pub(crate) struct WorkQueue {
     dirty: Mutex<BTreeSet<ContainerId>>,
-    close_asked: Mutex<HashSet<ContainerId>>,
-    wanted: AtomicU64,
+    close_requested: Mutex<HashSet<ContainerId>>,
+    requested: AtomicU64,
     done: watch::Sender<u64>,
 }
 
-impl Attention {
+impl WorkQueue {
     pub(crate) fn new() -> Self {
         Self {
             dirty: Mutex::default(),
-            close_asked: Mutex::default(),
-            wanted: AtomicU64::new(0),
+            close_requested: Mutex::default(),
+            requested: AtomicU64::new(0),
             done: watch::Sender::new(0),
         }
     }
 
-    /// These containers are to be looked at.
+    /// Marks containers as dirty for the next pass.
     pub(crate) fn mark(&self, containers: impl IntoIterator<Item = ContainerId>) {
         self.dirty.lock().extend(containers);
     }
 
-    /// Someone wants a container closed.
-    pub(crate) fn ask_to_close(&self, container: ContainerId) {
-        self.close_asked.lock().insert(container);
+    /// Records a request to close a container.
+    pub(crate) fn request_close(&self, container: ContainerId) {
+        self.close_requested.lock().insert(container);
         self.dirty.lock().insert(container);
     }
 
-    /// Whether someone wants a container closed.
-    pub(crate) fn is_close_asked(&self, container: ContainerId) -> bool {
-        self.close_asked.lock().contains(&container)
+    pub(crate) fn is_close_requested(&self, container: ContainerId) -> bool {
+        self.close_requested.lock().contains(&container)
     }
 
-    /// A container is no longer open, so that the wish is fulfilled or void.
-    pub(crate) fn settle_close(&self, container: ContainerId) {
-        self.close_asked.lock().remove(&container);
+    /// Drops the close request of a container that is unknown or no longer open.
+    pub(crate) fn clear_close_request(&self, container: ContainerId) {
+        self.close_requested.lock().remove(&container);
     }
 
-    /// Takes the containers that are to be looked at.
+    /// Drains the set of dirty containers.
     pub(crate) fn take(&self) -> BTreeSet<ContainerId> {
         std::mem::take(&mut *self.dirty.lock())
     }
 
-    /// The looks that were asked for so far.
-    pub(crate) fn wanted(&self) -> u64 {
-        self.wanted.load(Ordering::SeqCst)
+    /// Returns the ticket of the last requested pass.
+    pub(crate) fn requested(&self) -> u64 {
+        self.requested.load(Ordering::SeqCst)
     }
 
-    /// All looks asked for up to `ticket` have been had.
+    /// Marks all passes up to `ticket` as complete.
     pub(crate) fn finish(&self, ticket: u64) {
-        self.done.send_replace(ticket);
+        let previous = self.done.send_replace(ticket);
+        debug_assert!(previous <= ticket, "pass {ticket} after pass {previous}");
     }
 
-    /// Follows how far the coordinator has come.
+    /// Subscribes to the ticket of the last completed pass.
     pub(crate) fn watch(&self) -> watch::Receiver<u64> {
         self.done.subscribe()
     }
 }
 
 impl Scm {
-    /// Replicas of these containers came, went or changed.
+    /// Notifies safe mode, the replication worker and the coordinator that replicas of these containers have changed.
     pub(crate) fn replicas_changed(&self, containers: Vec<ContainerId>) {
         if containers.is_empty() {
             return;
         }
         self.safemode.seen(&containers);
-        self.replication_due.mark(&containers);
-        self.attention.mark(containers);
+        self.replication_queue.mark(&containers);
+        self.work_queue.mark(containers);
         self.workers.wake(replication::NAME);
     }
 
-    /// A datanode came or went: every container may have a better place.
-    pub(crate) fn look_at_all_replicas(&self) {
-        self.replication_due.mark_all();
+    /// Requests a replication check of all containers, for example after a datanode has registered or died.
+    pub(crate) fn request_replication_sweep(&self) {
+        self.replication_queue.mark_all();
         self.workers.wake(replication::NAME);
     }
 
-    /// Asks for a look at everything that changed; gives a ticket to wait with.
-    pub(crate) fn look(&self) -> u64 {
-        let ticket = self.attention.wanted.fetch_add(1, Ordering::SeqCst) + 1;
+    /// Requests a coordinator pass and returns its ticket.
+    pub(crate) fn request_pass(&self) -> u64 {
+        let ticket = self.work_queue.requested.fetch_add(1, Ordering::SeqCst) + 1;
         self.workers.wake(coordinator::NAME);
         ticket
     }
 
-    /// Asks for a look and waits until it was had, or for a second.
-    pub(crate) async fn look_and_wait(&self) {
-        let mut done = self.attention.watch();
-        let ticket = self.look();
+    /// Requests a coordinator pass and waits for it, up to [`PASS_WAIT_TIMEOUT`].
+    pub(crate) async fn wait_for_pass(&self) {
+        let mut done = self.work_queue.watch();
+        let ticket = self.request_pass();
         tokio::select! {
             _ = done.wait_for(|done| *done >= ticket) => {}
-            () = self.clock.sleep(DECISION_LIMIT) => {}
+            () = self.clock.sleep(PASS_WAIT_TIMEOUT) => {}
         }
     }
 
-    /// Where a datanode is reached: as it said last, or as it is on record.
+    /// Returns a datanode's details from its last registration, or else from the replicated state.
     pub(crate) fn details(&self, id: DatanodeId) -> Option<DatanodeDetailsProto> {
         if let Some(details) = self.nodes.details(id) {
             return Some(details.as_ref().clone());
@@ -165,13 +163,13 @@ impl Scm {
         model.datanode(id).map(|datanode| datanode.details.clone())
     }
 
-    /// A pipeline for clients: with its members' details and its leader.
+    /// Encodes a pipeline with its members' details and current leader.
     pub(crate) fn pipeline_to_wire(&self, pipeline: &Pipeline) -> hdds::Pipeline {
         let leader = self.reports.leader(pipeline);
         pipeline_wire::to_proto(pipeline, leader, |id| self.details(id))
     }
 
-    /// The keys that sign block tokens, and their version.
+    /// Returns the block token signing keys and their version.
     pub(crate) fn secret_keys(&self) -> (Vec<wire::SecretKey>, u64) {
         let model = self.store.model();
         let keys = model.keys().iter().map(|key| wire::SecretKey {
@@ -183,15 +181,15 @@ impl Scm {
         (keys.collect(), model.keys_version())
     }
 
-    /// The address under which OMs reach the leader, if it is known to be another SCM.
+    /// Returns the leader's block service address, if known.
     pub(crate) fn leader_hint(&self) -> Option<String> {
         let leader = self.log.group().leader()?;
         self.members.block_address(&self.config, &leader.address)
     }
 
-    /// Takes over what the tables know: datanodes that may come back, from `now` on, and containers
-    /// that have to.
-    pub(crate) fn expect_the_known(&self, now: Duration) {
+    /// Seeds the soft state from the model: starts the heartbeat timeouts of known datanodes at `now`, and sets the
+    /// containers that safe mode waits for.
+    pub(crate) fn seed_soft_state(&self, now: Duration) {
         let (datanodes, with_data) = {
             let model = self.store.model();
             let datanodes: Vec<_> = model.datanodes().cloned().collect();
@@ -202,11 +200,11 @@ impl Scm {
             (datanodes, with_data.cloned().collect::<Vec<_>>())
         };
         for datanode in datanodes {
-            self.nodes.expect(datanode.id, &datanode.details, now);
+            self.nodes.track(datanode.id, &datanode.details, now);
         }
         let ids = with_data.iter().map(|container| container.id);
-        self.safemode.expect(ids.collect());
-        // Reports may have come before.
+        self.safemode.track(ids.collect());
+        // Some reports may have arrived already.
         let reported = with_data.iter().filter(|c| !self.replicas.of(c).is_empty());
         let reported: Vec<_> = reported.map(|container| container.id).collect();
         self.safemode.seen(&reported);

@@ -1,4 +1,4 @@
-//! Running an SCM: format, start, stop.
+//! Formats, starts and stops an SCM.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,20 +18,20 @@ use ozone_raft::{ChannelConnect, GroupConfig, HostConfig, RaftError, RaftHost, R
 use ozone_rpc::server::ServerHandle;
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
-use ozone_security::live::Live;
-use ozone_security::settings::{host_names, tls_wanted};
+use ozone_security::live::LiveCredentials;
+use ozone_security::settings::{host_names, tls_enabled};
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 
-use crate::authority::{Authority, Terms};
+use crate::authority::{Authority, CertificatePolicy};
 use crate::block::{Allocator, LocalIds};
 use crate::container::replicas::Replicas;
 use crate::coordinator::Coordinator;
 use crate::deleted_blocks::{self, BlockDeletion, Deletions};
 use crate::error::StartError;
-use crate::layout::{Cluster, Identity, Layout, Machine, format};
-use crate::listeners::{Listeners, Place, bind, configured};
+use crate::layout::{Cluster, Environment, Identity, Layout, format};
+use crate::listeners::{BindContext, Listeners, bind, configured};
 use crate::log::Log;
 use crate::members::Members;
 use crate::node::Nodes;
@@ -39,35 +39,31 @@ use crate::node::uptime::Uptime;
 use crate::pipeline::reports::PipelineReports;
 use crate::replication::{self, Replicator};
 use crate::safemode::SafeMode;
-use crate::scm::{Attention, Scm};
+use crate::scm::{Scm, WorkQueue};
 use crate::settings::Settings;
 use crate::state_machine::Store;
 use crate::transport::{CertificateRenewal, OwnCertificate, transport};
 
-/// How long calls under way may take at shutdown.
-const GRACE: Duration = Duration::from_secs(2);
-/// How late the look at silent datanodes may be before SCM counts as paused.
-const LATE: Duration = Duration::from_secs(1);
-/// Longest wait for a leader.
-const READY_LIMIT: Duration = Duration::from_secs(60);
+/// How long shutdown waits for calls in flight.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+/// A health check that is later than this indicates that SCM was paused.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
+/// How long startup waits for a leader.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What an SCM is started with.
+/// The configuration and the injectable interfaces of an SCM.
 #[derive(Debug, Clone)]
 pub struct ScmOptions {
-    /// The configuration.
     pub config: Config,
-    /// Time.
     pub clock: Arc<dyn Clock>,
-    /// Chance.
     pub rng: Arc<dyn Rng>,
-    /// The disk of logs and identity.
+    /// Disk access for the Raft log and the `VERSION` file.
     pub disk: Arc<dyn Disk>,
-    /// The network.
     pub net: Arc<dyn Net>,
 }
 
 impl ScmOptions {
-    /// With the machine's clock, chance, disk and network.
+    /// Uses the real clock, random generator, disk and network.
     pub fn new(config: Config) -> Self {
         Self {
             config,
@@ -79,60 +75,60 @@ impl ScmOptions {
     }
 }
 
-/// Where an SCM listens, with the ports that were picked.
+/// The bound addresses of an SCM, with port 0 resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Addresses {
-    /// OMs ask for blocks here.
+    /// Block service, for OMs.
     pub block: SocketAddr,
-    /// Datanodes register and heartbeat here.
+    /// Datanode registrations and heartbeats.
     pub datanode: SocketAddr,
-    /// Administrators ask here.
+    /// Admin service.
     pub client: SocketAddr,
-    /// Keys and certificates are given out here.
+    /// Secret keys and certificates.
     pub security: SocketAddr,
-    /// SCMs replicate here.
+    /// Raft traffic between SCMs.
     pub ratis: SocketAddr,
     /// Metrics and health.
     pub http: SocketAddr,
 }
 
-/// Formats the directories of a new SCM of the cluster `cluster_id` (`CID-<uuid>`), or of a new
-/// cluster. What is formatted already is kept, and refused if it is of another cluster. Blocks.
+/// Formats an SCM for the cluster `cluster_id` (`CID-<uuid>`), or for a new cluster. Keeps directories that are already
+/// formatted, and fails if they belong to another cluster. Blocking.
 pub fn init(config: &Config, cluster_id: Option<&str>) -> Result<Identity, StartError> {
     let cluster = cluster_id.map(|id| Cluster {
         cluster_id: id.to_owned(),
         c_time: None,
     });
-    let (layout, identity) = format_here(config, cluster.as_ref())?;
-    let terms = Terms::from_config(config)?;
+    let (layout, identity) = format_with_defaults(config, cluster.as_ref())?;
+    let policy = CertificatePolicy::from_config(config)?;
     let now_ms = SystemClock::new().wall_ms();
-    Authority::create(&layout.authority, &identity, terms, now_ms)?;
-    if let Some(authority) = Authority::load(&layout.authority, terms)? {
+    Authority::create(&layout.authority, &identity, policy, now_ms)?;
+    if let Some(authority) = Authority::load(&layout.authority, policy)? {
         let serial = authority.serial()?;
         VersionFile::set_extra(&RealDisk, &layout.version, "scmCertSerialId", &serial)?;
     }
     Ok(identity)
 }
 
-/// Formats the directories of a further SCM of a cluster that another SCM has told about. Blocks.
+/// Formats an additional SCM for an existing cluster. Blocking.
 pub fn bootstrap(config: &Config, cluster: &Cluster) -> Result<Identity, StartError> {
-    Ok(format_here(config, Some(cluster))?.1)
+    Ok(format_with_defaults(config, Some(cluster))?.1)
 }
 
-/// Formats with the machine's clock, chance and disk.
-fn format_here(
+/// Formats with the real clock, random generator and disk.
+fn format_with_defaults(
     config: &Config,
     cluster: Option<&Cluster>,
 ) -> Result<(Layout, Identity), StartError> {
-    let machine = Machine {
+    let env = Environment {
         disk: &RealDisk,
         clock: &SystemClock::new(),
         rng: &OsRng,
     };
-    format(config, cluster, &machine)
+    format(config, cluster, &env)
 }
 
-/// A running SCM. To be stopped with [`ScmServer::shutdown`]; dropping it only cuts it off.
+/// A running SCM. Stop it with [`ScmServer::shutdown`]; dropping it is not a clean shutdown.
 pub struct ScmServer {
     scm: Arc<Scm>,
     host: Arc<RaftHost>,
@@ -142,26 +138,26 @@ pub struct ScmServer {
     leadership: JoinHandle<()>,
 }
 
-/// What is read from disk before anything runs.
-struct Opened {
+/// The state loaded from disk at startup.
+struct StartupState {
     settings: Settings,
     members: Members,
     layout: Layout,
     identity: Identity,
     store: Arc<Store>,
     authority: Option<Authority>,
-    /// With TLS: what the own certificate is made of, and what is in use.
-    own: Option<(OwnCertificate, Arc<Live>)>,
+    /// With TLS: the parameters for renewing this SCM's certificate, and its current credentials.
+    own: Option<(OwnCertificate, Arc<LiveCredentials>)>,
     ratis: SocketAddr,
 }
 
-fn open(options: &ScmOptions) -> Result<Opened, StartError> {
+fn open(options: &ScmOptions) -> Result<StartupState, StartError> {
     let config = &options.config;
     let members = Members::find(config)?;
     let layout = Layout::new(config, &members)?;
     let identity = layout.identity(options.disk.as_ref())?;
-    layout.make_dirs(options.disk.as_ref())?;
-    let authority = Authority::load(&layout.authority, Terms::from_config(config)?)?;
+    layout.create_dirs(options.disk.as_ref())?;
+    let authority = Authority::load(&layout.authority, CertificatePolicy::from_config(config)?)?;
     let mut listeners = configured(config, &members)?;
     listeners.push(members.ratis().clone());
     let own = OwnCertificate {
@@ -169,14 +165,14 @@ fn open(options: &ScmOptions) -> Result<Opened, StartError> {
         clock: options.clock.clone(),
         rng: options.rng.clone(),
     };
-    let own = match tls_wanted(config)? {
+    let own = match tls_enabled(config)? {
         true => {
             let live = own.live(authority.as_ref(), &identity)?;
             Some((own, live))
         }
         false => None,
     };
-    Ok(Opened {
+    Ok(StartupState {
         authority,
         own,
         settings: Settings::from_config(config)?,
@@ -188,7 +184,7 @@ fn open(options: &ScmOptions) -> Result<Opened, StartError> {
     })
 }
 
-/// The address to bind. Blocks while the resolver is asked.
+/// Resolves a listener address. Blocking.
 pub(crate) fn resolve(key: &'static str, address: &HostPort) -> Result<SocketAddr, StartError> {
     address.resolve().map_err(|error| StartError::Listen {
         key,
@@ -198,52 +194,52 @@ pub(crate) fn resolve(key: &'static str, address: &HostPort) -> Result<SocketAdd
 }
 
 impl ScmServer {
-    /// Starts the SCM that the configuration describes; it has to be formatted. Returns when it
-    /// listens; [`ScmServer::wait_ready`] tells when it can be used.
+    /// Starts a formatted SCM and returns once it is listening. [`ScmServer::wait_ready`] waits until it can serve
+    /// requests.
     pub fn start(options: ScmOptions) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let mut host = None;
             let started = Self::start_on(options, &mut host).await;
             if let (Err(_), Some(host)) = (&started, host) {
-                // A group that is only dropped ends in the midst of its work.
+                // Dropping the host would interrupt the Raft group in the middle of its work.
                 host.shutdown().await;
             }
             started
         })
     }
 
-    /// Starts it, and gives its Raft host to be shut down should something fail after that.
+    /// Starts the SCM. Stores the Raft host in `created_host`, so that the caller can shut it down after an error.
     async fn start_on(
         options: ScmOptions,
-        made: &mut Option<Arc<RaftHost>>,
+        created_host: &mut Option<Arc<RaftHost>>,
     ) -> Result<Self, StartError> {
         let reading = options.clone();
         let opened = blocking(move || open(&reading)).await;
         let mut opened = opened.map_err(|e| StartError::Members(e.to_string()))??;
-        let place = Place {
+        let context = BindContext {
             net: options.net.clone(),
             transport: transport(opened.own.as_ref().map(|(_, live)| live))?,
         };
         let host = RaftHost::new(HostConfig {
             node_id: opened.identity.scm_id,
-            connect: ChannelConnect::new(options.net.clone(), place.transport.client.clone()),
+            connect: ChannelConnect::new(options.net.clone(), context.transport.client.clone()),
         })?;
-        *made = Some(host.clone());
+        *created_host = Some(host.clone());
         let name = ("the Raft listener", "ozone.scm.ratis.port");
-        let ratis = bind(&place, name, opened.ratis).await?;
+        let ratis = bind(&context, name, opened.ratis).await?;
         let ratis_address = ratis.address();
-        // The other members must be able to answer before the group asks them for votes.
+        // Serve Raft calls before the group opens and starts an election.
         let guard = Guard::new(&opened.identity.cluster_id, &[Role::Scm]);
         let replication = InterceptedService::new(host.service(), guard);
         let ratis = ratis.serve(Routes::new(replication));
         let renewal = opened.own.take();
         let scm = Self::assemble(&options, opened, &host, ratis_address).await?;
-        let listeners = Listeners::bind(&place, &options.config, &scm.members).await?;
+        let listeners = Listeners::bind(&context, &options.config, &scm.members).await?;
         let http = start_http(&options, &scm).await?;
         let addresses = listeners.addresses(ratis_address, http.address());
         let mut serving = listeners.serve(&scm);
         serving.push(ratis);
-        let leadership = tokio::spawn(lead(scm.clone()));
+        let leadership = tokio::spawn(track_leadership(scm.clone()));
         start_workers(&scm);
         if let Some((own, live)) = renewal {
             let grace = options
@@ -270,11 +266,11 @@ impl ScmServer {
 
     async fn assemble(
         options: &ScmOptions,
-        opened: Opened,
+        opened: StartupState,
         host: &Arc<RaftHost>,
         ratis: SocketAddr,
     ) -> Result<Arc<Scm>, StartError> {
-        let Opened {
+        let StartupState {
             settings,
             members,
             layout,
@@ -305,15 +301,18 @@ impl ScmServer {
             other => other.into(),
         })?;
         let clock = options.clock.clone();
-        // Ids of commands are greater than those of any earlier run.
+        // Keeps command ids above the ids of all earlier runs.
         let first_command = i64::try_from(clock.wall_ms()).unwrap_or(0) << 16;
-        let uptime = Uptime::new(clock.monotonic(), settings.health_interval + LATE);
+        let uptime = Uptime::new(
+            clock.monotonic(),
+            settings.health_interval + PAUSE_THRESHOLD,
+        );
         let scm = Arc::new(Scm {
             config: options.config.clone(),
             members,
             rng: options.rng.clone(),
             log: Log::new(group),
-            nodes: Nodes::new(settings.patience, first_command, uptime),
+            nodes: Nodes::new(settings.health_timeouts, first_command, uptime),
             replicas: Replicas::default(),
             reports: PipelineReports::default(),
             safemode: SafeMode::new(settings.safemode),
@@ -321,8 +320,8 @@ impl ScmServer {
             allocator: Allocator::default(),
             deletions: Deletions::default(),
             workers: Workers::new(clock.clone()),
-            attention: Attention::new(),
-            replication_due: replication::Due::default(),
+            work_queue: WorkQueue::new(),
+            replication_queue: replication::CheckQueue::default(),
             authority,
             identity,
             settings,
@@ -332,20 +331,20 @@ impl ScmServer {
         Ok(scm)
     }
 
-    /// Who this SCM is.
+    /// Returns the SCM id and the cluster id.
     pub fn identity(&self) -> &Identity {
         &self.scm.identity
     }
 
-    /// Where it listens.
+    /// Returns the bound addresses.
     pub fn addresses(&self) -> Addresses {
         self.addresses
     }
 
-    /// Waits until a leader is known; if that is this SCM, until it serves.
+    /// Waits until another SCM is the leader or this SCM is serving as the leader.
     pub fn wait_ready(&self) -> BoxFuture<'_, Result<(), StartError>> {
         Box::pin(async move {
-            let mut looks = self.scm.attention.watch();
+            let mut passes = self.scm.work_queue.watch();
             let mut changes = self.scm.log.group().watch_leadership();
             let ready = async {
                 loop {
@@ -354,38 +353,37 @@ impl ScmServer {
                     if led_by_other || self.scm.log.serving_term().is_some() {
                         return;
                     }
-                    // Each change of leadership makes the coordinator look.
+                    // Every leadership change triggers a coordinator pass.
                     tokio::select! {
-                        changed = looks.changed() => if changed.is_err() { return },
+                        changed = passes.changed() => if changed.is_err() { return },
                         changed = changes.changed() => if changed.is_err() { return },
                     }
                 }
             };
-            let waited = tokio::time::timeout(READY_LIMIT, ready).await;
-            waited.map_err(|_| StartError::NoLeader(READY_LIMIT))?;
-            // The first look makes what everybody needs, such as the first signing key.
-            self.scm.look_and_wait().await;
+            let waited = tokio::time::timeout(READY_TIMEOUT, ready).await;
+            waited.map_err(|_| StartError::NoLeader(READY_TIMEOUT))?;
+            // The first pass creates required state, such as the first signing key.
+            self.scm.wait_for_pass().await;
             Ok(())
         })
     }
 
-    /// Returns when this SCM cannot go on and is to be stopped, with the reason: its log cannot be written any more.
-    pub async fn doomed(&self) -> RaftError {
+    /// Waits for a fatal error, such as an unwritable Raft log, and returns it. The caller must then stop the SCM.
+    pub async fn fatal_error(&self) -> RaftError {
         self.scm.log.group().failed().await
     }
 
-    /// Stops taking calls, ends those under way and everything in the background, and closes the
-    /// log and the database.
+    /// Stops accepting calls, drains calls in flight, stops the workers, and closes the log and the database.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let stopping = self
                 .listeners
                 .into_iter()
-                .map(|listener| listener.shutdown(GRACE));
+                .map(|listener| listener.shutdown(SHUTDOWN_GRACE));
             futures::future::join_all(stopping).await;
             self.scm.workers.shutdown().await;
             self.leadership.abort();
-            // Aborted on purpose: there is nothing to learn from how it ended.
+            // The task was aborted, so its result is irrelevant.
             let _ = self.leadership.await;
             self.host.shutdown().await;
             self.http.shutdown().await;
@@ -393,25 +391,25 @@ impl ScmServer {
     }
 }
 
-/// Follows leadership, and starts everything anew when this SCM begins to lead.
-async fn lead(scm: Arc<Scm>) {
+/// Tracks leadership. Resets the leader's soft state when this SCM becomes the leader.
+async fn track_leadership(scm: Arc<Scm>) {
     let follower = scm.clone();
     let follow = scm.log.follow_leadership(move |term| {
         match term {
             Some(term) => {
-                tracing::info!(term, "leading");
+                tracing::info!(term, "became the leader");
                 follower.deletions.reset();
                 let warm = follower.clone();
-                // The first block must not wait for this.
+                // Prefetch local ids, so that the first allocation does not wait for Raft.
                 tokio::spawn(async move {
                     if let Err(error) = warm.refill_ids().await {
-                        tracing::debug!(%error, "no local ids yet");
+                        tracing::debug!(%error, "cannot prefetch local ids");
                     }
                 });
             }
-            None => tracing::info!("no longer leading"),
+            None => tracing::info!("lost leadership"),
         }
-        follower.look();
+        follower.request_pass();
         follower.workers.wake(deleted_blocks::NAME);
         follower.workers.wake(replication::NAME);
     });
@@ -431,7 +429,7 @@ async fn start_http(options: &ScmOptions, scm: &Arc<Scm>) -> Result<HttpServer, 
     let address = options.config.get_address(&key)?;
     let resolved = blocking(move || resolve(HTTP_KEY, &address)).await;
     let resolved = resolved.map_err(|e| StartError::Members(e.to_string()))??;
-    let secure = tls_wanted(&options.config)?;
+    let secure = tls_enabled(&options.config)?;
     let scm = scm.clone();
     let health = health_check(move || {
         let leadership = scm.log.group().watch_leadership().borrow().clone();

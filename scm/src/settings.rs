@@ -1,42 +1,39 @@
-//! What the configuration says, parsed once at start.
+//! SCM's configuration, parsed once at startup.
 
 use std::time::Duration;
 
 use ozone_common::config::{Config, ConfigError};
 use ozone_security::secret_keys::RotationPolicy;
 
-use crate::node::health::Patience;
+use crate::node::health::HealthTimeouts;
 use crate::pipeline::create::Limits;
 use crate::safemode::Rules;
 
 /// Settings of a running SCM.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    /// Bytes that a container may have.
+    /// Maximum container size in bytes.
     pub(crate) container_size: u64,
-    /// Open containers of a pipeline.
+    /// Target number of open containers per pipeline.
     pub(crate) containers_per_pipeline: usize,
-    /// Which pipelines are made.
     pub(crate) pipelines: Limits,
-    /// When a datanode is stale, and dead.
-    pub(crate) patience: Patience,
-    /// How often silence is looked for.
+    pub(crate) health_timeouts: HealthTimeouts,
+    /// Interval between checks for missed heartbeats.
     pub(crate) health_interval: Duration,
-    /// How often a datanode reports.
+    /// Heartbeat interval of datanodes.
     pub(crate) heartbeat: Duration,
-    /// When safe mode ends.
     pub(crate) safemode: Rules,
-    /// How often deleted blocks are gone through.
+    /// Interval between full sweeps of the deletion queue.
     pub(crate) deletion_interval: Duration,
-    /// How often every container's replicas are checked.
+    /// Interval between replication checks of all containers.
     pub(crate) replication_interval: Duration,
-    /// After this long a replication order counts as lost.
+    /// After this time a replication task counts as lost.
     pub(crate) replication_timeout: Duration,
-    /// Most replication orders at one datanode.
+    /// Maximum number of concurrent replication tasks per datanode.
     pub(crate) replication_limit: usize,
-    /// When signing keys are replaced and forgotten.
+    /// Rotation and expiry of signing keys.
     pub(crate) keys: RotationPolicy,
-    /// Users who may change what SCM manages.
+    /// Users that may run mutating admin commands.
     pub(crate) administrators: Vec<String>,
 }
 
@@ -53,7 +50,7 @@ impl Settings {
                 three_per_node: count("ozone.scm.datanode.pipeline.limit")?,
                 ones: config.get_bool("ozone.scm.pipeline.creation.auto.factor.one")?,
             },
-            patience: Patience {
+            health_timeouts: HealthTimeouts {
                 stale: config.get_duration("ozone.scm.stale.node.interval")?,
                 dead: config.get_duration("ozone.scm.dead.node.interval")?,
             },
@@ -77,7 +74,7 @@ impl Settings {
     }
 }
 
-/// Root, and those whom the configuration names.
+/// Returns `root` and the users in `ozone.administrators`.
 fn administrators(config: &Config) -> Vec<String> {
     let listed = config.get("ozone.administrators").into_iter();
     let names = listed.flat_map(|list| list.split(',')).map(str::trim);

@@ -1,12 +1,13 @@
-//! The state machine of SCM: applies commands to the model and to `scm.db`, together.
+//! SCM's state machine: applies commands to the model and to `scm.db` together.
 //!
-//! `scm.db` has no write-ahead log of its own: the Raft log is that. Effects, the position in the
-//! log and the model change in one step; operations in one batch see one another's effects.
+//! `scm.db` uses the Raft log as its write-ahead log. The rows, the applied position and the model change atomically.
+//! Each operation sees the effects of earlier operations in its batch.
 
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use ozone_common::disk::RealDisk;
+use ozone_common::metric;
 use ozone_kv::{Db, DbOptions, Overlay, ReadView, WriteTarget, finish_swap, swap_in};
 use ozone_raft::{ApplyBatch, StateMachine, StateMachineError};
 use prost::Message;
@@ -17,14 +18,14 @@ use crate::ops::{COMMAND_VERSION, Entry, Refusal, Reply};
 use crate::rows::DeletedBlocksRow;
 use crate::tables::{self, TableError};
 
-/// Name of the copy inside a checkpoint.
-const COPY: &str = "scm.db";
+/// Name of the database directory inside a checkpoint.
+const CHECKPOINT_DB_DIR: &str = "scm.db";
 
 /// The replicated state, in memory and on disk.
 #[derive(Debug)]
 pub(crate) struct Store {
     path: PathBuf,
-    /// None only while it is replaced, or after that failed.
+    /// `None` only during a snapshot install, or after a failed one.
     db: RwLock<Option<Db>>,
     model: RwLock<Model>,
 }
@@ -32,24 +33,23 @@ pub(crate) struct Store {
 /// The store could not be opened or read.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The database failed, or holds what it should not.
+    /// The database failed or contains an invalid row.
     #[error("{}: {source}", path.display())]
     Table {
-        /// The database.
+        /// The database directory.
         path: PathBuf,
-        /// Why.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The database was closed by a replacement that failed.
+    /// A failed snapshot install left the database closed.
     #[error("{}: the database is closed", path.display())]
     Closed {
-        /// The database.
+        /// The database directory.
         path: PathBuf,
     },
 }
 
 impl Store {
-    /// Opens or makes the database in `path`. Blocks.
+    /// Opens or creates the database in `path`. Blocking.
     pub(crate) fn open(path: &Path) -> Result<Self, StoreError> {
         finish_swap(&RealDisk, path).map_err(|e| table_error(path, e.into()))?;
         let (db, model) = open(path)?;
@@ -60,12 +60,12 @@ impl Store {
         })
     }
 
-    /// The replicated state. To be held briefly: apply waits for it.
+    /// Locks the model for reading. Hold the guard briefly, because it blocks apply.
     pub(crate) fn model(&self) -> ReadGuard<'_, Model> {
         self.model.read()
     }
 
-    /// Up to `limit` transactions of deleted blocks after `after`, in order. Blocks.
+    /// Returns up to `limit` deletion transactions with ids above `after`, in order. Blocking.
     pub(crate) fn deleted_blocks(
         &self,
         after: u64,
@@ -82,7 +82,7 @@ impl Store {
         read(db).map_err(|source| table_error(&self.path, source))
     }
 
-    /// Puts the database in `copy` in the place of this one. A crash leaves one or the other.
+    /// Replaces the database with `copy`. A crash leaves either the old or the new database.
     fn replace(&self, copy: &Path) -> Result<(), StoreError> {
         let mut guard = self.db.write();
         *guard = None;
@@ -127,17 +127,17 @@ impl StateMachine for Store {
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<(), StateMachineError> {
-        let made = self.with_db(|db| Ok(db.checkpoint(&dir.join(COPY))?));
-        made.map_err(StateMachineError::new)
+        let created = self.with_db(|db| Ok(db.checkpoint(&dir.join(CHECKPOINT_DB_DIR))?));
+        created.map_err(StateMachineError::new)
     }
 
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError> {
-        self.replace(&dir.join(COPY))
+        self.replace(&dir.join(CHECKPOINT_DB_DIR))
             .map_err(StateMachineError::new)
     }
 }
 
-/// Deleted-block transactions through the changes of a batch.
+/// Reads deletion transactions through the overlay of the current batch.
 struct Queue<'a, V>(&'a Overlay<V>);
 
 impl<V: ReadView> DeletedQueue for Queue<'_, V> {
@@ -146,9 +146,8 @@ impl<V: ReadView> DeletedQueue for Queue<'_, V> {
     }
 }
 
-/// Applies one entry. An entry that makes no sense is answered and passed over, because stopping
-/// would stop every replica again after each restart; one of newer software stops this replica,
-/// because passing it over would make it differ from the others.
+/// Applies one entry. A malformed entry is refused and skipped, because an error would stop every replica after every
+/// restart. An entry with a newer version stops this replica, because skipping it would make the replicas diverge.
 fn apply_one<V: ReadView>(
     model: &mut Model,
     rows: &mut Overlay<V>,
@@ -157,13 +156,13 @@ fn apply_one<V: ReadView>(
     let entry = match Entry::decode(data) {
         Ok(entry) => entry,
         Err(error) => {
-            tracing::error!(%error, "log entry that is no command");
-            return Ok(Reply::from(&Refusal::Malformed("no command")));
+            tracing::error!(%error, "skipping a log entry that cannot be decoded");
+            return Ok(Reply::from(&Refusal::Malformed("undecodable entry")));
         }
     };
     if entry.version > COMMAND_VERSION {
         return Err(StateMachineError::new(format!(
-            "the log has commands of version {}, this software knows up to {COMMAND_VERSION}: \
+            "the log has commands of version {}, this software supports up to {COMMAND_VERSION}: \
              start a newer version",
             entry.version
         )));
@@ -178,20 +177,21 @@ fn apply_one<V: ReadView>(
         queue: &queue,
     };
     if let Err(refusal) = op.validate(view) {
-        metrics::counter!("scm_refused_total", "op" => op.name()).increment(1);
+        metrics::counter!(metric::SCM_REJECTED_COMMANDS, "op" => op.name()).increment(1);
         tracing::debug!(op = op.name(), %refusal, "refused");
         return Ok(Reply::from(&refusal));
     }
     let mut changes = Vec::new();
-    let answer = op
+    let outcome = op
         .apply(view, &mut changes)
         .map_err(StateMachineError::new)?;
     for change in &changes {
+        debug_assert!(model.allows(change), "illegal change: {change:?}");
         tables::write(rows, change);
-        model.absorb(change);
+        model.apply(change);
     }
-    metrics::counter!("scm_applied_total", "op" => op.name()).increment(1);
-    Ok(Reply::from(answer))
+    metrics::counter!(metric::SCM_APPLIED_COMMANDS, "op" => op.name()).increment(1);
+    Ok(Reply::from(outcome))
 }
 
 fn open(path: &Path) -> Result<(Db, Model), StoreError> {

@@ -1,4 +1,4 @@
-//! What the state machine promises: same log, same tables; nothing half there; nothing lost.
+//! Tests that the state machine is deterministic, atomic and durable.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::fs;
@@ -24,7 +24,7 @@ fn entry(command: Command) -> Bytes {
 }
 
 impl Store {
-    /// A copy of the model, so that two of them can be compared.
+    /// Clones the model, so that a comparison does not hold two model locks.
     fn snapshot(&self) -> Model {
         self.model().clone()
     }
@@ -121,9 +121,9 @@ fn feed(store: &Store, log: &[Bytes], from: usize, size: usize) -> Vec<Reply> {
             commands: &commands,
             position: position.as_bytes(),
         };
-        let answers = store.apply(batch).unwrap();
+        let encoded = store.apply(batch).unwrap();
         replies.extend(
-            answers
+            encoded
                 .iter()
                 .map(|bytes| Reply::decode(bytes.as_ref()).unwrap()),
         );
@@ -139,7 +139,7 @@ fn reached(store: &Store) -> usize {
 }
 
 #[test]
-fn the_same_log_makes_the_same_tables_however_it_is_batched() {
+fn state_does_not_depend_on_batching() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let stores = dirs
         .each_ref()
@@ -178,14 +178,14 @@ fn a_restart_keeps_everything() {
 }
 
 #[test]
-fn what_was_not_flushed_is_replayed_from_where_the_tables_say() {
+fn unflushed_entries_are_replayed_from_the_stored_position() {
     let dir = tempfile::tempdir().unwrap();
     let (path, whole) = (dir.path().join("scm.db"), dir.path().join("whole.db"));
     let store = Store::open(&path).unwrap();
     feed(&store, &log()[..6], 0, 2);
     store.flush().unwrap();
     feed(&store, &log(), 6, 2);
-    // A crash: what is in memory only is gone.
+    // Simulate a crash, which loses unflushed state.
     let copy = dir.path().join("crashed");
     copy_dir(&path, &copy);
     let crashed = Store::open(&copy).unwrap();
@@ -224,7 +224,7 @@ fn a_restored_replica_equals_the_one_it_was_copied_from() {
 }
 
 #[test]
-fn a_replacement_cut_short_leaves_the_old_state() {
+fn interrupted_restore_keeps_the_old_state() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("scm.db");
     let store = Store::open(&path).unwrap();
@@ -237,7 +237,7 @@ fn a_replacement_cut_short_leaves_the_old_state() {
 }
 
 #[test]
-fn nonsense_is_answered_and_newer_commands_stop_the_replica() {
+fn malformed_entries_are_refused_and_newer_ones_stop_the_replica() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(&dir.path().join("scm.db")).unwrap();
     let bad = [Bytes::from_static(b"\xff\xff"), Bytes::new()];
@@ -272,7 +272,7 @@ fn nonsense_is_answered_and_newer_commands_stop_the_replica() {
 }
 
 #[test]
-fn pages_of_the_deletion_queue_follow_one_another() {
+fn deletion_queue_is_paged_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(&dir.path().join("scm.db")).unwrap();
     feed(&store, &log(), 0, 5);

@@ -1,5 +1,4 @@
-//! The tables of `scm.db`: names and key forms are Apache Ozone's, values are the rows of
-//! [`crate::rows`].
+//! The tables of `scm.db`. Names and key formats follow Apache Ozone; [`crate::rows`] defines the values.
 
 use ozone_kv::{Db, EncodeKey, KvError, ReadView, TableSpec, WriteTarget, key_after};
 
@@ -20,27 +19,26 @@ pub(crate) const CONTAINERS: &str = Container::TABLE;
 pub(crate) const DATANODES: &str = Datanode::TABLE;
 /// Transaction id (8 bytes, big endian) → blocks to be deleted in one container.
 pub(crate) const DELETED_BLOCKS: &str = DeletedBlocksRow::TABLE;
-/// Name of a counter → the last number that it gave.
+/// Counter name → last allocated value.
 pub(crate) const SEQUENCE_ID: &str = SequenceRow::TABLE;
-/// Serial number (big endian) → certificate of a node that is no SCM.
+/// Serial number (big endian) → certificate of a node other than an SCM.
 pub(crate) const VALID_CERTS: &str = CertificateRow::TABLE;
 /// Serial number (big endian) → certificate of an SCM.
 pub(crate) const VALID_SCM_CERTS: &str = "validSCMCerts";
-/// Name of a service → what it keeps.
+/// Service name → its persistent state.
 pub(crate) const STATEFUL_SERVICE_CONFIG: &str = DeletedBlocksSummary::TABLE;
 /// Key id (16 bytes) → signing key.
 pub(crate) const SECRET_KEYS: &str = SecretKey::TABLE;
 /// Name → one-off value.
 pub(crate) const META: &str = "meta";
-/// `#TRANSACTIONINFO` → the Raft position of everything in the database.
+/// `#TRANSACTIONINFO` → the last applied Raft position.
 pub(crate) const TRANSACTION_INFO: &str = "scmTransactionInfos";
 
 /// Key of the position in [`TRANSACTION_INFO`].
 pub(crate) const POSITION_KEY: &[u8] = b"#TRANSACTIONINFO";
-/// Key of the queue's sums in [`STATEFUL_SERVICE_CONFIG`].
+/// Key of the deletion queue's totals in [`STATEFUL_SERVICE_CONFIG`].
 const DELETED_SUMMARY_KEY: &[u8] = b"DeletedBlocksSummary";
 
-/// Every table.
 pub(crate) const ALL: &[TableSpec] = &[
     TableSpec::lookup(PIPELINES),
     TableSpec::lookup(CONTAINERS),
@@ -55,34 +53,34 @@ pub(crate) const ALL: &[TableSpec] = &[
     TableSpec::lookup(TRANSACTION_INFO),
 ];
 
-/// Rows read at a time when the model is built.
-const PAGE: usize = 4096;
+/// Number of rows per scan when the model is loaded.
+const PAGE_SIZE: usize = 4096;
 
-/// A table that could not be read.
+/// A table could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TableError {
     /// The database failed.
     #[error(transparent)]
     Kv(#[from] KvError),
-    /// A row is not what it should be.
+    /// A row is invalid.
     #[error(transparent)]
     Row(#[from] RowError),
 }
 
-/// Writes a change.
+/// Writes a change to its table.
 pub(crate) fn write(target: &mut impl WriteTarget, change: &Change) {
     match change {
         Change::Pipeline(row) => target.put(PIPELINES, row.id.encode(), row.encode_row()),
-        Change::PipelineGone(id) => target.delete(PIPELINES, id.encode()),
+        Change::PipelineRemoved(id) => target.delete(PIPELINES, id.encode()),
         Change::Container(row) => target.put(CONTAINERS, row.id.encode(), row.encode_row()),
         Change::Datanode(row) => target.put(DATANODES, row.id.encode(), row.encode_row()),
         Change::Sequence(name, row) => target.put(SEQUENCE_ID, name.encode(), row.encode_row()),
         Change::SigningKey(row) => target.put(SECRET_KEYS, row.id.encode(), row.encode_row()),
-        Change::SigningKeyGone(id) => target.delete(SECRET_KEYS, id.encode()),
+        Change::SigningKeyRemoved(id) => target.delete(SECRET_KEYS, id.encode()),
         Change::DeletedBlocks(id, row) => {
             target.put(DELETED_BLOCKS, id.encode(), row.encode_row());
         }
-        Change::DeletedBlocksGone(id) => target.delete(DELETED_BLOCKS, id.encode()),
+        Change::DeletedBlocksRemoved(id) => target.delete(DELETED_BLOCKS, id.encode()),
         Change::DeletedBlocksSummary(row) => {
             let key = DELETED_SUMMARY_KEY.to_vec();
             target.put(STATEFUL_SERVICE_CONFIG, key, row.encode_row());
@@ -98,25 +96,25 @@ pub(crate) fn write(target: &mut impl WriteTarget, change: &Change) {
 pub(crate) fn load(db: &Db) -> Result<Model, TableError> {
     let mut model = Model::default();
     let row = |_: &[u8], value: &[u8]| Row::decode_row(value).map(Change::Datanode);
-    absorb(db, DATANODES, &mut model, row)?;
+    load_table(db, DATANODES, &mut model, row)?;
     let row = |_: &[u8], value: &[u8]| Row::decode_row(value).map(Change::Pipeline);
-    absorb(db, PIPELINES, &mut model, row)?;
+    load_table(db, PIPELINES, &mut model, row)?;
     let row = |_: &[u8], value: &[u8]| Row::decode_row(value).map(Change::Container);
-    absorb(db, CONTAINERS, &mut model, row)?;
+    load_table(db, CONTAINERS, &mut model, row)?;
     let row = |_: &[u8], value: &[u8]| Row::decode_row(value).map(Change::SigningKey);
-    absorb(db, SECRET_KEYS, &mut model, row)?;
+    load_table(db, SECRET_KEYS, &mut model, row)?;
     let row = |key: &[u8], value: &[u8]| {
         let name = String::from_utf8_lossy(key).into_owned();
         Ok(Change::Sequence(name, Row::decode_row(value)?))
     };
-    absorb(db, SEQUENCE_ID, &mut model, row)?;
+    load_table(db, SEQUENCE_ID, &mut model, row)?;
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, DELETED_SUMMARY_KEY)? {
-        model.absorb(&Change::DeletedBlocksSummary(Row::decode_row(&value)?));
+        model.apply(&Change::DeletedBlocksSummary(Row::decode_row(&value)?));
     }
     Ok(model)
 }
 
-/// A transaction that is not done.
+/// Returns a pending deletion transaction.
 pub(crate) fn transaction(
     view: &impl ReadView,
     id: u64,
@@ -125,7 +123,7 @@ pub(crate) fn transaction(
     Ok(found.map(|value| Row::decode_row(&value)).transpose()?)
 }
 
-/// Up to `limit` transactions after `after`, in order.
+/// Returns up to `limit` deletion transactions with ids above `after`, in order.
 pub(crate) fn transactions(
     view: &impl ReadView,
     after: u64,
@@ -144,8 +142,8 @@ pub(crate) fn transactions(
     rows.into_iter().map(decode).collect()
 }
 
-/// Takes every row of a table into the model.
-fn absorb(
+/// Loads all rows of a table into the model.
+fn load_table(
     view: &impl ReadView,
     table: &'static str,
     model: &mut Model,
@@ -153,12 +151,12 @@ fn absorb(
 ) -> Result<(), TableError> {
     let mut from = Vec::new();
     loop {
-        let rows = view.scan(table, b"", &from, PAGE)?;
+        let rows = view.scan(table, b"", &from, PAGE_SIZE)?;
         for (key, value) in &rows {
-            model.absorb(&change(key, value)?);
+            model.apply(&change(key, value)?);
         }
         match rows.last() {
-            Some((key, _)) if rows.len() == PAGE => from = key_after(key),
+            Some((key, _)) if rows.len() == PAGE_SIZE => from = key_after(key),
             _ => return Ok(()),
         }
     }

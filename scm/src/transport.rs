@@ -1,5 +1,5 @@
-//! How SCM shows who it is and learns who calls: plaintext on loopback, or mutual TLS with a
-//! certificate that its own authority issues at each start, and renews while it runs.
+//! Authentication of SCM's connections: plaintext on loopback, or mutual TLS. SCM's own CA issues its certificate at
+//! every start and renews it before it expires.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use ozone_security::credentials::CredentialError;
 use ozone_security::enrol::renewal_due;
 use ozone_security::guard::Guard;
 use ozone_security::identity::{Role, Subject};
-use ozone_security::live::Live;
+use ozone_security::live::LiveCredentials;
 use ozone_security::tls::Transport;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
@@ -22,17 +22,17 @@ use crate::error::StartError;
 use crate::layout::Identity;
 use crate::scm::Scm;
 
-/// What certificates for this SCM's own connections are made of.
+/// Parameters for issuing this SCM's TLS certificate.
 pub(crate) struct OwnCertificate {
-    /// Names and addresses under which this SCM is reached.
+    /// Host names and addresses of this SCM.
     pub(crate) hosts: Vec<String>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) rng: Arc<dyn Rng>,
 }
 
 impl OwnCertificate {
-    /// A new one. Its serial number does not come from the replicated counter, which cannot be
-    /// reached before this is there, but is beyond those that the counter will ever give.
+    /// Issues a certificate. Raft needs it before the replicated counter is available, so the serial number is random,
+    /// from a range that the counter never reaches.
     pub(crate) fn issue(
         &self,
         authority: &Authority,
@@ -42,33 +42,35 @@ impl OwnCertificate {
         authority.own_credentials(identity, &self.hosts, serial, self.clock.wall_ms())
     }
 
-    /// Credentials for mutual TLS.
+    /// Issues renewable credentials for mutual TLS.
     pub(crate) fn live(
         &self,
         authority: Option<&Authority>,
         identity: &Identity,
-    ) -> Result<Arc<Live>, StartError> {
+    ) -> Result<Arc<LiveCredentials>, StartError> {
         let fail = |reason: String| StartError::Tls(reason);
-        let authority = authority
-            .ok_or_else(|| fail("this SCM has no authority to certify its listeners".to_owned()))?;
+        let authority = authority.ok_or_else(|| {
+            fail("this SCM has no sub-CA to issue its TLS certificate".to_owned())
+        })?;
         let own = self.issue(authority, identity);
-        own.and_then(Live::new).map_err(|e| fail(e.to_string()))
+        own.and_then(LiveCredentials::new)
+            .map_err(|e| fail(e.to_string()))
     }
 }
 
-/// Both ends of the connections of an SCM with these credentials; plaintext without.
-pub(crate) fn transport(live: Option<&Arc<Live>>) -> Result<Transport, StartError> {
+/// Returns a TLS transport for these credentials, or a plaintext transport for `None`.
+pub(crate) fn transport(live: Option<&Arc<LiveCredentials>>) -> Result<Transport, StartError> {
     match live {
         Some(live) => Transport::tls(live).map_err(|e| StartError::Tls(e.to_string())),
         None => Ok(Transport::plaintext()),
     }
 }
 
-/// Issues this SCM a new certificate before the old one ends.
+/// Renews this SCM's certificate before it expires.
 pub(crate) struct CertificateRenewal {
     pub(crate) scm: Arc<Scm>,
     pub(crate) own: OwnCertificate,
-    pub(crate) live: Arc<Live>,
+    pub(crate) live: Arc<LiveCredentials>,
     pub(crate) grace: Duration,
 }
 
@@ -90,8 +92,8 @@ impl Worker for CertificateRenewal {
     }
 }
 
-/// Refuses a caller that has proved to be something else than one of `roles`, or of another
-/// cluster. Gives who it is; none on a plaintext listener, which only this machine can reach.
+/// Authorizes a caller of this cluster with one of `roles`, and returns its subject. Returns `None` on a plaintext
+/// listener, which only local processes can reach.
 pub(crate) fn require<T>(
     request: &Request<T>,
     identity: &Identity,

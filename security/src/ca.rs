@@ -1,12 +1,11 @@
-//! The certificate authority of a cluster.
+//! The certificate authority (CA) of a cluster.
 //!
-//! The primary SCM makes a self-signed root (serial 1). Every SCM, the primary included, has a
-//! sub-authority that the root signed; those issue the certificates of OMs, datanodes and clients.
-//! An authority decides what it certifies: of a signing request it takes the public key and the
-//! host names, never the powers asked for.
+//! The primary SCM creates a self-signed root CA (serial 1). Every SCM, including the primary, has a sub-CA signed by
+//! the root. Sub-CAs issue the certificates of OMs, datanodes and clients. A CA takes only the public key and the host
+//! names from a signing request, and ignores requested key usages and constraints.
 //!
-//! Keys are ECDSA P-256. Ozone prefers RSA 2048, but the cryptography library used here can
-//! verify RSA and not generate it; P-256 is as strong as RSA 3072, and faster.
+//! Keys are ECDSA P-256. Ozone defaults to RSA 2048, but the cryptography library used here cannot generate RSA keys.
+//! P-256 is as strong as RSA 3072, and faster.
 
 use std::time::Duration;
 
@@ -23,44 +22,44 @@ use crate::identity::Subject;
 
 /// Serial number of the root certificate.
 pub const ROOT_SERIAL: u64 = 1;
-/// How far clocks may differ: certificates are valid from this long ago on.
+/// Certificates are backdated by this much to tolerate clock skew.
 pub(crate) const CLOCK_SKEW: Duration = Duration::from_secs(300);
-/// The only use of an unproven certificate: a purpose that TLS does not know.
-pub(crate) const UNPROVEN_USE: &[u64] = &[2, 25, 2_083_462_918_573_164_711];
+/// The only extended key usage of an unauthenticated certificate: an OID that TLS does not accept.
+pub(crate) const UNAUTHENTICATED_USAGE: &[u64] = &[2, 25, 2_083_462_918_573_164_711];
 
-/// What a certificate is worth.
+/// Whether the requester of a certificate was authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
-    /// Whoever asked for it had proved to be of the cluster.
-    Proven,
-    /// It was issued while security was off, to somebody on the same machine. TLS refuses it, so
-    /// that nothing which was handed out then counts once security is on.
-    Unproven,
+pub enum TrustLevel {
+    /// The requester was authenticated as part of the cluster.
+    Authenticated,
+    /// Issued to a local process while security was off. TLS refuses the certificate, so it grants nothing once
+    /// security is on.
+    Unauthenticated,
 }
 
-/// What an authority puts into a certificate, besides the key.
+/// The certificate fields that the CA decides.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// Whose it is.
+    /// The owner.
     pub subject: Subject,
-    /// Unique within the cluster.
+    /// Serial number, unique within the cluster.
     pub serial: u64,
-    /// Now; milliseconds since 1970.
+    /// Time of issue in ms since the epoch.
     pub now_ms: u64,
-    /// How long it is good for.
+    /// Validity period, counted from `now_ms`.
     pub lifetime: Duration,
-    /// What it is worth.
-    pub standing: Standing,
+    /// Whether the requester was authenticated.
+    pub trust_level: TrustLevel,
 }
 
-/// Something that can issue certificates.
+/// A root CA or a sub-CA.
 #[derive(Debug)]
 pub struct CertificateAuthority {
     credentials: Credentials,
 }
 
 impl CertificateAuthority {
-    /// A new root. Its serial number is [`ROOT_SERIAL`], whatever `grant` says.
+    /// Creates a root CA. Uses [`ROOT_SERIAL`] instead of `grant.serial`.
     pub fn create_root(grant: &Grant) -> Result<Self, CredentialError> {
         let key = generate_key()?;
         let params = authority_params(&Grant {
@@ -73,23 +72,23 @@ impl CertificateAuthority {
         Ok(Self { credentials })
     }
 
-    /// An authority with credentials made before.
+    /// Wraps existing credentials. Fails unless they hold a CA certificate.
     pub fn from_credentials(credentials: Credentials) -> Result<Self, CredentialError> {
         if !crate::chain::parse(credentials.certificate())?.is_ca() {
             return Err(CredentialError::crypto(
-                "act as authority",
-                "the certificate is not one of an authority",
+                "load certificate authority",
+                "not a CA certificate",
             ));
         }
         Ok(Self { credentials })
     }
 
-    /// Its key and certificates.
+    /// Returns the CA's key and certificates.
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
     }
 
-    /// A new authority below this one, with a key of its own.
+    /// Creates a sub-CA with a new key.
     pub fn create_sub(&self, grant: &Grant) -> Result<Self, CredentialError> {
         let key = generate_key()?;
         let certificate = self.sign(&authority_params(grant)?, &key)?;
@@ -97,22 +96,21 @@ impl CertificateAuthority {
         Ok(Self { credentials })
     }
 
-    /// A certificate for the key in a signing request (DER) of another SCM, which makes it an
-    /// authority below this one.
+    /// Issues a sub-CA certificate for the key in another SCM's signing request (DER).
     pub fn sign_sub(&self, request: &[u8], grant: &Grant) -> Result<IssuedChain, CredentialError> {
         let request = parse_request(request)?;
         let certificate = self.sign(&authority_params(grant)?, &request.public_key)?;
         Ok(self.issued(certificate))
     }
 
-    /// A certificate for the key and the host names in a signing request (DER).
+    /// Issues a leaf certificate for the key and the host names in a signing request (DER).
     pub fn sign_request(
         &self,
         request: &[u8],
         grant: &Grant,
     ) -> Result<IssuedChain, CredentialError> {
         let request = parse_request(request)?;
-        let mut params = member_params(grant)?;
+        let mut params = leaf_params(grant)?;
         params.subject_alt_names = request.params.subject_alt_names.clone();
         let certificate = self.sign(&params, &request.public_key)?;
         Ok(self.issued(certificate))
@@ -143,16 +141,15 @@ impl CertificateAuthority {
     }
 }
 
-/// An issued certificate, with those of the authorities above it.
+/// An issued certificate and its CA chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IssuedChain {
-    /// The certificate.
     pub certificate: CertificateDer<'static>,
     /// The issuer first, the root last.
     pub authorities: Vec<CertificateDer<'static>>,
 }
 
-/// A new key and the request to have it certified.
+/// A new key pair and its certificate signing request (CSR).
 pub struct KeyRequest {
     key: KeyPair,
     request: CertificateSigningRequestDer<'static>,
@@ -165,9 +162,9 @@ impl std::fmt::Debug for KeyRequest {
 }
 
 impl KeyRequest {
-    /// Makes a key; `hosts` are the names and addresses under which its owner is reached.
+    /// Generates a key and a request. `hosts` become the subject alternative names.
     pub fn generate(subject: &Subject, hosts: &[String]) -> Result<Self, CredentialError> {
-        let fail = |e: rcgen::Error| CredentialError::crypto("make signing request", e);
+        let fail = |e: rcgen::Error| CredentialError::crypto("create signing request", e);
         let key = generate_key()?;
         let mut params = CertificateParams::new(hosts.to_vec()).map_err(fail)?;
         params.distinguished_name = distinguished_name(subject);
@@ -178,17 +175,17 @@ impl KeyRequest {
         })
     }
 
-    /// The request, as DER, for an authority to sign.
+    /// Returns the request as DER.
     pub fn der(&self) -> &[u8] {
         &self.request
     }
 
-    /// The request as PEM, the form in which it is sent.
+    /// Returns the request as PEM, the format that SCM expects.
     pub fn pem(&self) -> String {
         block_pem("CERTIFICATE REQUEST", &self.request)
     }
 
-    /// The key with what the authority issued for it.
+    /// Combines the key with the certificate issued for it.
     pub fn into_credentials(self, issued: IssuedChain) -> Result<Credentials, CredentialError> {
         Credentials::new(self.key, issued.certificate, issued.authorities)
     }
@@ -200,7 +197,7 @@ fn generate_key() -> Result<KeyPair, CredentialError> {
 }
 
 fn parse_request(der: &[u8]) -> Result<CertificateSigningRequestParams, CredentialError> {
-    // Also proves that whoever asks has the private key.
+    // Also verifies the signature, which proves that the requester has the private key.
     CertificateSigningRequestParams::from_der(&der.into())
         .map_err(|e| CredentialError::crypto("read signing request", e))
 }
@@ -209,23 +206,27 @@ fn authority_params(grant: &Grant) -> Result<CertificateParams, CredentialError>
     let mut params = common_params(grant)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    if grant.standing == Standing::Unproven {
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Other(UNPROVEN_USE.to_vec())];
+    if grant.trust_level == TrustLevel::Unauthenticated {
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Other(
+            UNAUTHENTICATED_USAGE.to_vec(),
+        )];
     }
     Ok(params)
 }
 
-fn member_params(grant: &Grant) -> Result<CertificateParams, CredentialError> {
+fn leaf_params(grant: &Grant) -> Result<CertificateParams, CredentialError> {
     let mut params = common_params(grant)?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = match (grant.standing, grant.subject.role.is_server()) {
-        (Standing::Unproven, _) => vec![ExtendedKeyUsagePurpose::Other(UNPROVEN_USE.to_vec())],
-        (Standing::Proven, true) => vec![
+    params.extended_key_usages = match (grant.trust_level, grant.subject.role.is_server()) {
+        (TrustLevel::Unauthenticated, _) => vec![ExtendedKeyUsagePurpose::Other(
+            UNAUTHENTICATED_USAGE.to_vec(),
+        )],
+        (TrustLevel::Authenticated, true) => vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ],
-        (Standing::Proven, false) => vec![ExtendedKeyUsagePurpose::ClientAuth],
+        (TrustLevel::Authenticated, false) => vec![ExtendedKeyUsagePurpose::ClientAuth],
     };
     Ok(params)
 }
@@ -236,8 +237,8 @@ fn common_params(grant: &Grant) -> Result<CertificateParams, CredentialError> {
     params.serial_number = Some(SerialNumber::from(grant.serial));
     params.use_authority_key_identifier_extension = true;
     let now = Duration::from_millis(grant.now_ms);
-    params.not_before = moment(now.saturating_sub(CLOCK_SKEW))?;
-    params.not_after = moment(now.saturating_add(grant.lifetime))?;
+    params.not_before = to_datetime(now.saturating_sub(CLOCK_SKEW))?;
+    params.not_after = to_datetime(now.saturating_add(grant.lifetime))?;
     Ok(params)
 }
 
@@ -249,8 +250,8 @@ fn distinguished_name(subject: &Subject) -> DistinguishedName {
     name
 }
 
-fn moment(since_1970: Duration) -> Result<OffsetDateTime, CredentialError> {
-    let seconds = i64::try_from(since_1970.as_secs()).unwrap_or(i64::MAX);
+fn to_datetime(since_epoch: Duration) -> Result<OffsetDateTime, CredentialError> {
+    let seconds = i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX);
     OffsetDateTime::from_unix_timestamp(seconds)
         .map_err(|e| CredentialError::crypto("set validity", e))
 }
@@ -279,7 +280,7 @@ pub(crate) mod tests {
             serial,
             now_ms,
             lifetime: YEAR,
-            standing: Standing::Proven,
+            trust_level: TrustLevel::Authenticated,
         }
     }
 
@@ -313,12 +314,12 @@ pub(crate) mod tests {
         now_ms: u64,
     ) -> Result<(), CredentialError> {
         let roots = [cluster.root.credentials().certificate().clone()];
-        let above = credentials.authorities();
-        verify_chain(credentials.certificate(), above, &roots, now_ms)
+        let issuers = credentials.authorities();
+        verify_chain(credentials.certificate(), issuers, &roots, now_ms)
     }
 
     #[test]
-    fn certificates_lead_to_the_root_and_say_whose_they_are() {
+    fn issued_certificate_chains_to_the_root_and_has_the_granted_subject() {
         let cluster = Cluster::new(NOW);
         let om = cluster.issue(Role::Om, 3, NOW);
         verify(&om, &cluster, NOW).unwrap();
@@ -329,10 +330,10 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn strangers_and_expired_certificates_are_not_trusted() {
+    fn foreign_and_expired_certificates_are_not_trusted() {
         let (ours, theirs) = (Cluster::new(NOW), Cluster::new(NOW));
-        let stranger = theirs.issue(Role::Om, 3, NOW);
-        assert!(verify(&stranger, &ours, NOW).is_err());
+        let foreign = theirs.issue(Role::Om, 3, NOW);
+        assert!(verify(&foreign, &ours, NOW).is_err());
         let om = ours.issue(Role::Om, 3, NOW);
         let year_ms = u64::try_from(YEAR.as_millis()).unwrap();
         assert!(verify(&om, &ours, NOW + year_ms + 1000).is_err());
@@ -340,14 +341,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_request_cannot_ask_for_the_powers_of_an_authority() {
+    fn signing_request_cannot_obtain_ca_rights() {
         let cluster = Cluster::new(NOW);
         let key = generate_key().unwrap();
         let greedy = authority_params(&grant(Role::Scm, 9, NOW)).unwrap();
-        let mut asked = CertificateParams::default();
-        asked.is_ca = greedy.is_ca;
-        asked.key_usages = greedy.key_usages.clone();
-        let request = asked.serialize_request(&key).unwrap();
+        let mut requested = CertificateParams::default();
+        requested.is_ca = greedy.is_ca;
+        requested.key_usages = greedy.key_usages.clone();
+        let request = requested.serialize_request(&key).unwrap();
         let grant = grant(Role::Datanode, 9, NOW);
         let issued = cluster.sub.sign_request(request.der(), &grant).unwrap();
         let credentials = Credentials::new(key, issued.certificate, issued.authorities).unwrap();
@@ -359,7 +360,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_a_plain_server_signed_is_not_trusted() {
+    fn certificate_signed_by_a_leaf_is_not_trusted() {
         let cluster = Cluster::new(NOW);
         let rogue = CertificateAuthority {
             credentials: cluster.issue(Role::Datanode, 4, NOW),
@@ -374,7 +375,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn files_lie_as_documented_and_are_read_back() {
+    fn credentials_round_trip_through_the_documented_layout() {
         let dir = tempfile::tempdir().unwrap();
         let (root_dir, sub_dir) = (dir.path().join("ca"), dir.path().join("sub-ca"));
         let cluster = Cluster::new(NOW);
@@ -413,7 +414,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_crash_while_credentials_are_renewed_leaves_the_old_ones_or_the_new_ones() {
+    fn renewal_is_atomic_across_a_crash() {
         let dir = tempfile::tempdir().unwrap();
         let cluster = Cluster::new(NOW);
         let old = cluster.issue(Role::Om, 3, NOW);
@@ -424,13 +425,13 @@ pub(crate) mod tests {
         let loaded = || Credentials::load(dir.path()).unwrap().unwrap();
         assert_eq!(loaded().certificate(), new.certificate());
         assert!(!dir.path().join("certs/3.crt").exists(), "it is superseded");
-        // All is written but the key.
+        // Simulate a crash before the new private key is written.
         let certificate = to_pem(old.certificate());
         std::fs::write(dir.path().join("certs/3.crt"), certificate).unwrap();
         std::fs::write(dir.path().join("keys/private.pem"), key).unwrap();
         assert_eq!(loaded().certificate(), old.certificate());
         assert_eq!(loaded().lifetime().unwrap(), YEAR);
-        // No certificate for the key at all.
+        // No certificate matches the key.
         std::fs::remove_file(dir.path().join("certs/3.crt")).unwrap();
         let text = Credentials::load(dir.path()).unwrap_err().to_string();
         assert!(text.contains("private.pem"), "{text}");
@@ -441,12 +442,12 @@ pub(crate) mod tests {
         let cluster = Cluster::new(NOW);
         let om = cluster.issue(Role::Om, 3, NOW);
         let key = generate_key().unwrap();
-        let above = om.authorities().to_vec();
-        assert!(Credentials::new(key, om.certificate().clone(), above).is_err());
+        let issuers = om.authorities().to_vec();
+        assert!(Credentials::new(key, om.certificate().clone(), issuers).is_err());
     }
 
     #[test]
-    fn pem_holds_the_certificate() {
+    fn certificate_round_trips_through_pem() {
         let cluster = Cluster::new(NOW);
         let certificate = cluster.root.credentials().certificate();
         assert_eq!(from_pem(&to_pem(certificate)).unwrap(), *certificate);

@@ -1,4 +1,4 @@
-//! Which certificates lead to which root.
+//! Verification and ordering of certificate chains.
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -6,7 +6,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::credentials::CredentialError;
 use crate::identity::name_text;
 
-/// Longest chain from a certificate to its root.
+/// Maximum number of steps from a certificate to its root.
 const MAX_CHAIN: usize = 4;
 
 /// Checks that `certificate` was issued, through `authorities` (in any order), by one of `roots`,
@@ -27,21 +27,21 @@ pub fn verify_chain(
         let seconds = i64::try_from(now_ms / 1000).unwrap_or(i64::MAX);
         let validity = parsed.validity();
         if seconds < validity.not_before.timestamp() || seconds > validity.not_after.timestamp() {
-            return Err(untrusted("it is not valid at this time"));
+            return Err(untrusted("it has expired or is not yet valid"));
         }
         if depth > 0 && !parsed.is_ca() {
-            return Err(untrusted("it issued another but is no authority"));
+            return Err(untrusted("it signed a certificate but is not a CA"));
         }
         if roots.contains(&current) {
             return Ok(());
         }
-        let above = authorities.iter().chain(roots);
-        let issuer = above.into_iter().find(|issuer| issued(issuer, &parsed));
+        let issuers = authorities.iter().chain(roots);
+        let issuer = issuers.into_iter().find(|issuer| issued(issuer, &parsed));
         let issuer = issuer
             .ok_or_else(|| untrusted("its issuer is unknown"))?
             .clone();
         if issuer == current {
-            return Err(untrusted("it is no root of ours"));
+            return Err(untrusted("it is not a trusted root"));
         }
         current = issuer;
     }
@@ -62,7 +62,7 @@ fn issued(issuer: &CertificateDer<'_>, certificate: &X509Certificate<'_>) -> boo
             .is_ok()
 }
 
-/// The authorities from the issuer of `certificate` up to the root.
+/// Returns the CA certificates in order, from the issuer of `certificate` to the root.
 pub(crate) fn order_chain(
     certificate: &CertificateDer<'static>,
     authorities: Vec<CertificateDer<'static>>,
@@ -78,7 +78,7 @@ pub(crate) fn order_chain(
         let issuer = issuer.ok_or_else(|| CredentialError::Untrusted {
             subject: name_text(parsed.subject()),
             reason: format!(
-                "no certificate of its issuer {}",
+                "the certificate of its issuer {} is missing",
                 name_text(parsed.issuer())
             ),
         })?;
@@ -96,7 +96,7 @@ pub(crate) fn parse<'a>(
     Ok(parsed)
 }
 
-/// The serial number of a certificate, as text.
+/// Returns the serial number of a certificate in decimal.
 pub fn serial(certificate: &CertificateDer<'_>) -> Result<String, CredentialError> {
     Ok(parse(certificate)?.tbs_certificate.serial.to_string())
 }

@@ -1,16 +1,17 @@
-//! A process's private key and certificates, and how they lie on disk.
+//! A process's private key and certificates, and their on-disk layout.
 //!
 //! ```text
-//! <dir>/keys/private.pem      0600
+//! <dir>/keys/private.pem      mode 0600
 //! <dir>/keys/public.pem
-//! <dir>/certs/<serial>.crt    its own certificate; certificate.crt for the root authority
-//! <dir>/certs/CA-<serial>.crt those of the authorities above it; the root's serial is 1
+//! <dir>/certs/<serial>.crt    the owner's certificate; certificate.crt for the root CA
+//! <dir>/certs/CA-<serial>.crt the CA chain; the root's serial is 1
 //! ```
 //!
-//! The private key is written last, in one step: of several own certificates the one that was issued
-//! for it counts, so that a crash while they are renewed leaves the old ones or the new ones. What is
-//! handed to a person or to another machine is one file instead, a *bundle*: key, certificate and the
-//! authorities above, as PEM.
+//! The private key is written last and atomically, and loading picks the certificate that matches it. A crash during
+//! renewal therefore leaves either the old or the new credentials.
+//!
+//! Credentials for a user or another machine are a *bundle*: one PEM file with the key, the certificate and the CA
+//! chain.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -23,71 +24,60 @@ use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::ca::{CLOCK_SKEW, Standing, UNPROVEN_USE};
+use crate::ca::{CLOCK_SKEW, TrustLevel, UNAUTHENTICATED_USAGE};
 use crate::chain::{order_chain, parse, serial};
 use crate::identity::Subject;
 
-/// File name of the root authority's own certificate.
+/// File name of the root CA's own certificate.
 const ROOT_FILE: &str = "certificate.crt";
-/// Start of the file names of authorities' certificates.
+/// File name prefix of the certificates in the CA chain.
 const AUTHORITY_PREFIX: &str = "CA-";
 
-/// What can go wrong with keys and certificates.
+/// An error in handling keys or certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
     /// A file cannot be read or written.
     #[error("{}: {source}", path.display())]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// A file holds no key or certificate.
+    Io { path: PathBuf, source: io::Error },
+    /// A file holds no valid key or certificate.
     #[error("{}: {reason}", path.display())]
-    Malformed {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// A certificate, signing request or key that cannot be made or read.
-    #[error("cannot {doing}: {reason}")]
+    Malformed { path: PathBuf, reason: String },
+    /// A certificate, signing request or key cannot be created or parsed.
+    #[error("cannot {operation}: {reason}")]
     Crypto {
-        /// What was tried.
-        doing: &'static str,
-        /// Why not.
+        /// The failed operation.
+        operation: &'static str,
         reason: String,
     },
-    /// A certificate that does not lead to a trusted root.
+    /// A certificate does not chain to a trusted root.
     #[error("certificate of {subject} is not trusted: {reason}")]
     Untrusted {
-        /// Its subject.
+        /// The certificate's subject.
         subject: String,
-        /// Where the chain breaks.
+        /// The check that failed.
         reason: String,
     },
 }
 
 impl CredentialError {
-    pub(crate) fn crypto(doing: &'static str, reason: impl ToString) -> Self {
+    pub(crate) fn crypto(operation: &'static str, reason: impl ToString) -> Self {
         Self::Crypto {
-            doing,
+            operation,
             reason: reason.to_string(),
         }
     }
 }
 
-/// Whose credentials they are: decides the name of the own certificate's file.
+/// The kind of owner, which determines the certificate's file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
-    /// The root authority.
+    /// The root CA.
     Root,
-    /// Anyone else.
+    /// A sub-CA, server or client.
     Other,
 }
 
-/// A private key, its certificate, and the certificates of the authorities above, up to the root.
+/// A private key, its certificate, and the CA chain up to the root.
 pub struct Credentials {
     pub(crate) key: KeyPair,
     pub(crate) certificate: CertificateDer<'static>,
@@ -102,7 +92,8 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// A key with the certificate issued for it and the authorities above that, in any order.
+    /// Combines a key, its certificate and the CA certificates in any order. Fails if the key does not match or the
+    /// chain is incomplete.
     pub fn new(
         key: KeyPair,
         certificate: CertificateDer<'static>,
@@ -122,34 +113,34 @@ impl Credentials {
         })
     }
 
-    /// The certificate.
+    /// Returns the owner's certificate.
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// The authorities above it, the issuer first, the root last; empty for the root itself.
+    /// Returns the CA chain, from the issuer to the root. Empty for the root CA.
     pub fn authorities(&self) -> &[CertificateDer<'static>] {
         &self.authorities
     }
 
-    /// The root: the last authority, or the certificate itself.
+    /// Returns the root certificate.
     pub fn root(&self) -> &CertificateDer<'static> {
         self.authorities.last().unwrap_or(&self.certificate)
     }
 
-    /// The private key for TLS.
+    /// Returns the private key in the format of rustls.
     pub(crate) fn private_key(&self) -> Result<PrivateKeyDer<'static>, CredentialError> {
         PrivateKeyDer::try_from(self.key.serialize_der())
             .map_err(|reason| CredentialError::crypto("use private key", reason))
     }
 
-    /// When the certificate ends; milliseconds since 1970.
+    /// Returns the certificate's expiry time in ms since the epoch.
     pub fn expires_ms(&self) -> Result<u64, CredentialError> {
         let seconds = parse(&self.certificate)?.validity().not_after.timestamp();
         Ok(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000))
     }
 
-    /// How long the certificate was issued for.
+    /// Returns the certificate's validity period, without the allowance for clock skew.
     pub fn lifetime(&self) -> Result<Duration, CredentialError> {
         let certificate = parse(&self.certificate)?;
         let validity = certificate.validity();
@@ -158,13 +149,13 @@ impl Credentials {
         Ok(Duration::from_secs(seconds).saturating_sub(CLOCK_SKEW))
     }
 
-    /// What the certificate is worth.
-    pub fn standing(&self) -> Result<Standing, CredentialError> {
+    /// Returns whether the certificate was issued to an authenticated requester.
+    pub fn trust_level(&self) -> Result<TrustLevel, CredentialError> {
         let certificate = parse(&self.certificate)?;
         let uses = certificate.extended_key_usage();
         let uses = uses.map_err(|e| CredentialError::crypto("read certificate", e))?;
         let marked = uses.is_some_and(|uses| {
-            let text: Vec<_> = UNPROVEN_USE.iter().map(u64::to_string).collect();
+            let text: Vec<_> = UNAUTHENTICATED_USAGE.iter().map(u64::to_string).collect();
             let marker = text.join(".");
             uses.value
                 .other
@@ -172,20 +163,20 @@ impl Credentials {
                 .any(|oid| oid.to_id_string() == marker)
         });
         Ok(if marked {
-            Standing::Unproven
+            TrustLevel::Unauthenticated
         } else {
-            Standing::Proven
+            TrustLevel::Authenticated
         })
     }
 
-    /// Key, certificate and authorities as one PEM text.
+    /// Encodes the key, the certificate and the CA chain as a PEM bundle.
     pub fn to_bundle(&self) -> String {
         let chain = std::iter::once(&self.certificate).chain(&self.authorities);
         let certificates: String = chain.map(to_pem).collect();
         self.key.serialize_pem() + &certificates
     }
 
-    /// What [`Self::to_bundle`] gave, read from a file. Blocks.
+    /// Reads a file in the format of [`Self::to_bundle`]. Blocking.
     pub fn load_bundle(path: &Path) -> Result<Self, CredentialError> {
         let malformed = |reason: String| CredentialError::Malformed {
             path: path.to_owned(),
@@ -201,13 +192,13 @@ impl Credentials {
             certificates.push(found.map_err(|e| malformed(format!("certificate: {e}")))?);
         }
         if certificates.is_empty() {
-            return Err(malformed("it holds no certificate".to_owned()));
+            return Err(malformed("the bundle contains no certificate".to_owned()));
         }
         let own = certificates.remove(0);
         Self::new(key, own, certificates).map_err(|error| malformed(error.to_string()))
     }
 
-    /// Writes a bundle that its owner alone may read, whole and durable. Blocks.
+    /// Writes a bundle with mode 0600, atomically and durably. Blocking.
     pub fn save_bundle(&self, path: &Path) -> Result<(), CredentialError> {
         let dir = match path.parent() {
             Some(dir) if !dir.as_os_str().is_empty() => dir,
@@ -216,16 +207,16 @@ impl Credentials {
         let name = path.file_name().and_then(|name| name.to_str());
         let name = name.ok_or_else(|| CredentialError::Malformed {
             path: path.to_owned(),
-            reason: "this is not the name of a file".to_owned(),
+            reason: "not a valid file name".to_owned(),
         })?;
         write_file(dir, name, self.to_bundle().as_bytes(), 0o600)
     }
 
-    /// Writes all under `dir`, durably, and removes own certificates of earlier keys. Blocks.
+    /// Durably writes the credentials under `dir`, and removes the certificates of earlier keys. Blocking.
     pub fn save(&self, dir: &Path, owner: Owner) -> Result<(), CredentialError> {
         let (keys, certs) = (dir.join("keys"), dir.join("certs"));
-        make_dir(&keys)?;
-        make_dir(&certs)?;
+        create_private_dir(&keys)?;
+        create_private_dir(&certs)?;
         for authority in &self.authorities {
             let name = format!("{AUTHORITY_PREFIX}{}.crt", serial(authority)?);
             write_file(&certs, &name, to_pem(authority).as_bytes(), 0o644)?;
@@ -237,7 +228,7 @@ impl Credentials {
         write_file(&certs, &own, to_pem(&self.certificate).as_bytes(), 0o644)?;
         let public = self.key.public_key_pem();
         write_file(&keys, "public.pem", public.as_bytes(), 0o644)?;
-        // The private key last: it decides which certificate counts.
+        // Writing the private key is the commit point: it determines which certificate is loaded.
         let private = self.key.serialize_pem();
         write_file(&keys, "private.pem", private.as_bytes(), 0o600)?;
         self.remove_superseded(&certs)
@@ -253,8 +244,8 @@ impl Credentials {
         Ok(())
     }
 
-    /// Reads what [`Self::save`] wrote; none if there is nothing. Of several own certificates that
-    /// fit the key the one that is valid longest counts. Blocks.
+    /// Reads credentials written by [`Self::save`]. Returns `None` if there is no private key. If several certificates
+    /// match the key, uses the last to expire. Blocking.
     pub fn load(dir: &Path) -> Result<Option<Self>, CredentialError> {
         let private = dir.join("keys/private.pem");
         let text = match fs::read_to_string(&private) {
@@ -283,8 +274,7 @@ impl Credentials {
         let Some((_, certificate)) = newest else {
             return Err(CredentialError::Malformed {
                 path: private,
-                reason: "no certificate beside it was issued for this key: remove both, and a new \
-                         certificate is asked for"
+                reason: "no certificate matches this key: remove the key and its certificates to request new ones"
                     .to_owned(),
             });
         };
@@ -293,14 +283,14 @@ impl Credentials {
     }
 }
 
-/// Whether the certificate is one for this key.
+/// Whether the certificate matches the key.
 fn issued_for(certificate: &CertificateDer<'_>, key: &KeyPair) -> Result<bool, CredentialError> {
     Ok(parse(certificate)?.public_key().raw == key.subject_public_key_info())
 }
 
 type Certificates = Vec<(PathBuf, CertificateDer<'static>)>;
 
-/// Own certificates, then those of authorities, with their files.
+/// Returns the owner's certificates and the CA certificates, each with its path.
 fn read_certificates(dir: &Path) -> Result<(Certificates, Certificates), CredentialError> {
     let io = |source| CredentialError::Io {
         path: dir.to_owned(),
@@ -330,12 +320,12 @@ fn read_certificates(dir: &Path) -> Result<(Certificates, Certificates), Credent
     Ok((own, authorities))
 }
 
-/// A certificate as PEM.
+/// Encodes a certificate as PEM.
 pub fn to_pem(certificate: &CertificateDer<'_>) -> String {
     block_pem("CERTIFICATE", certificate)
 }
 
-/// Bytes as PEM.
+/// Encodes bytes as a PEM block.
 pub(crate) fn block_pem(label: &str, content: &[u8]) -> String {
     use base64::Engine;
     let body = base64::engine::general_purpose::STANDARD.encode(content);
@@ -348,21 +338,21 @@ pub(crate) fn block_pem(label: &str, content: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n")
 }
 
-/// A certificate from PEM.
+/// Parses a PEM certificate.
 pub fn from_pem(text: &str) -> Result<CertificateDer<'static>, CredentialError> {
     CertificateDer::from_pem_slice(text.as_bytes())
         .map_err(|error| CredentialError::crypto("read certificate", format!("{error:?}")))
 }
 
-fn make_dir(dir: &Path) -> Result<(), CredentialError> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(|source| CredentialError::Io {
+fn create_private_dir(dir: &Path) -> Result<(), CredentialError> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.map_err(|source| CredentialError::Io {
         path: dir.to_owned(),
         source,
     })
 }
 
-/// Writes a file with these permissions: whole and durable, or not at all.
+/// Writes a file atomically and durably.
 fn write_file(dir: &Path, name: &str, content: &[u8], mode: u32) -> Result<(), CredentialError> {
     let (path, tmp) = (dir.join(name), dir.join(format!("{name}.tmp")));
     let written = (|| {

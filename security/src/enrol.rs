@@ -1,9 +1,9 @@
-//! How a server comes by its certificate, and keeps it.
+//! Certificate enrolment and renewal for servers.
 //!
-//! The first one is asked for with a bundle that an operator made (`ozone admin cert join`); every
-//! further one with the one before. The private key never leaves the machine. While security is off
-//! certificates are asked for all the same, so that directories look as they should, but they prove
-//! nothing ([`crate::ca::Standing`]) and are replaced once security is on.
+//! A server authenticates its first request with a join bundle (`ozone admin cert join`), and each renewal with its
+//! current certificate. The private key never leaves the machine. Servers also request certificates while security is
+//! off, so that the directory layout is the same. These certificates are marked as unauthenticated
+//! ([`crate::ca::TrustLevel`]) and are replaced once security is on.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,93 +14,93 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_rpc::channel::ClientIdentity;
 use tokio_util::sync::CancellationToken;
 
-use crate::ca::Standing;
+use crate::ca::TrustLevel;
 use crate::chain::serial;
 use crate::credentials::{CredentialError, Credentials, Owner};
 use crate::identity::Subject;
-use crate::live::Live;
+use crate::live::LiveCredentials;
 use crate::settings::{JOIN_FILE, SecuritySettings};
-use crate::signer::{SignError, Signer, Wanted};
+use crate::signer::{CertificateSpec, SignError, Signer};
 use crate::tls::{Transport, client_config};
 
-/// Longest time between two looks at a certificate's end.
-const LONGEST_LOOK: Duration = Duration::from_secs(24 * 3600);
-/// Of a certificate's life, the last third is for renewing it, if the grace is longer than that.
-const RENEWAL_SHARE: u32 = 3;
+/// Maximum interval between expiry checks.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// The renewal grace period is at most the certificate's lifetime divided by this.
+const RENEWAL_DIVISOR: u32 = 3;
 
-/// Why a server has no certificate.
+/// A server could not obtain a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum EnrolError {
-    /// Security is on and there is nothing to prove with that this server belongs to the cluster.
+    /// Security is on, but the server has neither a valid certificate nor a join bundle.
     #[error(
-        "security is on (ozone.security.enabled), {} holds no certificate that is good for it, and \
-         {JOIN_FILE} is not set: set it to a file that `ozone admin cert join` made on an SCM's \
+        "security is on (ozone.security.enabled), {} holds no valid certificate for this server, and \
+         {JOIN_FILE} is not set: set it to a file created by `ozone admin cert join` on an SCM \
          host", dir.display()
     )]
-    NoProof {
-        /// Where the certificate should be.
+    NoCredentials {
+        /// The credentials directory.
         dir: PathBuf,
     },
-    /// SCM issued none.
+    /// The request to SCM failed.
     #[error(transparent)]
     Sign(#[from] SignError),
-    /// Files are no good.
+    /// The credentials cannot be read, written or used.
     #[error(transparent)]
     Credentials(#[from] CredentialError),
-    /// SCM answered with the certificate of another root than the one that this server trusts.
-    #[error("SCM issued a certificate that does not lead to the root that {proof} leads to")]
+    /// The issued certificate chains to a root that this server does not trust.
+    #[error("SCM issued a certificate with a different root CA than {proof}")]
     OtherRoot {
-        /// What was shown to SCM.
+        /// The credentials that authenticated the request.
         proof: String,
     },
-    /// The serial number could not be written down.
-    #[error("recording the certificate's serial number: {0}")]
-    Record(String),
-    /// The process is ending.
+    /// The serial number could not be persisted.
+    #[error("cannot record the certificate's serial number: {0}")]
+    RecordSerial(String),
+    /// The process is shutting down.
     #[error("the process is shutting down")]
     ShuttingDown,
 }
 
 impl EnrolError {
-    /// Whether the same may work later, without anybody doing anything here.
+    /// Whether a retry may succeed without operator action.
     pub fn is_transient(&self) -> bool {
-        matches!(self, Self::Sign(SignError::NoAnswer(_)))
+        matches!(self, Self::Sign(SignError::Unavailable(_)))
     }
 }
 
-/// Writes a certificate's serial number down, where the server keeps its identity. Blocks.
-pub type Record = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
+/// Callback that persists a certificate's serial number with the server's identity. May block.
+pub type RecordSerial = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
-/// One server's way to its certificates.
+/// Obtains certificates for one server.
 pub struct Enrolment {
-    /// What the configuration says.
+    /// The security configuration.
     pub settings: SecuritySettings,
-    /// Who the server is.
-    pub wanted: Wanted,
+    /// The server's role, id and host names.
+    pub wanted: CertificateSpec,
     /// Holds `keys` and `certs`.
     pub dir: PathBuf,
-    /// The way to SCM.
+    /// The client of SCM's CA.
     pub signer: Signer,
     /// Called with each new certificate's serial number.
-    pub record: Record,
+    pub record: RecordSerial,
 }
 
 impl Enrolment {
-    /// What the server's connections show and ask for, and what keeps its certificate: the worker is
-    /// to be started. With security on this returns once there is a certificate.
-    pub async fn start(self) -> Result<(Transport, Keeper), EnrolError> {
+    /// Returns the server's transport and a renewal worker, which the caller must spawn. With security on, obtains a
+    /// certificate first.
+    pub async fn start(self) -> Result<(Transport, RenewalWorker), EnrolError> {
         let enrolment = Arc::new(self);
         if !enrolment.settings.tls {
             let live = None;
-            return Ok((Transport::plaintext(), Keeper { enrolment, live }));
+            return Ok((Transport::plaintext(), RenewalWorker { enrolment, live }));
         }
-        let live = Live::new(enrolment.obtain().await?)?;
+        let live = LiveCredentials::new(enrolment.obtain().await?)?;
         let transport = Transport::tls(&live)?;
         let live = Some(live);
-        Ok((transport, Keeper { enrolment, live }))
+        Ok((transport, RenewalWorker { enrolment, live }))
     }
 
-    /// The certificate on disk, or a new one.
+    /// Returns the stored credentials if they are usable, or else requests new ones.
     pub async fn obtain(self: &Arc<Self>) -> Result<Credentials, EnrolError> {
         match self.on_disk().await? {
             Some(found) => Ok(found),
@@ -108,19 +108,19 @@ impl Enrolment {
         }
     }
 
-    /// What can be shown to SCM now: the certificate on disk, or else the join bundle.
+    /// Returns the identity for calls to SCM: the stored certificate, or else the join bundle.
     pub async fn identity(self: &Arc<Self>) -> Result<ClientIdentity, EnrolError> {
         if !self.settings.tls {
             return Ok(ClientIdentity::Plaintext);
         }
         let live = match self.on_disk().await? {
-            Some(found) => Live::new(found)?,
+            Some(found) => LiveCredentials::new(found)?,
             None => self.join().await?,
         };
         Ok(ClientIdentity::Tls(client_config(&live)?))
     }
 
-    /// What is on disk, if it can be used.
+    /// Loads the stored credentials, if they are usable.
     async fn on_disk(self: &Arc<Self>) -> Result<Option<Credentials>, EnrolError> {
         let enrolment = self.clone();
         let found = blocking(move || Ok(Credentials::load(&enrolment.dir)?)).await?;
@@ -134,16 +134,15 @@ impl Enrolment {
         let owner = Subject::of_certificate(found.certificate());
         let own =
             owner.is_some_and(|owner| owner.role == self.wanted.role && owner.id == self.wanted.id);
-        let worth = !self.settings.tls || found.standing()? == Standing::Proven;
+        let trusted = !self.settings.tls || found.trust_level()? == TrustLevel::Authenticated;
         let now_ms = self.signer.clock.wall_ms();
-        Ok(own && worth && found.expires_ms()? > now_ms)
+        Ok(own && trusted && found.expires_ms()? > now_ms)
     }
 
-    /// Gets a new key and certificate, on the strength of `current` or of the join bundle, and writes
-    /// them to disk.
+    /// Obtains and stores a new key and certificate. Authenticates with `current` or the join bundle.
     async fn renew(
         self: &Arc<Self>,
-        current: Option<&Arc<Live>>,
+        current: Option<&Arc<LiveCredentials>>,
     ) -> Result<Credentials, EnrolError> {
         let proof = match (self.settings.tls, current) {
             (false, _) => None,
@@ -165,34 +164,34 @@ impl Enrolment {
         blocking(move || {
             issued.save(&enrolment.dir, Owner::Other)?;
             let serial = serial(issued.certificate())?;
-            (enrolment.record)(&serial).map_err(EnrolError::Record)?;
-            tracing::info!(serial, dir = %enrolment.dir.display(), "new certificate");
+            (enrolment.record)(&serial).map_err(EnrolError::RecordSerial)?;
+            tracing::info!(serial, dir = %enrolment.dir.display(), "stored a new certificate");
             Ok(issued)
         })
         .await
     }
 
-    /// The bundle of the operator.
-    async fn join(&self) -> Result<Arc<Live>, EnrolError> {
+    /// Loads the join bundle.
+    async fn join(&self) -> Result<Arc<LiveCredentials>, EnrolError> {
         let path = self.settings.join.clone();
-        let path = path.ok_or_else(|| EnrolError::NoProof {
+        let path = path.ok_or_else(|| EnrolError::NoCredentials {
             dir: self.dir.clone(),
         })?;
-        blocking(move || Ok(Live::new(Credentials::load_bundle(&path)?)?)).await
+        blocking(move || Ok(LiveCredentials::new(Credentials::load_bundle(&path)?)?)).await
     }
 }
 
-/// How long until `current` is to be renewed, and at most until that should be looked at again.
+/// Returns the time until `current` is due for renewal, capped at one day.
 pub fn renewal_due(
     current: &Credentials,
     grace: Duration,
     now_ms: u64,
 ) -> Result<Duration, CredentialError> {
-    let grace = grace.min(current.lifetime()? / RENEWAL_SHARE);
+    let grace = grace.min(current.lifetime()? / RENEWAL_DIVISOR);
     let end = Duration::from_millis(current.expires_ms()?);
     let now = Duration::from_millis(now_ms);
     let due = end.saturating_sub(grace).saturating_sub(now);
-    Ok(due.min(LONGEST_LOOK))
+    Ok(due.min(MAX_CHECK_INTERVAL))
 }
 
 async fn blocking<T: Send + 'static>(
@@ -202,13 +201,13 @@ async fn blocking<T: Send + 'static>(
     done.unwrap_or(Err(EnrolError::ShuttingDown))
 }
 
-/// Renews a server's certificate in time, and gets it where there is none yet.
-pub struct Keeper {
+/// The worker that renews a server's certificate before it expires, or obtains a missing one.
+pub struct RenewalWorker {
     enrolment: Arc<Enrolment>,
-    live: Option<Arc<Live>>,
+    live: Option<Arc<LiveCredentials>>,
 }
 
-impl Keeper {
+impl RenewalWorker {
     async fn current(&self) -> Result<Option<Arc<Credentials>>, EnrolError> {
         match &self.live {
             Some(live) => Ok(Some(live.credentials())),
@@ -218,7 +217,7 @@ impl Keeper {
 }
 
 #[async_trait]
-impl Worker for Keeper {
+impl Worker for RenewalWorker {
     fn name(&self) -> String {
         "certificate".to_owned()
     }
@@ -234,7 +233,7 @@ impl Worker for Keeper {
             }
         }
         let renewed = tokio::select! {
-            // SCM may take long to answer, or be gone.
+            // Shutdown must not wait for a slow or unreachable SCM.
             () = gate.cancelled() => return Ok(Next::Done),
             renewed = self.enrolment.renew(self.live.as_ref()) => renewed?,
         };

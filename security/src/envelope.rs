@@ -1,5 +1,4 @@
-//! The envelope that all of Hadoop's tokens have: content, signature, kind and service, as a
-//! message and as the text that requests carry.
+//! Hadoop's generic token format (identifier, signature, kind and service), in its protobuf and text encodings.
 
 use std::fmt;
 
@@ -10,28 +9,28 @@ use prost::Message;
 
 use crate::token::{TokenError, malformed};
 
-/// Something signed, in the envelope that all of Hadoop's tokens have.
+/// A signed token in Hadoop's format.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
-    /// What it says, encoded.
+    /// The encoded claims.
     pub identifier: Vec<u8>,
-    /// The signature of that.
+    /// The signature of `identifier`.
     pub password: Vec<u8>,
-    /// What sort of token it is.
+    /// The token type.
     pub kind: String,
-    /// What it is good for.
+    /// The resource that the token is for.
     pub service: String,
 }
 
 impl fmt::Debug for Token {
-    /// Without the signature, which is what makes it valuable.
+    /// Omits the signature, which is secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Token({} for {})", self.kind, self.service)
     }
 }
 
 impl Token {
-    /// As a message.
+    /// Converts to the protobuf message.
     pub fn to_proto(&self) -> TokenProto {
         TokenProto {
             identifier: self.identifier.clone().into(),
@@ -41,7 +40,7 @@ impl Token {
         }
     }
 
-    /// From a message.
+    /// Converts from the protobuf message.
     pub fn from_proto(proto: &TokenProto) -> Self {
         Self {
             identifier: proto.identifier.to_vec(),
@@ -51,18 +50,18 @@ impl Token {
         }
     }
 
-    /// As bytes: the encoded message.
+    /// Encodes the token as protobuf bytes.
     pub fn encode(&self) -> Vec<u8> {
         self.to_proto().encode_to_vec()
     }
 
-    /// From bytes.
+    /// Parses the output of [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, TokenError> {
         let proto = TokenProto::decode(bytes).map_err(malformed)?;
         Ok(Self::from_proto(&proto))
     }
 
-    /// As the text that requests to datanodes carry.
+    /// Encodes the token as URL-safe Base64, the format used in datanode requests.
     pub fn encode_text(&self) -> String {
         let mut out = Vec::new();
         let fields = [
@@ -78,11 +77,11 @@ impl Token {
         URL_SAFE_NO_PAD.encode(out)
     }
 
-    /// From the text that requests to datanodes carry.
+    /// Parses the output of [`Self::encode_text`].
     pub fn decode_text(text: &str) -> Result<Self, TokenError> {
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(malformed)?;
         let mut rest = bytes.as_slice();
-        let mut field = || take_field(&mut rest).ok_or_else(|| malformed("it is cut short"));
+        let mut field = || take_field(&mut rest).ok_or_else(|| malformed("truncated"));
         let (identifier, password) = (field()?, field()?);
         let (kind, service) = (field()?, field()?);
         let token = Self {
@@ -93,13 +92,13 @@ impl Token {
         };
         match rest {
             [] => Ok(token),
-            _ => Err(malformed("bytes after its end")),
+            _ => Err(malformed("trailing bytes")),
         }
     }
 }
 
-/// Hadoop's variable-length integers: up to 127 one byte; else the number of bytes (as -113 and
-/// down), then these, big end first.
+/// Writes a Hadoop variable-length integer. Values up to 127 take one byte. Larger values take the byte `-112 -
+/// length`, followed by `length` big-endian bytes.
 fn put_vint(out: &mut Vec<u8>, value: u64) {
     if value <= 127 {
         out.push(value as u8);
@@ -146,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_takes_fields_of_any_length() {
+    fn text_encoding_round_trips_fields_of_any_length() {
         let rng = SeededRng::new(3);
         for length in [0, 1, 127, 128, 255, 256, 70_000] {
             let mut identifier = vec![0; length];

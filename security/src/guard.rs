@@ -1,17 +1,18 @@
-//! Whom a listener serves.
+//! Role-based authorization of gRPC callers.
 //!
-//! Each listener, or each service where several share one, names the roles that may call. Without
-//! TLS only this machine can reach a listener, and everyone there is served.
+//! Each listener or service lists the roles that may call it. A plaintext listener is reachable only from the local
+//! machine and accepts all callers.
 
 use std::sync::Arc;
 
+use ozone_common::metric;
 use ozone_rpc::server::PeerInfo;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
 use crate::identity::{Role, Subject};
 
-/// Lets calls through that come from these roles of this cluster. A tonic interceptor.
+/// A tonic interceptor that accepts only callers of one cluster with certain roles.
 #[derive(Debug, Clone)]
 pub struct Guard {
     cluster_id: Arc<str>,
@@ -19,7 +20,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Serves `roles` of the cluster `cluster_id`.
+    /// Creates a guard that accepts `roles` of the cluster `cluster_id`.
     pub fn new(cluster_id: &str, roles: &'static [Role]) -> Self {
         Self {
             cluster_id: cluster_id.into(),
@@ -27,9 +28,9 @@ impl Guard {
         }
     }
 
-    /// Refuses a caller that has proved to be something else than it should. Gives who it is; none
-    /// on a plaintext listener.
-    // A tonic interceptor has this error.
+    /// Returns the caller's subject, or `None` on a plaintext listener. Fails with `PERMISSION_DENIED` if the role or
+    /// the cluster is wrong.
+    // tonic dictates the error type of an interceptor.
     #[allow(clippy::result_large_err)]
     pub fn admit<T>(&self, request: &Request<T>) -> Result<Option<Subject>, Status> {
         let peer = request.extensions().get::<PeerInfo>();
@@ -38,20 +39,20 @@ impl Guard {
         };
         let denied = |reason: String| {
             tracing::warn!(reason, "refused a caller");
-            metrics::counter!("rpc_callers_refused_total").increment(1);
+            metrics::counter!(metric::RPC_REJECTED_CALLERS).increment(1);
             Err(Status::permission_denied(reason))
         };
         let own = certificates.first();
         let Some(subject) = own.and_then(|own| Subject::of_certificate(own)) else {
-            return denied("the certificate names nobody of this system".to_owned());
+            return denied("the certificate has no valid Ozone subject".to_owned());
         };
         if *subject.cluster_id != *self.cluster_id {
             let (theirs, ours) = (&subject.cluster_id, &self.cluster_id);
-            return denied(format!("{subject} is of cluster {theirs}, this is {ours}"));
+            return denied(format!("{subject} belongs to cluster {theirs}, not {ours}"));
         }
         match self.roles.contains(&subject.role) {
             true => Ok(Some(subject)),
-            false => denied(format!("{subject} may not ask this")),
+            false => denied(format!("{subject} is not authorized for this call")),
         }
     }
 }
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn plaintext_callers_have_no_name() {
+    fn plaintext_callers_are_anonymous() {
         let guard = Guard::new("CID-ours", &[]);
         assert_eq!(guard.admit(&Request::new(())).unwrap(), None);
     }

@@ -1,32 +1,32 @@
-//! What a certificate says of its owner.
+//! The identity in a certificate's subject.
 //!
-//! A subject is `CN=<role>@<host>, OU=<id of the server>, O=<cluster id>`: a listener can tell a
-//! datanode from an OM, and a server of this cluster from one of another.
+//! A subject has the form `CN=<role>@<host>, OU=<server id>, O=<cluster id>`, so a listener can check the caller's role
+//! and cluster.
 
 use std::fmt;
 use std::str::FromStr;
 
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 
-/// What sort of process a certificate was issued to.
+/// The kind of process that a certificate was issued to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// A Storage Container Manager.
     Scm,
-    /// A Storage Container Manager in its capacity as an authority.
+    /// The sub-CA of a Storage Container Manager.
     ScmSub,
     /// An Ozone Manager.
     Om,
     /// A datanode.
     Datanode,
-    /// A gateway, mount or command-line client; the id of its subject is a user.
+    /// A gateway, mount or command-line client. The subject's id is a user name.
     Client,
-    /// Somebody who may have a server certified; the id of its subject says which kinds.
+    /// A join bundle, which may request server certificates. The subject's id lists the allowed node types.
     Join,
 }
 
 impl Role {
-    /// What a request for a certificate calls it.
+    /// Returns the node type used in signing requests.
     pub fn node_type(self) -> &'static str {
         match self {
             Self::Om => "OM",
@@ -37,7 +37,7 @@ impl Role {
         }
     }
 
-    /// What a node type of a request is certified as: an SCM as an authority.
+    /// Returns the role issued for a node type. `SCM` maps to [`Self::ScmSub`].
     pub fn of_node_type(node_type: &str) -> Option<Self> {
         let all = [
             Self::Om,
@@ -49,7 +49,7 @@ impl Role {
         all.into_iter().find(|role| role.node_type() == node_type)
     }
 
-    /// Whether it answers calls, and does not only make them.
+    /// Whether the role may accept connections.
     pub fn is_server(self) -> bool {
         !matches!(self, Self::Client | Self::Join)
     }
@@ -87,23 +87,23 @@ impl FromStr for Role {
 /// The owner of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// What it is.
+    /// The kind of process.
     pub role: Role,
-    /// The host it runs on.
+    /// The owner's host name.
     pub host: String,
-    /// Its id: the uuid of its VERSION file, or the user of a client.
+    /// The UUID in a server's `VERSION` file, or a client's user name.
     pub id: String,
-    /// Its cluster.
+    /// The owner's cluster.
     pub cluster_id: String,
 }
 
 impl Subject {
-    /// The common name.
+    /// Returns `<role>@<host>`.
     pub fn common_name(&self) -> String {
         format!("{}@{}", self.role, self.host)
     }
 
-    /// The owner of a certificate of this system, given as DER; none of any other.
+    /// Parses the subject of a DER certificate. Returns `None` if it does not have the expected form.
     pub fn of_certificate(der: &[u8]) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let name = certificate.subject();
@@ -125,7 +125,7 @@ impl fmt::Display for Subject {
     }
 }
 
-/// The text of an attribute that a name has exactly once.
+/// Returns the value of an attribute if it occurs exactly once.
 fn only<'a>(
     mut values: impl Iterator<Item = &'a x509_parser::x509::AttributeTypeAndValue<'a>>,
 ) -> Option<String> {
@@ -133,7 +133,7 @@ fn only<'a>(
     values.next().is_none().then_some(value)
 }
 
-/// A name as text, for messages.
+/// Formats a distinguished name for error messages.
 pub(crate) fn name_text(name: &X509Name<'_>) -> String {
     name.to_string()
 }

@@ -1,14 +1,13 @@
-//! Who may do what, proved: block tokens and the keys that sign them, certificates and the
-//! authority that issues them, and TLS made of those.
+//! Authentication and authorization: block tokens, certificates and mutual TLS.
 //!
-//! * [`secret_keys`]: the symmetric keys that SCM makes and replicates.
-//! * [`token`]: what a client shows a datanode to get at a block.
-//! * [`ca`]: the certificate authority of a cluster.
-//! * [`credentials`]: a private key and certificates, on disk; [`chain`]: whom they lead to.
-//! * [`identity`]: what a certificate says of its owner; [`guard`]: whom a listener serves.
-//! * [`live`]: credentials in use, which may be renewed; [`tls`]: both ends of mutual TLS.
-//! * [`enrol`]: how a server comes by its certificate, and keeps it; [`signer`]: the way to SCM.
-//! * [`settings`]: what the configuration says of all this.
+//! - [`secret_keys`]: the symmetric signing keys that SCM generates and distributes.
+//! - [`token`]: block tokens, which authorize a client at a datanode.
+//! - [`ca`]: the certificate authority of a cluster.
+//! - [`credentials`]: private keys and certificates on disk; [`chain`]: chain verification.
+//! - [`identity`]: certificate subjects; [`guard`]: authorization of callers by role.
+//! - [`live`]: credentials that can be renewed at runtime; [`tls`]: TLS configuration.
+//! - [`enrol`]: certificate enrolment and renewal; [`signer`]: the client of SCM's CA.
+//! - [`settings`]: the security configuration.
 
 pub mod ca;
 pub mod chain;

@@ -1,5 +1,5 @@
-//! The credentials that a process uses for its connections: renewed while it runs, without a
-//! listener or a channel being made anew. Connections that are open stay as they are.
+//! TLS credentials that can be replaced at runtime, without recreating listeners or channels. Open connections are not
+//! affected.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use rustls::{RootCertStore, SignatureScheme};
 use crate::credentials::{CredentialError, Credentials};
 use crate::tls::provider;
 
-/// Credentials in use.
-pub struct Live {
+/// The current credentials of a process.
+pub struct LiveCredentials {
     current: RwLock<Current>,
 }
 
@@ -24,31 +24,31 @@ struct Current {
     key: Arc<CertifiedKey>,
 }
 
-impl fmt::Debug for Live {
+impl fmt::Debug for LiveCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Live({:?})", self.credentials())
     }
 }
 
-impl Live {
-    /// Starts with these.
+impl LiveCredentials {
+    /// Wraps the initial credentials.
     pub fn new(credentials: Credentials) -> Result<Arc<Self>, CredentialError> {
         let current = RwLock::new(certified(credentials)?);
         Ok(Arc::new(Self { current }))
     }
 
-    /// Uses these for all connections from now on. They must lead to the same root.
+    /// Uses `credentials` for all new connections. They must chain to the same root.
     pub fn replace(&self, credentials: Credentials) -> Result<(), CredentialError> {
         *self.current.write() = certified(credentials)?;
         Ok(())
     }
 
-    /// What is in use.
+    /// Returns the current credentials.
     pub fn credentials(&self) -> Arc<Credentials> {
         self.current.read().credentials.clone()
     }
 
-    /// The root that everybody else has to lead to.
+    /// Returns the trust store for verifying peers.
     pub(crate) fn roots(&self) -> Result<Arc<RootCertStore>, CredentialError> {
         let mut store = RootCertStore::empty();
         let added = store.add(self.credentials().root().clone());
@@ -65,10 +65,10 @@ fn certified(credentials: Credentials) -> Result<Current, CredentialError> {
     let fail = |e: rustls::Error| CredentialError::crypto("use private key", e);
     let private = credentials.private_key()?;
     let signer = provider().key_provider.load_private_key(private);
-    // Without the root, which the other end must know already.
-    let above = credentials.authorities();
-    let above = &above[..above.len().saturating_sub(1)];
-    let chain = std::iter::once(credentials.certificate()).chain(above);
+    // Omit the root, which the peer must already have.
+    let issuers = credentials.authorities();
+    let issuers = &issuers[..issuers.len().saturating_sub(1)];
+    let chain = std::iter::once(credentials.certificate()).chain(issuers);
     let key = CertifiedKey::new(chain.cloned().collect(), signer.map_err(fail)?);
     Ok(Current {
         credentials: Arc::new(credentials),
@@ -76,13 +76,13 @@ fn certified(credentials: Credentials) -> Result<Current, CredentialError> {
     })
 }
 
-impl ResolvesServerCert for Live {
+impl ResolvesServerCert for LiveCredentials {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.key())
     }
 }
 
-impl ResolvesClientCert for Live {
+impl ResolvesClientCert for LiveCredentials {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.key())
     }

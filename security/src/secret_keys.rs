@@ -1,8 +1,7 @@
 //! The keys that sign block tokens.
 //!
-//! SCM makes a key from time to time and replicates all that are still trusted to OMs and
-//! datanodes. The newest signs; the older ones verify what they signed, until they expire. When a
-//! key is due or over is decided by pure functions of the time given.
+//! SCM generates a key periodically and distributes all unexpired keys to OMs and datanodes. The newest key signs.
+//! Older keys only verify, until they expire. Rotation and expiry are pure functions of the time passed in.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,24 +14,23 @@ use parking_lot::RwLock;
 use sha2::Sha256;
 use uuid::Uuid;
 
-/// Bytes of a key.
 const KEY_BYTES: usize = 32;
 
 /// One HMAC-SHA256 key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretKey {
-    /// Its id, which tokens carry.
+    /// The id by which tokens refer to the key.
     pub id: Uuid,
-    /// When it was made; milliseconds since 1970.
+    /// Creation time in ms since the epoch.
     pub created_ms: u64,
-    /// When it stops being trusted; milliseconds since 1970.
+    /// Expiry time in ms since the epoch.
     pub expires_ms: u64,
     /// The secret.
     pub bytes: Vec<u8>,
 }
 
 impl fmt::Debug for SecretKey {
-    /// Without the secret.
+    /// Omits the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SecretKey")
             .field("id", &self.id)
@@ -43,7 +41,7 @@ impl fmt::Debug for SecretKey {
 }
 
 impl SecretKey {
-    /// A new key, trusted for `lifetime` from `now_ms` on.
+    /// Generates a key that expires `lifetime` after `now_ms`.
     pub fn generate(rng: &dyn Rng, now_ms: u64, lifetime: Duration) -> Self {
         let mut bytes = vec![0; KEY_BYTES];
         rng.fill(&mut bytes);
@@ -55,23 +53,23 @@ impl SecretKey {
         }
     }
 
-    /// Whether it is no longer trusted.
+    /// Whether the key has expired at `now_ms`.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         now_ms >= self.expires_ms
     }
 
-    /// The HMAC-SHA256 of `data`.
+    /// Returns the HMAC-SHA256 of `data`.
     pub fn sign(&self, data: &[u8]) -> Vec<u8> {
         self.mac(data).finalize().into_bytes().to_vec()
     }
 
-    /// Whether `mac` is the HMAC-SHA256 of `data`, in time that does not depend on how much of it is.
+    /// Checks in constant time that `mac` is the HMAC-SHA256 of `data`.
     pub fn verify(&self, data: &[u8], mac: &[u8]) -> bool {
         self.mac(data).verify_slice(mac).is_ok()
     }
 
     fn mac(&self, data: &[u8]) -> Hmac<Sha256> {
-        // HMAC hashes keys longer than a block itself; every length is fine.
+        // Pad or hash the key to one block (RFC 2104), so that the infallible constructor accepts any length.
         let mut block = [0; 64];
         let key = match self.bytes.len() <= block.len() {
             true => {
@@ -90,12 +88,12 @@ impl SecretKey {
     }
 }
 
-/// When keys are replaced and forgotten.
+/// The schedule of key rotation and expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RotationPolicy {
-    /// Age of the newest key at which the next is made (hdds.secret.key.rotate.duration).
+    /// Age at which the newest key is replaced (`hdds.secret.key.rotate.duration`).
     pub rotate_after: Duration,
-    /// Age at which a key is no longer trusted (hdds.secret.key.expiry.duration).
+    /// Age at which a key expires (`hdds.secret.key.expiry.duration`).
     pub expire_after: Duration,
 }
 
@@ -109,26 +107,26 @@ impl Default for RotationPolicy {
     }
 }
 
-/// All keys that are trusted, and perhaps some that have expired since.
+/// An immutable set of keys, some of which may have expired.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SecretKeys {
     by_id: BTreeMap<Uuid, SecretKey>,
 }
 
 impl SecretKeys {
-    /// These keys.
+    /// Collects keys into a set.
     pub fn new(keys: impl IntoIterator<Item = SecretKey>) -> Self {
         Self {
             by_id: keys.into_iter().map(|key| (key.id, key)).collect(),
         }
     }
 
-    /// The key with this id, expired or not.
+    /// Returns the key with this id, even if it has expired.
     pub fn get(&self, id: Uuid) -> Option<&SecretKey> {
         self.by_id.get(&id)
     }
 
-    /// The key that signs at `now_ms`: the newest that is trusted.
+    /// Returns the signing key: the newest key that has not expired at `now_ms`.
     pub fn current(&self, now_ms: u64) -> Option<&SecretKey> {
         self.by_id
             .values()
@@ -136,46 +134,46 @@ impl SecretKeys {
             .max_by_key(|key| (key.created_ms, key.id))
     }
 
-    /// All keys, newest first.
+    /// Returns all keys, newest first.
     pub fn list(&self) -> Vec<&SecretKey> {
         let mut keys: Vec<_> = self.by_id.values().collect();
         keys.sort_by_key(|key| std::cmp::Reverse((key.created_ms, key.id)));
         keys
     }
 
-    /// Whether a new key has to be made at `now_ms`.
+    /// Whether a new key is needed at `now_ms`.
     pub fn is_rotation_due(&self, now_ms: u64, policy: &RotationPolicy) -> bool {
         self.current(now_ms)
             .is_none_or(|key| now_ms >= key.created_ms.saturating_add(millis(policy.rotate_after)))
     }
 
-    /// The keys from `now_ms` on, when `fresh` has been made: with it, without those that expired.
+    /// Returns the set with `fresh` added and expired keys removed.
     pub fn rotated(&self, fresh: SecretKey, now_ms: u64) -> Self {
         let trusted = self.by_id.values().filter(|key| !key.is_expired(now_ms));
         Self::new(trusted.cloned().chain([fresh]))
     }
 }
 
-/// The keys that this process knows at present. Clones share them.
+/// The current key set of this process, shared by all clones.
 #[derive(Debug, Clone, Default)]
 pub struct KeyStore {
     keys: Arc<RwLock<Arc<SecretKeys>>>,
 }
 
 impl KeyStore {
-    /// Starts with these keys.
+    /// Creates a store with an initial key set.
     pub fn new(keys: SecretKeys) -> Self {
         let store = Self::default();
         store.replace(keys);
         store
     }
 
-    /// The keys known now.
+    /// Returns the current key set.
     pub fn keys(&self) -> Arc<SecretKeys> {
         self.keys.read().clone()
     }
 
-    /// From now on, these.
+    /// Replaces the key set.
     pub fn replace(&self, keys: SecretKeys) {
         *self.keys.write() = Arc::new(keys);
     }
@@ -194,7 +192,7 @@ mod tests {
 
     const DAY: u64 = 86_400_000;
 
-    fn made(now_ms: u64, rng: &SeededRng) -> SecretKey {
+    fn key_created_at(now_ms: u64, rng: &SeededRng) -> SecretKey {
         SecretKey::generate(rng, now_ms, RotationPolicy::default().expire_after)
     }
 
@@ -223,12 +221,12 @@ mod tests {
         let (rng, policy) = (SeededRng::new(1), RotationPolicy::default());
         let mut keys = SecretKeys::default();
         assert!(keys.is_rotation_due(0, &policy));
-        let first = made(0, &rng);
+        let first = key_created_at(0, &rng);
         keys = keys.rotated(first.clone(), 0);
         assert!(!keys.is_rotation_due(DAY - 1, &policy));
         assert!(keys.is_rotation_due(DAY, &policy));
         for day in 1..=9 {
-            let fresh = made(day * DAY, &rng);
+            let fresh = key_created_at(day * DAY, &rng);
             keys = keys.rotated(fresh.clone(), day * DAY);
             assert_eq!(keys.current(day * DAY), Some(&fresh));
             assert_eq!(keys.get(first.id).is_some(), day < 9, "day {day}");
@@ -239,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_secret_is_never_printed() {
-        let key = made(0, &SeededRng::new(1));
+        let key = key_created_at(0, &SeededRng::new(1));
         let text = format!("{key:?}");
         assert!(
             text.contains("SecretKey") && !text.contains("bytes"),

@@ -1,4 +1,4 @@
-//! What the configuration says of identity and encryption, read in one place for all processes.
+//! The security configuration of servers and clients.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -8,24 +8,24 @@ use ozone_common::config::{Config, ConfigError, HostPort, scm_addresses};
 use ozone_rpc::channel::ClientIdentity;
 
 use crate::credentials::{CredentialError, Credentials};
-use crate::live::Live;
+use crate::live::LiveCredentials;
 use crate::tls::client_config;
 
-/// The bundle that proves who a client is.
+/// Configuration key of the bundle that authenticates a client.
 pub const CLIENT_FILE: &str = "ozone.security.client.certificate.file";
-/// The bundle with which a server asks for its first certificate.
+/// Configuration key of the join bundle, which authenticates a server's first certificate request.
 pub const JOIN_FILE: &str = "ozone.security.join.certificate.file";
 
 /// Settings of a server.
 #[derive(Debug, Clone)]
 pub struct SecuritySettings {
-    /// Whether connections are mutual TLS.
+    /// Whether connections use mutual TLS.
     pub tls: bool,
-    /// How long before its end a certificate is renewed.
+    /// How long before expiry a certificate is renewed.
     pub renew_grace: Duration,
-    /// The bundle with which the first certificate is asked for.
+    /// Path of the join bundle.
     pub join: Option<PathBuf>,
-    /// `host:port` of SCM's security service, each of them.
+    /// `host:port` of each SCM's security service.
     pub scm: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ impl SecuritySettings {
     /// Reads the configuration.
     pub fn from_config(config: &Config) -> Result<Self, ConfigError> {
         Ok(Self {
-            tls: tls_wanted(config)?,
+            tls: tls_enabled(config)?,
             renew_grace: config.get_duration("hdds.x509.renew.grace.duration")?,
             join: file(config, JOIN_FILE),
             scm: scm_addresses(config, "ozone.scm.security.service.address")?,
@@ -41,35 +41,35 @@ impl SecuritySettings {
     }
 }
 
-/// Whether connections are mutual TLS: security is on, and encryption not switched off.
-pub fn tls_wanted(config: &Config) -> Result<bool, ConfigError> {
+/// Whether connections use mutual TLS. Both security and gRPC TLS must be enabled.
+pub fn tls_enabled(config: &Config) -> Result<bool, ConfigError> {
     Ok(config.get_bool("ozone.security.enabled")? && config.get_bool("hdds.grpc.tls.enabled")?)
 }
 
-/// Why a client has no identity.
+/// A client's credentials could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientIdentityError {
-    /// The configuration is wrong.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Security is on and nothing says who this is.
+    /// Security is on, but no client bundle is configured.
     #[error(
         "security is on (ozone.security.enabled) and {CLIENT_FILE} is not set: set it to the file \
-         that `ozone admin cert client` made for you on an SCM's host"
+         created for you by `ozone admin cert client` on an SCM host"
     )]
     Missing,
-    /// The file is no good.
+    /// The bundle is unreadable or invalid.
     #[error("{CLIENT_FILE}: {0}")]
     Credentials(#[from] CredentialError),
 }
 
-/// Who a client is, and whom it trusts, as the configuration says. Blocks.
+/// Loads the configured client credentials and trust root. Blocking.
 pub fn client_identity(config: &Config) -> Result<ClientIdentity, ClientIdentityError> {
-    if !tls_wanted(config)? {
+    if !tls_enabled(config)? {
         return Ok(ClientIdentity::Plaintext);
     }
     let path = file(config, CLIENT_FILE).ok_or(ClientIdentityError::Missing)?;
-    let live = Live::new(Credentials::load_bundle(&path)?)?;
+    let live = LiveCredentials::new(Credentials::load_bundle(&path)?)?;
     Ok(ClientIdentity::Tls(client_config(&live)?))
 }
 
@@ -78,14 +78,13 @@ fn file(config: &Config, key: &str) -> Option<PathBuf> {
     path.map(PathBuf::from)
 }
 
-/// The names and addresses that a server is reached under when it listens on these: certificates
-/// are for them. Asks the resolver: blocks.
+/// Returns the host names and addresses that a certificate for these listeners must cover. Blocks on name resolution.
 pub fn host_names<'a>(listeners: impl IntoIterator<Item = &'a HostPort>) -> Vec<String> {
     let mut hosts = BTreeSet::new();
     for listener in listeners {
         match listener.resolve() {
             Ok(address) if address.ip().is_unspecified() => {
-                hosts.insert(machine_name());
+                hosts.insert(local_hostname());
             }
             Ok(address) => {
                 hosts.insert(listener.host.clone());
@@ -99,8 +98,8 @@ pub fn host_names<'a>(listeners: impl IntoIterator<Item = &'a HostPort>) -> Vec<
     hosts.into_iter().filter(|host| !host.is_empty()).collect()
 }
 
-/// The name of this machine.
-pub fn machine_name() -> String {
+/// Returns the host name, or `localhost` if it is unavailable.
+pub fn local_hostname() -> String {
     let name = nix::unistd::gethostname().ok();
     name.and_then(|name| name.into_string().ok())
         .unwrap_or_else(|| "localhost".to_owned())
@@ -114,7 +113,7 @@ mod tests {
     use crate::identity::Role;
 
     #[test]
-    fn a_client_is_told_what_is_missing_and_which_file_is_no_good() {
+    fn client_errors_name_the_missing_key_or_the_invalid_file() {
         let plain = client_identity(&Config::default()).unwrap();
         assert!(matches!(plain, ClientIdentity::Plaintext));
         let secure = Config::from_pairs([("ozone.security.enabled", "true")]).unwrap();
@@ -149,10 +148,10 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_for_names_and_addresses_under_which_a_server_is_reached() {
+    fn host_names_cover_the_listener_addresses() {
         let hosts = |text: &str| host_names([&HostPort::parse_with(text, 1).unwrap()]);
         assert_eq!(hosts("127.0.0.1"), ["127.0.0.1"]);
-        assert_eq!(hosts("0.0.0.0"), [machine_name()]);
+        assert_eq!(hosts("0.0.0.0"), [local_hostname()]);
         assert!(hosts("localhost").contains(&"localhost".to_owned()));
     }
 }

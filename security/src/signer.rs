@@ -1,4 +1,4 @@
-//! The way to the certificate authority: SCM's leader signs what a process asks for.
+//! The client of SCM's certificate authority.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,61 +9,58 @@ use ozone_common::rng::Rng;
 use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
 use ozone_proto::scm::{SignCertificateRequest, SignCertificateResponse};
 use ozone_rpc::channel::{ChannelError, Channels, ClientIdentity};
-use ozone_rpc::failover::{Failed, Failover, FailoverError, FailoverPolicy};
+use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy, StatusError};
 use tonic::Status;
 
 use crate::ca::{IssuedChain, KeyRequest};
 use crate::credentials::{CredentialError, Credentials, from_pem};
 use crate::identity::{Role, Subject};
 
-/// How long SCMs are asked before it is given up.
+/// Deadline of a signing request, including failover between SCMs.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// What a certificate is asked for.
+/// The parameters of a certificate request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
-    /// What its owner is.
+pub struct CertificateSpec {
+    /// The owner's role.
     pub role: Role,
     /// The owner's id.
     pub id: String,
-    /// Names and addresses under which the owner is reached; the first one is in its subject.
+    /// The owner's host names and addresses. The first goes into the subject.
     pub hosts: Vec<String>,
-    /// At most this long; as long as SCM likes if none.
+    /// Upper bound on the lifetime. `None` selects SCM's default.
     pub valid: Option<Duration>,
 }
 
-/// Why there is no certificate.
+/// A signing request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
-    /// No SCM answered in time.
-    #[error("certificate: {0}")]
-    NoAnswer(FailoverError<Failed>),
-    /// SCM said no.
-    #[error("SCM issues no certificate: {0}")]
-    Refused(Failed),
-    /// What came back, or what was to be sent, is no good.
-    #[error("certificate: {0}")]
+    /// No SCM responded before the deadline.
+    #[error("certificate request failed: {0}")]
+    Unavailable(FailoverError<StatusError>),
+    /// SCM refused the request.
+    #[error("SCM refused to issue a certificate: {0}")]
+    Refused(StatusError),
+    /// The request could not be built, or the response is invalid.
+    #[error("certificate request failed: {0}")]
     Credentials(#[from] CredentialError),
 }
 
-/// Asks SCM for certificates.
+/// Requests certificates from SCM.
 #[derive(Debug, Clone)]
 pub struct Signer {
-    /// `host:port` of SCM's security service, each of them.
+    /// `host:port` of each SCM's security service.
     pub scm: Vec<String>,
-    /// The network.
     pub net: Arc<dyn Net>,
-    /// Time.
     pub clock: Arc<dyn Clock>,
-    /// Chance.
     pub rng: Arc<dyn Rng>,
 }
 
 impl Signer {
-    /// Makes a key and has it certified. The caller shows `identity`.
+    /// Generates a key and requests a certificate for it, authenticating as `identity`.
     pub async fn sign(
         &self,
-        wanted: &Wanted,
+        wanted: &CertificateSpec,
         identity: ClientIdentity,
     ) -> Result<Credentials, SignError> {
         let host = wanted.hosts.first().cloned().unwrap_or_default();
@@ -71,7 +68,7 @@ impl Signer {
             role: wanted.role,
             host: host.clone(),
             id: wanted.id.clone(),
-            // SCM knows which one it is.
+            // SCM fills in the cluster id.
             cluster_id: String::new(),
         };
         let key = KeyRequest::generate(&subject, &wanted.hosts)?;
@@ -83,16 +80,16 @@ impl Signer {
             host,
             valid_ms: u64::try_from(valid).unwrap_or(u64::MAX),
         };
-        let answer = self.ask(request, identity).await?;
-        let authorities = answer.ca_chain_pem.iter().map(|pem| from_pem(pem));
+        let response = self.call(request, identity).await?;
+        let authorities = response.ca_chain_pem.iter().map(|pem| from_pem(pem));
         let issued = IssuedChain {
-            certificate: from_pem(&answer.certificate_pem)?,
+            certificate: from_pem(&response.certificate_pem)?,
             authorities: authorities.collect::<Result<_, _>>()?,
         };
         Ok(key.into_credentials(issued)?)
     }
 
-    async fn ask(
+    async fn call(
         &self,
         request: SignCertificateRequest,
         identity: ClientIdentity,
@@ -107,15 +104,15 @@ impl Signer {
         let attempt = |server: String| {
             let (channel, request) = (channels.get(&server), request.clone());
             async move {
-                let bad = |e: ChannelError| Failed(Status::invalid_argument(e.to_string()));
+                let bad = |e: ChannelError| StatusError(Status::invalid_argument(e.to_string()));
                 let mut client = ScmSecurityServiceClient::new(channel.map_err(bad)?);
-                client.sign_certificate(request).await.map_err(Failed)
+                client.sign_certificate(request).await.map_err(StatusError)
             }
         };
         match failover.call(attempt).await {
-            Ok(answer) => Ok(answer.into_inner()),
+            Ok(response) => Ok(response.into_inner()),
             Err(FailoverError::Refused(refused)) => Err(SignError::Refused(refused)),
-            Err(gave_up) => Err(SignError::NoAnswer(gave_up)),
+            Err(error) => Err(SignError::Unavailable(error)),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Both ends of mutual TLS, from a process's credentials.
+//! Server and client configuration for mutual TLS.
 //!
-//! A server asks every caller for a certificate that leads to the cluster's root; a client checks
-//! the server's, and the name under which it called. gRPC runs inside (ALPN `h2`). Sessions are never
-//! resumed: each connection is proved by a certificate that is good when it is opened.
+//! A server requires a client certificate that chains to the cluster's root. A client verifies the server's certificate
+//! and host name. The application protocol is gRPC (ALPN `h2`). Session resumption is disabled, so every new connection
+//! needs a currently valid certificate.
 
 use std::sync::Arc;
 
@@ -15,24 +15,24 @@ use rustls::{ClientConfig, ServerConfig};
 
 use crate::credentials::CredentialError;
 use crate::identity::Subject;
-use crate::live::Live;
+use crate::live::LiveCredentials;
 
-/// The protocol that listeners and channels speak inside TLS.
+/// HTTP/2, for gRPC.
 const ALPN: &[u8] = b"h2";
 
-/// Both ends of a server's connections.
+/// A server's identities for incoming and outgoing connections.
 #[derive(Debug, Clone)]
 pub struct Transport {
-    /// What its listeners show and ask for.
+    /// For incoming connections.
     pub listener: ListenerIdentity,
-    /// What its channels show and ask for.
+    /// For outgoing connections.
     pub client: ClientIdentity,
-    /// The cluster that its certificate is of; empty without one.
+    /// The cluster id in the certificate. Empty for plaintext.
     pub cluster_id: String,
 }
 
 impl Transport {
-    /// Without encryption: for this machine alone.
+    /// Returns an unencrypted transport, for loopback only.
     pub fn plaintext() -> Self {
         Self {
             listener: ListenerIdentity::Plaintext,
@@ -41,11 +41,11 @@ impl Transport {
         }
     }
 
-    /// Mutual TLS with these credentials.
-    pub fn tls(live: &Arc<Live>) -> Result<Self, CredentialError> {
+    /// Returns a mutual TLS transport.
+    pub fn tls(live: &Arc<LiveCredentials>) -> Result<Self, CredentialError> {
         let own = live.credentials();
         let owner = Subject::of_certificate(own.certificate()).ok_or_else(|| {
-            CredentialError::crypto("set up TLS", "the certificate names no server")
+            CredentialError::crypto("set up TLS", "the certificate has no valid Ozone subject")
         })?;
         Ok(Self {
             listener: ListenerIdentity::Tls(server_config(live)?),
@@ -55,8 +55,8 @@ impl Transport {
     }
 }
 
-/// For listeners: callers without a certificate of the cluster are refused.
-pub fn server_config(live: &Arc<Live>) -> Result<Arc<ServerConfig>, CredentialError> {
+/// Returns a listener configuration that requires a client certificate of the cluster.
+pub fn server_config(live: &Arc<LiveCredentials>) -> Result<Arc<ServerConfig>, CredentialError> {
     let fail = |reason: String| CredentialError::crypto("set up TLS listener", reason);
     let verifier = WebPkiClientVerifier::builder_with_provider(live.roots()?, provider())
         .build()
@@ -72,8 +72,8 @@ pub fn server_config(live: &Arc<Live>) -> Result<Arc<ServerConfig>, CredentialEr
     Ok(Arc::new(config))
 }
 
-/// For channels: servers without a certificate of the cluster for their name are refused.
-pub fn client_config(live: &Arc<Live>) -> Result<Arc<ClientConfig>, CredentialError> {
+/// Returns a client configuration that requires a certificate of the cluster for the server's name.
+pub fn client_config(live: &Arc<LiveCredentials>) -> Result<Arc<ClientConfig>, CredentialError> {
     let fail = |reason: String| CredentialError::crypto("set up TLS client", reason);
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -97,17 +97,17 @@ mod tests {
     use tokio_rustls::{TlsAcceptor, TlsConnector};
 
     use super::*;
-    use crate::ca::Standing;
+    use crate::ca::TrustLevel;
     use crate::ca::tests::{Cluster, grant};
     use crate::identity::Role;
 
-    fn live(cluster: &Cluster, role: Role, serial: u64, now: u64) -> Arc<Live> {
-        Live::new(cluster.issue(role, serial, now)).unwrap()
+    fn live(cluster: &Cluster, role: Role, serial: u64, now: u64) -> Arc<LiveCredentials> {
+        LiveCredentials::new(cluster.issue(role, serial, now)).unwrap()
     }
 
-    /// What the server learnt of the client, if both agreed to talk.
-    async fn talk(
-        server: &Arc<Live>,
+    /// Runs a handshake and returns the client's subject as seen by the server.
+    async fn handshake(
+        server: &Arc<LiveCredentials>,
         client: Arc<ClientConfig>,
         name: &str,
     ) -> std::io::Result<Option<Subject>> {
@@ -123,79 +123,97 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_of_a_cluster_talk_and_know_each_other() {
+    async fn cluster_members_authenticate_each_other() {
         let now = SystemClock::new().wall_ms();
         let cluster = Cluster::new(now);
         let om = live(&cluster, Role::Om, 3, now);
         let datanode = live(&cluster, Role::Datanode, 4, now);
         let client = client_config(&datanode).unwrap();
         for name in ["localhost", "127.0.0.1"] {
-            let seen = talk(&om, client.clone(), name).await.unwrap().unwrap();
+            let seen = handshake(&om, client.clone(), name).await.unwrap().unwrap();
             assert_eq!(seen.role, Role::Datanode);
             assert_eq!(seen.id, "id-4");
         }
-        assert!(talk(&om, client, "elsewhere.example").await.is_err());
+        assert!(handshake(&om, client, "elsewhere.example").await.is_err());
     }
 
     #[tokio::test]
-    async fn strangers_and_the_nameless_are_refused() {
+    async fn foreign_and_anonymous_clients_are_refused() {
         let now = SystemClock::new().wall_ms();
         let (ours, theirs) = (Cluster::new(now), Cluster::new(now));
         let om = live(&ours, Role::Om, 3, now);
-        let stranger = client_config(&live(&theirs, Role::Om, 3, now)).unwrap();
-        assert!(talk(&om, stranger, "localhost").await.is_err());
-        let nameless = ClientConfig::builder_with_provider(provider())
+        let foreign = client_config(&live(&theirs, Role::Om, 3, now)).unwrap();
+        assert!(handshake(&om, foreign, "localhost").await.is_err());
+        let anonymous = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(om.roots().unwrap())
             .with_no_client_auth();
-        assert!(talk(&om, Arc::new(nameless), "localhost").await.is_err());
+        assert!(
+            handshake(&om, Arc::new(anonymous), "localhost")
+                .await
+                .is_err()
+        );
     }
 
     #[tokio::test]
-    async fn credentials_that_are_over_open_no_connection() {
+    async fn expired_credentials_are_refused() {
         let now = SystemClock::new().wall_ms();
         let cluster = Cluster::new(now);
         let om = live(&cluster, Role::Om, 3, now);
         let two_years = 2 * 365 * 86_400_000;
-        let over = live(&cluster, Role::Datanode, 4, now - two_years);
-        let client = client_config(&over).unwrap();
-        assert!(talk(&om, client, "localhost").await.is_err());
+        let expired = live(&cluster, Role::Datanode, 4, now - two_years);
+        let client = client_config(&expired).unwrap();
+        assert!(handshake(&om, client, "localhost").await.is_err());
     }
 
     #[tokio::test]
-    async fn renewed_credentials_are_shown_by_the_next_connection_at_both_ends() {
+    async fn new_connections_use_renewed_credentials_at_both_ends() {
         let now = SystemClock::new().wall_ms();
         let cluster = Cluster::new(now);
         let server = live(&cluster, Role::Om, 3, now - 2 * 365 * 86_400_000);
         let caller = live(&cluster, Role::Datanode, 4, now);
         let client = client_config(&caller).unwrap();
-        assert!(talk(&server, client.clone(), "localhost").await.is_err());
+        assert!(
+            handshake(&server, client.clone(), "localhost")
+                .await
+                .is_err()
+        );
         server.replace(cluster.issue(Role::Om, 5, now)).unwrap();
         caller
             .replace(cluster.issue(Role::Datanode, 6, now))
             .unwrap();
-        let seen = talk(&server, client, "localhost").await.unwrap().unwrap();
+        let seen = handshake(&server, client, "localhost")
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(seen.id, "id-6");
     }
 
     #[tokio::test]
-    async fn what_was_issued_without_proof_and_what_is_no_server_open_no_connection() {
+    async fn unauthenticated_certificates_and_clients_acting_as_servers_are_refused() {
         let now = SystemClock::new().wall_ms();
         let cluster = Cluster::new(now);
         let om = live(&cluster, Role::Om, 3, now);
-        let mut unproven = grant(Role::Datanode, 7, now);
-        unproven.standing = Standing::Unproven;
-        let unproven = cluster.issue_as(&unproven);
-        assert_eq!(unproven.standing().unwrap(), Standing::Unproven);
-        let unproven = Live::new(unproven).unwrap();
-        let client = client_config(&unproven).unwrap();
-        assert!(talk(&om, client, "localhost").await.is_err());
+        let mut unauthenticated = grant(Role::Datanode, 7, now);
+        unauthenticated.trust_level = TrustLevel::Unauthenticated;
+        let unauthenticated = cluster.issue_as(&unauthenticated);
+        assert_eq!(
+            unauthenticated.trust_level().unwrap(),
+            TrustLevel::Unauthenticated
+        );
+        let unauthenticated = LiveCredentials::new(unauthenticated).unwrap();
+        let client = client_config(&unauthenticated).unwrap();
+        assert!(handshake(&om, client, "localhost").await.is_err());
         let caller = client_config(&om).unwrap();
-        assert!(talk(&unproven, caller.clone(), "localhost").await.is_err());
+        assert!(
+            handshake(&unauthenticated, caller.clone(), "localhost")
+                .await
+                .is_err()
+        );
         let client = live(&cluster, Role::Client, 8, now);
-        assert!(talk(&client, caller, "localhost").await.is_err());
-        let served = talk(&om, client_config(&client).unwrap(), "localhost").await;
+        assert!(handshake(&client, caller, "localhost").await.is_err());
+        let served = handshake(&om, client_config(&client).unwrap(), "localhost").await;
         assert_eq!(served.unwrap().unwrap().role, Role::Client);
     }
 }

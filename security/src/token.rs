@@ -1,8 +1,7 @@
-//! Block tokens: what a client shows a datanode to get at a block.
+//! Block tokens, which authorize a client to access a block on a datanode.
 //!
-//! The OM writes who may do what with which block until when, and signs that with the current
-//! secret key; a datanode, which knows the same keys, checks it without asking anybody. Messages
-//! and text forms are Ozone's.
+//! A token names a user, a block, the access modes and an expiry time. The OM signs it with the current secret key.
+//! Datanodes have the same keys and verify tokens locally. The formats are Apache Ozone's.
 
 use std::fmt;
 
@@ -19,7 +18,7 @@ pub use crate::envelope::Token;
 /// The kind of a block token.
 pub const KIND: &str = "HDDS_BLOCK_TOKEN";
 
-/// What a token allows.
+/// An operation that a token can allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AccessMode {
     /// Read the block.
@@ -61,93 +60,84 @@ impl fmt::Display for AccessMode {
 /// Why a datanode refuses a token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// None was shown.
+    /// The request has no token.
     #[error("a block token is needed for block {block}")]
-    Missing {
-        /// The block.
-        block: BlockId,
-    },
-    /// It is no block token.
+    Missing { block: BlockId },
+    /// The token cannot be parsed as a block token.
     #[error("malformed block token: {reason}")]
-    Malformed {
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// Nobody whom we trust made it.
+    Malformed { reason: String },
+    /// The token was not signed with a trusted key.
     #[error("forged block token: {0}")]
     Forged(Forgery),
-    /// It was good once.
-    #[error("block token of {owner} expired at {expired_ms}, it is {now_ms}")]
+    /// The token has expired.
+    #[error("block token of {owner} expired at {expired_ms} (now {now_ms}, ms since the epoch)")]
     Expired {
-        /// Whom it was made for.
+        /// The token's user.
         owner: String,
-        /// Until when it was good; milliseconds since 1970.
+        /// Expiry time in ms since the epoch.
         expired_ms: u64,
-        /// Now; milliseconds since 1970.
+        /// Current time in ms since the epoch.
         now_ms: u64,
     },
-    /// It is for another block.
+    /// The token is for another block.
     #[error("block token of {owner} is for {found}, not for block {wanted}")]
     WrongBlock {
-        /// Whom it was made for.
+        /// The token's user.
         owner: String,
-        /// What it is for.
+        /// The block in the token.
         found: String,
-        /// What was asked for.
+        /// The requested block.
         wanted: BlockId,
     },
-    /// It is for a shorter block.
+    /// A write exceeds the token's maximum block length.
     #[error("block token of {owner} for block {block} allows {allowed} bytes, not {wanted}")]
     TooLong {
-        /// Whom it was made for.
+        /// The token's user.
         owner: String,
-        /// The block.
         block: BlockId,
-        /// Longest block that it allows.
+        /// Maximum block length in bytes.
         allowed: u64,
-        /// What was to be written, from the start of the block.
+        /// End offset of the write.
         wanted: u64,
     },
-    /// It does not allow this.
+    /// The token does not allow the access mode.
     #[error("block token of {owner} for block {block} does not allow {mode}")]
     ModeNotAllowed {
-        /// Whom it was made for.
+        /// The token's user.
         owner: String,
-        /// The block.
         block: BlockId,
-        /// What was tried.
+        /// The requested mode.
         mode: AccessMode,
     },
 }
 
-/// How a token shows to be none of ours.
+/// The reason why signature verification failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Forgery {
-    /// Its key is not, or no longer, trusted.
+    /// The signing key is unknown or has expired.
     #[error("no trusted key {0}")]
     UnknownKey(Uuid),
-    /// Its signature is not that of its content.
-    #[error("the signature does not fit")]
+    /// The signature does not match the content.
+    #[error("invalid signature")]
     BadMac,
 }
 
-/// What a block token says.
+/// The claims of a block token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlockTokenSecret {
-    /// Short name of the user it was made for.
+    /// Short name of the user.
     pub owner: String,
-    /// The block.
     pub block: BlockId,
-    /// Until when it is good; milliseconds since 1970.
+    /// Expiry time in ms since the epoch.
     pub expires_ms: u64,
-    /// What it allows.
+    /// The allowed access modes.
     pub modes: Vec<AccessMode>,
-    /// Longest block that may be written, in bytes.
+    /// Maximum block length for writes, in bytes.
     pub max_length: u64,
 }
 
 impl BlockTokenSecret {
-    /// The token, signed.
+    /// Returns a token with these claims, signed with `key`.
     pub fn sign(&self, key: &SecretKey) -> Token {
         let modes = self.modes.iter().map(|mode| mode.to_proto() as i32);
         let service = block_text(self.block);
@@ -170,7 +160,7 @@ impl BlockTokenSecret {
 }
 
 impl BlockTokenSecret {
-    /// Whether the block may be written up to `end`.
+    /// Checks that the token allows writes up to offset `end`.
     pub fn check_length(&self, end: u64) -> Result<(), TokenError> {
         if end <= self.max_length {
             return Ok(());
@@ -184,19 +174,19 @@ impl BlockTokenSecret {
     }
 }
 
-/// Checks tokens against the keys that a datanode knows.
+/// Verifies tokens against a datanode's keys.
 #[derive(Debug, Clone)]
 pub struct TokenVerifier {
     keys: KeyStore,
 }
 
 impl TokenVerifier {
-    /// Trusts the keys in `keys`, whatever they are at the moment.
+    /// Creates a verifier that follows updates to `keys`.
     pub fn new(keys: KeyStore) -> Self {
         Self { keys }
     }
 
-    /// Whether the token, in its text form, allows `mode` on `block` at `now_ms`. Gives what it says.
+    /// Like [`Self::verify_token`], for the text encoding.
     pub fn verify_text(
         &self,
         token: &str,
@@ -210,7 +200,7 @@ impl TokenVerifier {
         self.verify_token(&Token::decode_text(token)?, block, mode, now_ms)
     }
 
-    /// Whether the token, in its byte form, allows `mode` on `block` at `now_ms`. Gives what it says.
+    /// Like [`Self::verify_token`], for the protobuf encoding.
     pub fn verify(
         &self,
         token: &[u8],
@@ -224,7 +214,7 @@ impl TokenVerifier {
         self.verify_token(&Token::decode(token)?, block, mode, now_ms)
     }
 
-    /// Whether the token allows `mode` on `block` at `now_ms`. Gives what it says.
+    /// Checks that the token allows `mode` on `block` at `now_ms`, and returns its claims.
     pub fn verify_token(
         &self,
         token: &Token,
@@ -232,7 +222,7 @@ impl TokenVerifier {
         mode: AccessMode,
         now_ms: u64,
     ) -> Result<BlockTokenSecret, TokenError> {
-        let proto = self.authentic(token, now_ms)?;
+        let proto = self.verify_signature(token, now_ms)?;
         let owner = proto.owner_id.clone();
         if proto.expiry_date <= now_ms {
             return Err(TokenError::Expired {
@@ -261,15 +251,19 @@ impl TokenVerifier {
         })
     }
 
-    /// What the token says, if someone with a trusted key said it.
-    fn authentic(&self, token: &Token, now_ms: u64) -> Result<BlockTokenSecretProto, TokenError> {
+    /// Verifies the signature and returns the decoded claims.
+    fn verify_signature(
+        &self,
+        token: &Token,
+        now_ms: u64,
+    ) -> Result<BlockTokenSecretProto, TokenError> {
         if token.kind != KIND {
-            return Err(malformed(format!("its kind is {:?}", token.kind)));
+            return Err(malformed(format!("unexpected kind {:?}", token.kind)));
         }
         let identifier = token.identifier.as_slice();
         let proto = BlockTokenSecretProto::decode(identifier).map_err(malformed)?;
         let id = proto.secret_key_id.as_ref().map(uuid_from_proto);
-        let id = id.ok_or_else(|| malformed("it names no key"))?;
+        let id = id.ok_or_else(|| malformed("no secret key id"))?;
         let keys = self.keys.keys();
         let key = keys.get(id).filter(|key| !key.is_expired(now_ms));
         let key = key.ok_or(TokenError::Forged(Forgery::UnknownKey(id)))?;
@@ -286,7 +280,7 @@ pub(crate) fn malformed(reason: impl ToString) -> TokenError {
     }
 }
 
-/// A block as tokens name it.
+/// Formats a block id as in Ozone's tokens.
 fn block_text(block: BlockId) -> String {
     format!("conID: {} locID: {}", block.container, block.local)
 }
@@ -340,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signed_token_is_good_for_what_it_says_in_both_forms() {
+    fn signed_token_verifies_in_both_encodings() {
         let token = secret().sign(&key(1));
         assert_eq!(token.service, "conID: 3 locID: 77");
         assert_eq!(verify(&token).unwrap(), secret());
@@ -349,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn no_token_and_no_sense_are_told_apart() {
+    fn missing_and_malformed_tokens_have_distinct_errors() {
         let verifier = verifier();
         let missing = verifier.verify_text("", BLOCK, AccessMode::Read, NOW);
         assert_eq!(missing, Err(TokenError::Missing { block: BLOCK }));
@@ -366,10 +360,10 @@ mod tests {
     }
 
     #[test]
-    fn what_no_trusted_key_signed_is_forged() {
-        let stranger = verify(&secret().sign(&key(2)));
+    fn token_signed_with_an_untrusted_key_is_forged() {
+        let foreign = verify(&secret().sign(&key(2)));
         assert_eq!(
-            stranger,
+            foreign,
             Err(TokenError::Forged(Forgery::UnknownKey(key(2).id)))
         );
         let mut same_id = key(2);
@@ -385,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn no_changed_bit_goes_unseen() {
+    fn every_bit_flip_is_detected() {
         let token = secret().sign(&key(1));
         for at in 0..token.identifier.len() * 8 {
             let mut changed = token.clone();
@@ -404,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_for_its_time_its_block_and_its_modes_alone() {
+    fn expiry_block_modes_and_length_are_enforced() {
         let (token, verifier) = (secret().sign(&key(1)), verifier());
         let late = verifier.verify_token(&token, BLOCK, AccessMode::Read, NOW + 1000);
         assert!(matches!(late, Err(TokenError::Expired { .. })));

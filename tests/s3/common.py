@@ -1,4 +1,4 @@
-"""What the scripts share: a client for the gateway under test, and errors by their codes."""
+"""Shared helpers: a client for the gateway under test, and an assertion for error codes."""
 
 import os
 
@@ -8,7 +8,7 @@ from botocore.exceptions import ClientError
 
 
 def client():
-    """A client that signs as Amazon's do today, and tries once."""
+    """Returns a client that uses Signature Version 4 and retries at most once."""
     config = Config(
         signature_version="s3v4",
         s3={"addressing_style": "path"},
@@ -19,7 +19,7 @@ def client():
 
 
 def refused(status, code, call, **arguments):
-    """The call is refused with this status and this code; gives the error."""
+    """Asserts that the call fails with `status` and `code`, and returns the error."""
     try:
         answer = call(**arguments)
     except ClientError as error:

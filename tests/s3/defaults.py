@@ -1,4 +1,4 @@
-"""boto3 without any settings, and answers that clients expect of a store that they know nothing about."""
+"""boto3 with default settings, and the responses that clients expect from any S3 store."""
 
 import os
 import urllib.error
@@ -33,8 +33,8 @@ def link(operation, **params):
 
 def presigned_urls():
     put = link("put_object", Key="ü +/k")
-    assert "AWSAccessKeyId" in put, "boto3 signs by Signature Version 2"
-    # urllib sends a Content-Type of its own, which is signed.
+    assert "AWSAccessKeyId" in put, "boto3 signs with Signature Version 2"
+    # urllib sends its own Content-Type, which is signed.
     headers = {"Content-Type": ""}
     fetch(put, data=b"by link", method="PUT", headers=headers)
     get = link("get_object", Key="ü +/k", ResponseContentType="text/x")
@@ -108,7 +108,7 @@ def unfinished_uploads():
     page = s3.list_multipart_uploads(Bucket="defaults", Delimiter="/", Prefix="x/", EncodingType="url")
     assert [upload["Key"] for upload in page["Uploads"]] == ["x/1", "x/2"]
     refused(409, "BucketNotEmpty", s3.delete_bucket, Bucket="defaults")
-    assert len(s3.list_multipart_uploads(Bucket="defaults")["Uploads"]) == 4, "they stay with their bucket"
+    assert len(s3.list_multipart_uploads(Bucket="defaults")["Uploads"]) == 4, "uploads remain while their bucket exists"
     for found in s3.list_objects_v2(Bucket="defaults")["Contents"]:
         s3.delete_object(Bucket="defaults", Key=found["Key"])
     s3.delete_bucket(Bucket="defaults")

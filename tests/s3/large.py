@@ -1,4 +1,4 @@
-"""A large object: sent in parts, copied in parts, read as a whole and in pieces around the borders of the parts."""
+"""A large object: multipart upload, multipart copy, a full read, and range reads across part boundaries."""
 
 import os
 import sys
@@ -15,13 +15,13 @@ parts = TransferConfig(multipart_threshold=PART, multipart_chunksize=PART, max_c
 
 
 def same(key, start, length):
-    """The object has the file's bytes there; nothing is held as a whole."""
+    """Asserts that a range of the object matches the file, streaming both."""
     got = s3.get_object(Bucket="large", Key=key, Range=f"bytes={start}-{start + length - 1}")
     assert got["ContentLength"] == min(length, size - start), got
     with open(path, "rb") as file:
         file.seek(start)
         for piece in got["Body"].iter_chunks(MIB):
-            assert piece == file.read(len(piece)), f"{key} differs behind {start}"
+            assert piece == file.read(len(piece)), f"{key} differs after offset {start}"
 
 
 s3.upload_file(path, "large", "sent", Config=parts)

@@ -1,4 +1,4 @@
-"""Listings of many keys: every page, both versions, groups, in the order of the keys' bytes."""
+"""Listings of many keys: pagination, both API versions, common prefixes, and byte order."""
 
 import os
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +15,7 @@ keys.sort(key=str.encode)
 
 
 def pages(version, **arguments):
-    """Keys and groups of all pages."""
+    """Returns the keys and common prefixes of all pages."""
     found, groups = [], []
     for page in s3.get_paginator(version).paginate(Bucket="many", **arguments):
         found += [entry["Key"] for entry in page.get("Contents", [])]

@@ -1,4 +1,4 @@
-"""What is kept beside the bytes: headers, metadata, tags; and copies, which take it along or not."""
+"""Object headers, metadata and tags, and how copies preserve or replace them."""
 
 from common import client, refused
 

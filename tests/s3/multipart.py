@@ -1,4 +1,4 @@
-"""Keys that come in parts."""
+"""Multipart uploads."""
 
 import hashlib
 import os

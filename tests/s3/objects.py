@@ -1,4 +1,4 @@
-"""Buckets and keys: put, got whole and in part, under conditions, and deleted."""
+"""Buckets and keys: PUT, full and range GET, conditional requests, and DELETE."""
 
 import hashlib
 import os
@@ -62,7 +62,7 @@ def contents():
         except Exception as error:
             assert "InvalidArgument" in str(error) or "KeyTooLong" in str(error), (key, error)
         else:
-            raise AssertionError(f"{key!r} was taken")
+            raise AssertionError(f"{key!r} was accepted")
     refused(400, "InvalidArgument", s3.put_object, Bucket="round", Key="dir/of", Body=b"x")
     refused(400, "InvalidArgument", s3.put_object, Bucket="round", Key="dir/of/sizes/5/below", Body=b"x")
 
@@ -85,7 +85,7 @@ def conditions():
     refused(400, "BadDigest", s3.put_object, Bucket="round", Key="key", Body=b"two", ContentMD5="A" * 22 + "==")
     refused(400, "InvalidDigest", s3.put_object, Bucket="round", Key="key", Body=b"two", ContentMD5="no")
     refused(400, "BadDigest", s3.put_object, Bucket="round", Key="key", Body=b"two", ChecksumSHA256="A" * 43 + "=")
-    assert read("key") == b"one", "what is refused changes nothing"
+    assert read("key") == b"one", "a rejected request has no effect"
 
 
 def links():
@@ -96,7 +96,7 @@ def links():
     assert urllib.request.urlopen(url).read() == b"by link"
     try:
         urllib.request.urlopen(url.replace("link", "dir"))
-        raise AssertionError("a link for one key served another")
+        raise AssertionError("a presigned URL for one key served another")
     except urllib.error.HTTPError as error:
         assert error.code == 403
 

@@ -1,4 +1,4 @@
-//! A cluster of the real binary, mounted: started, killed, stopped and started again.
+//! A mounted single-process cluster (`ozone up`) that tests can kill, stop and restart.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -13,28 +13,27 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use crate::daemons::is_mounted;
+use crate::panics::assert_no_panic;
 use crate::refused::Refused;
 use crate::wait::wait_for;
 
-/// How long a start may take until the cluster says that it is up.
-const START_LIMIT: Duration = Duration::from_secs(90);
-/// How long a mount may take to get a bucket to itself.
-const ALONE_LIMIT: Duration = Duration::from_secs(30);
-/// Last line of the summary.
+const START_TIMEOUT: Duration = Duration::from_secs(90);
+const DELEGATION_TIMEOUT: Duration = Duration::from_secs(120);
+/// Last line of the startup summary.
 const LAST_LINE: &str = "Ctrl-C stops it";
-/// Of the log, in a panic.
+/// Bytes of the log to print on failure.
 const LOG_TAIL: usize = 4 << 10;
 
-/// How `ozone up` is run.
+/// Options for `ozone up`.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     /// Number of datanodes.
     pub datanodes: u16,
-    /// `ONE` or `THREE`; the default of the binary where not given.
+    /// `ONE` or `THREE`. `None` uses the binary's default.
     pub replication: Option<&'static str>,
     /// Configuration keys, as `key=value`.
     pub sets: Vec<String>,
-    /// Where the cluster keeps everything; a temporary directory where not given.
+    /// The data directory. `None` uses a temporary directory.
     pub dir: Option<PathBuf>,
 }
 
@@ -50,8 +49,8 @@ impl Default for ClusterOptions {
 }
 
 impl ClusterOptions {
-    /// S3 makes filesystem-optimised buckets instead of object stores.
-    pub fn with_trees() -> Self {
+    /// Options with which S3 creates filesystem-optimised buckets instead of object stores.
+    pub fn with_fso_buckets() -> Self {
         Self {
             sets: vec!["ozone.s3g.default.bucket.layout=FILE_SYSTEM_OPTIMIZED".to_owned()],
             ..Self::default()
@@ -59,7 +58,7 @@ impl ClusterOptions {
     }
 }
 
-/// A cluster with a mount. Dropping it kills and unmounts what is left.
+/// A cluster with a mount. Killed and unmounted on drop.
 pub struct Cluster {
     options: ClusterOptions,
     temp: TempDir,
@@ -75,20 +74,17 @@ struct Running {
 }
 
 impl Cluster {
-    /// Starts a cluster in a directory of its own and returns when it is mounted and writable.
+    /// Starts a new cluster and waits until it is mounted and writable.
     pub fn start(options: ClusterOptions) -> Self {
         let mut cluster = Self::new(options);
         cluster.restart();
         cluster
     }
 
-    /// A cluster that is not started yet.
+    /// Creates a cluster without starting it.
     pub fn new(options: ClusterOptions) -> Self {
         assert_fuse();
-        let temp = tempfile::Builder::new()
-            .prefix("ozone-test-")
-            .tempdir()
-            .expect("a temporary directory");
+        let temp = cluster_dir("ozone-test-");
         let dir = options
             .dir
             .clone()
@@ -102,7 +98,7 @@ impl Cluster {
         }
     }
 
-    /// Starts it on the data that it has, after [`Cluster::kill9`] or [`Cluster::stop`].
+    /// Starts the cluster on its existing data, after [`Cluster::kill9`] or [`Cluster::stop`].
     pub fn restart(&mut self) {
         if let Err(refused) = self.try_start() {
             let log = self.log_tail();
@@ -110,10 +106,10 @@ impl Cluster {
         }
     }
 
-    /// Starts it, or gives what the binary said instead.
+    /// Starts the cluster, or returns the exit code and stderr of the failed start.
     pub fn try_start(&mut self) -> Result<(), Refused> {
         let mut child = self.spawn();
-        let summary = read_summary(child.stdout.take().expect("a pipe"), START_LIMIT);
+        let summary = read_summary(child.stdout.take().expect("a pipe"), START_TIMEOUT);
         let om = summary.iter().find_map(|line| {
             let words: Vec<_> = line.split_whitespace().collect();
             let web = words.get(2)?.strip_suffix("/health")?;
@@ -129,7 +125,7 @@ impl Cluster {
             });
             return Ok(());
         }
-        // It ended, or takes too long.
+        // The process has exited or timed out.
         let _ = child.kill();
         let code = child.wait().expect("the exit code").code();
         let text = self.errors();
@@ -137,7 +133,8 @@ impl Cluster {
     }
 
     fn spawn(&self) -> Child {
-        assert!(self.running.is_none(), "the cluster runs already");
+        assert_no_panic(&self.errors());
+        assert!(self.running.is_none(), "the cluster is already running");
         self.up()
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -146,12 +143,12 @@ impl Cluster {
             .expect("the binary starts")
     }
 
-    /// Starts it and kills it after `moment`, or as soon as it is up.
+    /// Starts the cluster and kills it after `moment`, or earlier if it is already up.
     pub fn kill_during_start(&mut self, moment: Duration) {
         let mut child = self.spawn();
         read_summary(child.stdout.take().expect("a pipe"), moment);
         child.kill().expect("SIGKILL");
-        child.wait().expect("the end of the process");
+        child.wait().expect("wait for the process");
     }
 
     /// Sets a configuration key (`key=value`) from the next start on.
@@ -168,8 +165,8 @@ impl Cluster {
         command
             .arg("--datanodes")
             .arg(self.options.datanodes.to_string());
-        if let Some(copies) = self.options.replication {
-            command.args(["--replication", copies]);
+        if let Some(replicas) = self.options.replication {
+            command.args(["--replication", replicas]);
         }
         for set in &self.options.sets {
             command.args(["--set", set]);
@@ -177,40 +174,40 @@ impl Cluster {
         command
     }
 
-    /// Kills the process as `kill -9` does: nothing of it runs any more when this returns.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill9(&mut self) {
         let mut running = self.running.take().expect("the cluster runs");
         running.child.kill().expect("SIGKILL");
-        running.child.wait().expect("the end of the process");
+        running.child.wait().expect("wait for the process");
     }
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(i32::try_from(self.pid()).expect("a process id"));
-        kill(pid, signal).expect("a signal that arrives");
+        kill(pid, signal).expect("signal the process");
     }
 
-    /// Id of its process.
+    /// The process id.
     pub fn pid(&self) -> u32 {
         let running = self.running.as_ref().expect("the cluster runs");
         running.child.id()
     }
 
-    /// All of it does nothing for a while, as on a machine that stands still.
-    pub fn stand_still(&self, time: Duration) {
-        stand_still(self.pid(), time);
+    /// Pauses all servers and the mount for `time`, like a suspended machine.
+    pub fn pause(&self, time: Duration) {
+        pause(self.pid(), time);
     }
 
-    /// Stops it as an operator does, and checks that it ended well.
+    /// Sends SIGTERM and asserts a clean exit.
     pub fn stop(&mut self) {
         self.signal(Signal::SIGTERM);
-        self.wait_for_end();
+        self.wait_for_exit();
     }
 
-    /// Waits until the process ends, which it has to do well.
-    pub fn wait_for_end(&mut self) {
+    /// Waits for the process to exit, and asserts success.
+    pub fn wait_for_exit(&mut self) {
         let mut running = self.running.take().expect("the cluster runs");
-        let status = running.child.wait().expect("the end of the process");
+        let status = running.child.wait().expect("wait for the process");
         assert!(
             status.success(),
             "stopping failed with {status}: {}",
@@ -218,20 +215,20 @@ impl Cluster {
         );
     }
 
-    /// Waits until the process ends by itself; gives what it said.
+    /// Waits for the process to exit, and returns its exit code and stderr.
     pub fn wait_for_failure(&mut self) -> Refused {
         let mut running = self.running.take().expect("the cluster runs");
-        let status = running.child.wait().expect("the end of the process");
+        let status = running.child.wait().expect("wait for the process");
         let (code, text) = (status.code(), self.errors());
         Refused { code, text }
     }
 
-    /// Where the namespace is mounted.
+    /// The mount point.
     pub fn mountpoint(&self) -> PathBuf {
         self.temp.path().join("mnt")
     }
 
-    /// Where the cluster keeps everything.
+    /// The data directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -241,38 +238,39 @@ impl Cluster {
         self.temp.path()
     }
 
-    /// Makes a bucket, and its volume where needed, and gives its directory.
+    /// Creates a bucket, and its volume if needed. Returns its path in the mount.
     pub fn bucket(&self, volume: &str, bucket: &str) -> PathBuf {
         let path = self.mountpoint().join(volume).join(bucket);
         fs::create_dir_all(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
         path
     }
 
-    /// Port on which the OM shows metrics and health.
+    /// The OM's HTTP port, for metrics and health.
     pub fn om_http(&self) -> u16 {
         self.running.as_ref().expect("the cluster runs").om_http
     }
 
-    /// What it said when it was up.
+    /// The lines of the startup summary.
     pub fn summary(&self) -> &[String] {
         &self.running.as_ref().expect("the cluster runs").summary
     }
 
-    /// Where the OM answers.
+    /// The OM's RPC address.
     pub fn om_address(&self) -> &str {
         &self.running.as_ref().expect("the cluster runs").om
     }
 
-    /// How many requests of this type the OM has answered with OK since it started.
+    /// Returns the number of successful OM requests of type `op` since startup.
     pub fn om_requests(&self, op: &str) -> u64 {
         let labels = [format!("op=\"{op}\""), "status=\"OK\"".to_owned()];
         self.metric("om_requests_total", &labels)
     }
 
-    /// Uses a bucket until the mount has it to itself: what is made there is made in memory.
-    pub fn alone(&self, bucket: &Path) {
+    /// Uses a bucket until the mount holds its delegation and buffers creates. The delegation expires if the mount or
+    /// the OM stalls for a second.
+    pub fn await_delegation(&self, bucket: &Path) {
         let mut n = 0;
-        wait_for(ALONE_LIMIT, || {
+        wait_for(DELEGATION_TIMEOUT, || {
             let before = self.om_requests("Create");
             n += 1;
             let probe = bucket.join(format!(".alone-{n}"));
@@ -280,19 +278,19 @@ impl Cluster {
             fs::remove_dir(&probe).expect("an empty directory");
             match self.om_requests("Create") == before {
                 true => Ok(()),
-                false => Err("every create is a call".to_owned()),
+                false => Err("creates are not buffered: no bucket delegation".to_owned()),
             }
         });
     }
 
-    /// Seconds that requests of this type have taken in the OM since it started, together.
+    /// Returns the total seconds that the OM has spent on requests of type `op` since startup.
     pub fn om_seconds(&self, op: &str) -> f64 {
         let labels = [format!("op=\"{op}\"")];
         let number = self.metric_text("om_request_seconds_sum", &labels);
         number.map_or(0.0, |number| number.parse().expect("a number"))
     }
 
-    /// A number that the cluster's processes tell of themselves, 0 when they do not.
+    /// Returns the value of a metric, or 0 if it is not exported.
     pub fn metric(&self, name: &str, labels: &[String]) -> u64 {
         let number = self.metric_text(name, labels);
         number.map_or(0, |number| number.parse().expect("a number"))
@@ -322,26 +320,26 @@ impl Cluster {
             .expect("the binary starts")
     }
 
-    /// Mounts the namespace a second time, by a process of its own.
+    /// Starts another mount in a separate process.
     pub fn mount_again(&self) -> SecondMount {
         self.mount_again_with("rw")
     }
 
-    /// The same, with a list of options as `-o` has it.
+    /// Like [`Cluster::mount_again`], with `-o` options.
     pub fn mount_again_with(&self, options: &str) -> SecondMount {
         let dir = tempfile::tempdir().expect("a mount point");
         SecondMount::start(self.om_address(), dir, options)
     }
 
-    /// What the cluster has logged, over all its lives.
+    /// Returns the cluster's log, across restarts.
     pub fn log(&self) -> String {
         let log = fs::read(self.dir.join("ozone.log")).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }
 
-    /// What the process has written to its standard error since it was started last.
+    /// Returns the process's stderr since its last start.
     pub fn errors(&self) -> String {
-        fs::read_to_string(self.error_file()).expect("its errors")
+        fs::read_to_string(self.error_file()).unwrap_or_default()
     }
 
     fn error_file(&self) -> PathBuf {
@@ -355,6 +353,16 @@ impl Cluster {
     }
 }
 
+/// Creates the temporary directory of a cluster. With `KEEP_DATA` set, it outlives the test.
+pub(crate) fn cluster_dir(prefix: &str) -> TempDir {
+    let mut dir = TempDir::with_prefix(prefix).expect("a temporary directory");
+    if std::env::var_os("KEEP_DATA").is_some() {
+        dir.disable_cleanup(true);
+        eprintln!("keeping data and logs in {}", dir.path().display());
+    }
+    dir
+}
+
 impl Drop for Cluster {
     fn drop(&mut self) {
         if let Some(mut running) = self.running.take() {
@@ -364,32 +372,34 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             eprintln!("end of the cluster's log:\n{}", self.log_tail());
         }
-        // Fails when nothing is mounted, which is as good.
+        // Fails harmlessly if nothing is mounted.
         let _ = umount2(&self.mountpoint(), MntFlags::MNT_DETACH);
+        assert_no_panic(&self.errors());
     }
 }
 
-/// Stops a process for a while, and lets it go on.
-pub(crate) fn stand_still(process: u32, time: Duration) {
+/// Sends SIGSTOP to a process, and SIGCONT after `time`.
+pub(crate) fn pause(process: u32, time: Duration) {
     let pid = Pid::from_raw(i32::try_from(process).expect("a process id"));
     kill(pid, Signal::SIGSTOP).expect("SIGSTOP");
     std::thread::sleep(time);
     kill(pid, Signal::SIGCONT).expect("SIGCONT");
 }
 
-/// A mount by `ozone mount`. Dropping it ends and unmounts it.
+/// An `ozone mount` process. Killed and unmounted on drop.
 pub struct SecondMount {
     child: Child,
     dir: TempDir,
 }
 
 impl SecondMount {
-    /// Its process does nothing for a while, as on a machine that stands still.
-    pub fn stand_still(&self, time: Duration) {
-        stand_still(self.pid(), time);
+    /// Pauses the process for `time`, like a suspended machine.
+    pub fn pause(&self, time: Duration) {
+        pause(self.pid(), time);
     }
 
-    fn start(om: &str, dir: TempDir, options: &str) -> Self {
+    /// Mounts the namespace of the OM at `om` on `dir`, with options as for `-o`.
+    pub fn start(om: &str, dir: TempDir, options: &str) -> Self {
         let child = Command::new(binary())
             .args(["mount", om])
             .arg(dir.path())
@@ -398,14 +408,14 @@ impl SecondMount {
             .spawn()
             .expect("the binary starts");
         let mount = Self { child, dir };
-        wait_for(START_LIMIT, || match is_mounted(mount.path()) {
+        wait_for(START_TIMEOUT, || match is_mounted(mount.path()) {
             true => Ok(()),
             false => Err("the second mount did not come up".to_owned()),
         });
         mount
     }
 
-    /// Id of its process.
+    /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -415,10 +425,10 @@ impl SecondMount {
         self.dir.path()
     }
 
-    /// Kills its process as `kill -9` does.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill9(&mut self) {
         self.child.kill().expect("SIGKILL");
-        self.child.wait().expect("the end of the process");
+        self.child.wait().expect("wait for the process");
     }
 }
 
@@ -426,12 +436,12 @@ impl Drop for SecondMount {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        // Fails when nothing is mounted, which is as good.
+        // Fails harmlessly if nothing is mounted.
         let _ = umount2(self.path(), MntFlags::MNT_DETACH);
     }
 }
 
-/// Panics where nothing can be mounted.
+/// Panics if FUSE is unavailable.
 pub(crate) fn assert_fuse() {
     assert!(
         Path::new("/dev/fuse").exists(),
@@ -440,8 +450,7 @@ pub(crate) fn assert_fuse() {
     );
 }
 
-/// The binary `ozone` of the build that this program belongs to: beside it, or, for a test, one
-/// directory up.
+/// Returns the path of the `ozone` binary from the same build as the running executable.
 pub fn binary() -> PathBuf {
     let program = std::env::current_exe().expect("the path of this program");
     let mut dir = program.parent().expect("a target directory");
@@ -457,13 +466,23 @@ pub fn binary() -> PathBuf {
     path
 }
 
-/// Reads the summary up to its last line; nothing when the process ends or is not up within `limit`.
-/// A thread goes on reading, so that the process never waits for its pipe.
+/// Copies the `ozone` binary to `target` in a child process. Another test's child could inherit a writable descriptor
+/// from the test process, and executing the copy would then fail with ETXTBSY.
+pub fn copy_binary(target: &Path) {
+    let status = Command::new("cp").arg(binary()).arg(target).status();
+    assert!(
+        status.expect("start cp").success(),
+        "cannot copy the binary"
+    );
+}
+
+/// Reads the startup summary. Returns no lines if the process exits or is not up within `limit`. A thread keeps
+/// draining the pipe, so that the process never blocks on it.
 fn read_summary(stdout: ChildStdout, limit: Duration) -> Vec<String> {
     let (sender, lines) = mpsc::channel();
     std::thread::spawn(move || {
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-            // Nobody wants the lines after the summary.
+            // The receiver is dropped after the summary.
             let _ = sender.send(line);
         }
     });

@@ -1,4 +1,4 @@
-//! Bytes that can be checked long after they were written, and seeds that a failure prints.
+//! Reproducible test data, seeds and round counts.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -8,45 +8,56 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
-/// The bytes that belong to `seed`.
+/// Returns `len` pseudo-random bytes derived from `seed`.
 pub fn bytes(seed: u64, len: usize) -> Vec<u8> {
     let mut bytes = vec![0; len];
     StdRng::seed_from_u64(seed).fill_bytes(&mut bytes);
     bytes
 }
 
-/// Writes a file, and returns once it is on disk.
+/// Writes and fsyncs a file.
 pub fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(content)?;
     file.sync_all()
 }
 
-/// A generator whose seed is `SEED` of the environment, or new; a failure shows it.
+/// Writes and fsyncs a file in 512 KiB calls, and returns it open. The kernel would split a longer write, and its short
+/// last part, if committed alone, would be stored inline instead of in the block.
+pub fn write_unsplit(path: &Path, content: &[u8]) -> io::Result<File> {
+    let mut file = File::create(path)?;
+    for part in content.chunks(512 << 10) {
+        file.write_all(part)?;
+    }
+    file.sync_all()?;
+    Ok(file)
+}
+
+/// Returns a generator seeded from the `SEED` environment variable, or randomly. Prints the seed.
 pub fn rng() -> StdRng {
     let seed = match std::env::var("SEED") {
-        Ok(seed) => seed.parse().expect("SEED is a number"),
+        Ok(seed) => seed.parse().expect("SEED must be a number"),
         Err(_) => rand::random(),
     };
-    println!("SEED={seed} gives this run again");
+    println!("SEED={seed} reproduces this run");
     StdRng::seed_from_u64(seed)
 }
 
-/// A number of the environment, or `default`.
+/// Parses the environment variable `name`, or returns `default` if it is unset.
 pub fn number(name: &str, default: usize) -> usize {
     match std::env::var(name) {
         Ok(text) => text
             .parse()
-            .unwrap_or_else(|_| panic!("{name} is a number, not {text:?}")),
+            .unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")),
         Err(_) => default,
     }
 }
 
-/// Rounds of a test that repeats itself: as many as `ROUNDS` of the environment says, or `default`,
-/// and more until `MINUTES` have passed.
+/// Yields round numbers until `ROUNDS` (or `default`) rounds are done and `MINUTES` have passed. Both are environment
+/// variables.
 pub fn rounds(default: usize) -> impl Iterator<Item = usize> {
-    let least = number("ROUNDS", default);
+    let min = number("ROUNDS", default);
     let minutes = Duration::from_secs(60 * number("MINUTES", 0) as u64);
     let start = Instant::now();
-    (0..).take_while(move |round| *round < least || start.elapsed() < minutes)
+    (0..).take_while(move |round| *round < min || start.elapsed() < minutes)
 }

@@ -1,13 +1,13 @@
-//! Damage done to the files of a stopped cluster.
+//! Corrupts the files of a stopped cluster.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Files under `dir` whose path satisfies `wanted`. What goes while it is looked for is passed over.
+/// Returns the files under `dir` whose path satisfies `wanted`. Skips directories that are deleted concurrently.
 pub fn find(dir: &Path, wanted: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
-    assert!(dir.is_dir(), "{} is no directory", dir.display());
+    assert!(dir.is_dir(), "{} is not a directory", dir.display());
     let mut found = Vec::new();
     let mut dirs = vec![dir.to_owned()];
     while let Some(dir) = dirs.pop() {
@@ -26,7 +26,7 @@ pub fn find(dir: &Path, wanted: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
     found
 }
 
-/// Turns all bits of the byte at `offset`.
+/// Inverts the byte at `offset`.
 pub fn flip(path: &Path, offset: u64) {
     let file = open(path);
     let mut byte = [0];
@@ -35,8 +35,7 @@ pub fn flip(path: &Path, offset: u64) {
     file.write_all_at(&[!byte[0]], offset).expect("flipping");
 }
 
-/// Writes what a crash may leave of an interrupted write, behind the last bytes that are not zero.
-/// The file keeps its size.
+/// Simulates a torn write after the last non-zero byte, without changing the file size.
 pub fn tear(path: &Path) {
     let content = fs::read(path).expect("the file");
     let used = content
@@ -44,7 +43,10 @@ pub fn tear(path: &Path) {
         .rposition(|byte| *byte != 0)
         .expect("content");
     let at = (used + 512).next_multiple_of(8);
-    assert!(at + 100 < content.len(), "no room left in the file");
+    assert!(
+        at + 100 < content.len(),
+        "no unused space at the end of the file"
+    );
     open(path)
         .write_all_at(&[0xab; 100], at as u64)
         .expect("tearing");

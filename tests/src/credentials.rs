@@ -1,4 +1,4 @@
-//! Keys and certificates of servers, as they lie on their disks.
+//! Checks the keys and certificates on the servers' disks.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -6,21 +6,21 @@ use std::path::Path;
 
 use x509_parser::pem::{Pem, parse_x509_pem};
 
-/// The certificates of a server itself: the files beside those of authorities.
+/// Returns the file names of a server's certificates, without the CA certificates.
 pub fn own_certificates(dir: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(dir.join("certs")) else {
         return Vec::new();
     };
     let names = entries.map(|entry| entry.expect("an entry").file_name());
     let mut own: Vec<_> = names
-        .map(|name| name.into_string().expect("a name of plain text"))
+        .map(|name| name.into_string().expect("a UTF-8 name"))
         .filter(|name| name.ends_with(".crt") && !name.starts_with("CA-"))
         .collect();
     own.sort();
     own
 }
 
-/// Panics unless a server has one certificate, those of both authorities, and a key that nobody else reads.
+/// Asserts that a server has one certificate, both CA certificates, and a private key with mode 0600.
 pub fn assert_keys_and_certificates(dir: &Path) {
     let own = own_certificates(dir);
     assert_eq!(own.len(), 1, "{}: {own:?}", dir.display());
@@ -31,8 +31,8 @@ pub fn assert_keys_and_certificates(dir: &Path) {
     assert_eq!(private.permissions().mode() & 0o777, 0o600);
 }
 
-/// Panics unless the certificate of a server was signed by `authority`, is for the key beside it, and
-/// is named after `role`, the server's id and that of its cluster.
+/// Asserts that a server's certificate is signed by `authority`, matches the server's key, and has `role`, `id` and
+/// `cluster` in its subject.
 pub fn assert_certified(dir: &Path, authority: &Path, (role, id, cluster): (&str, &str, &str)) {
     assert_keys_and_certificates(dir);
     let file = &own_certificates(dir)[0];

@@ -1,5 +1,5 @@
-//! A cluster as an operator runs it: every server a process of its own, all from one
-//! `ozone-site.xml`, each killed and started by itself.
+//! A multi-process cluster, as in production. The servers share one `ozone-site.xml`, and can be killed and restarted
+//! individually.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,19 +14,21 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{assert_fuse, binary, stand_still};
+use crate::cluster::{assert_fuse, binary, cluster_dir, pause};
 use crate::http;
+use crate::panics::assert_no_panic;
 use crate::ports::free_ports;
 use crate::refused::Refused;
-use crate::site::{DATANODE_PORTS, SITE_PORTS, of_cluster, of_datanode};
+use crate::site::{DATANODE_PORTS, SITE_PORTS, datanode_properties, site_properties};
 use crate::wait::wait_for;
 
-/// How long a server may take until it is ready.
-const START_LIMIT: Duration = Duration::from_secs(60);
-/// Of a log, in a panic.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Bytes of each log to print on failure.
 const LOG_TAIL: usize = 4 << 10;
-/// Levels at which each request is logged.
-const REQUESTS: &str = "info,audit=debug,ozone_scm=debug,ozone_om=debug,ozone_datanode=debug";
+/// A log filter that enables request logging.
+const REQUEST_LOG_FILTER: &str =
+    "info,audit=debug,ozone_scm=debug,ozone_om=debug,ozone_datanode=debug";
 
 /// One process of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,19 +54,18 @@ impl fmt::Display for Daemon {
     }
 }
 
-/// What a cluster of processes is made with.
+/// Options for a multi-process cluster.
 #[derive(Debug, Clone)]
 pub struct DaemonOptions {
     /// Number of datanodes.
     pub datanodes: usize,
     /// `ONE` or `THREE`.
     pub replication: &'static str,
-    /// More properties of the site file; they win over those of the harness. `{dir}` stands for
-    /// the directory of the cluster.
+    /// Additional site properties, which override the harness's defaults. `{dir}` expands to the cluster's directory.
     pub properties: Vec<(&'static str, &'static str)>,
-    /// Servers log each request, every line a JSON object.
+    /// Whether servers log each request, as JSON lines.
     pub log_requests: bool,
-    /// Where datanodes have their directories, if not with everything else.
+    /// The parent of the datanodes' directories. `None` uses the cluster's directory.
     pub datanodes_in: Option<PathBuf>,
 }
 
@@ -81,8 +82,8 @@ impl Default for DaemonOptions {
 }
 
 impl DaemonOptions {
-    /// One datanode, and one copy.
-    pub fn one_copy() -> Self {
+    /// One datanode, with replication `ONE`.
+    pub fn single_replica() -> Self {
         Self {
             datanodes: 1,
             replication: "ONE",
@@ -91,31 +92,28 @@ impl DaemonOptions {
     }
 }
 
-/// The processes of a cluster. Dropping it kills and unmounts what is left.
+/// The processes of a cluster. Killed and unmounted on drop.
 pub struct Daemons {
     options: DaemonOptions,
     temp: TempDir,
     site: BTreeMap<String, String>,
-    /// Properties of each datanode alone: they share one machine.
+    /// Per-datanode ports and directories, because the datanodes share a host.
     datanodes: Vec<Vec<(String, String)>>,
     running: BTreeMap<Daemon, Child>,
 }
 
 impl Daemons {
-    /// A cluster of which nothing is formatted and nothing runs yet, but its site file is there.
+    /// Writes the site file, without formatting or starting any server.
     pub fn new(options: DaemonOptions) -> Self {
-        let temp = tempfile::Builder::new()
-            .prefix("ozone-daemons-")
-            .tempdir()
-            .expect("a temporary directory");
+        let temp = cluster_dir("ozone-daemons-");
         let ports = free_ports(SITE_PORTS.len() + options.datanodes * DATANODE_PORTS.len());
         let (shared, own) = ports.split_at(SITE_PORTS.len());
-        let site = of_cluster(temp.path(), &options, shared);
+        let site = site_properties(temp.path(), &options, shared);
         let theirs = options.datanodes_in.as_deref().unwrap_or(temp.path());
         let datanodes = own
             .chunks(DATANODE_PORTS.len())
             .zip(1..)
-            .map(|(ports, n)| of_datanode(theirs, n, ports))
+            .map(|(ports, n)| datanode_properties(theirs, n, ports))
             .collect();
         fs::create_dir(temp.path().join("mnt")).expect("a mount point");
         fs::create_dir(temp.path().join("logs")).expect("a directory for logs");
@@ -130,7 +128,7 @@ impl Daemons {
         cluster
     }
 
-    /// A cluster that is formatted, runs and is mounted.
+    /// Formats, starts and mounts a cluster.
     pub fn start(options: DaemonOptions) -> Self {
         let mut cluster = Self::new(options);
         cluster.start_servers();
@@ -143,7 +141,7 @@ impl Daemons {
         self.succeed(&["scm", "--init"]);
         self.start_one(Daemon::Scm);
         self.succeed(&["om", "--init"]);
-        // Datanodes need nobody but SCM; the order does not matter.
+        // Datanodes depend only on SCM, so the order does not matter.
         self.start_one(Daemon::Om);
         for n in 1..=self.options.datanodes {
             self.start_one(Daemon::Datanode(n));
@@ -162,23 +160,23 @@ impl Daemons {
         fs::write(self.site_file(), text).expect("the site file");
     }
 
-    /// The site file that all share.
+    /// The path of the shared site file.
     pub fn site_file(&self) -> PathBuf {
         self.dir().join("ozone-site.xml")
     }
 
-    /// Under which everything is.
+    /// The cluster's root directory.
     pub fn dir(&self) -> &Path {
         self.temp.path()
     }
 
-    /// Where the namespace is mounted.
+    /// The mount point.
     pub fn mountpoint(&self) -> PathBuf {
         self.dir().join("mnt")
     }
 
     /// The data directory of a datanode.
-    pub fn data_of(&self, datanode: usize) -> PathBuf {
+    pub fn data_dir(&self, datanode: usize) -> PathBuf {
         self.dir().join(format!("datanode-{datanode}/data"))
     }
 
@@ -187,39 +185,46 @@ impl Daemons {
         &self.site[key]
     }
 
-    /// Sets a property of the site file, for what starts next.
+    /// Sets a site property for processes that start later.
     pub fn set(&mut self, key: &str, value: &str) {
         self.site.insert(key.to_owned(), value.to_owned());
         self.write_site();
     }
 
-    /// Takes properties of the site file from another cluster: what starts next talks to that one.
-    pub fn site_of(&mut self, other: &Self, keys: &[&str]) {
+    /// Sets a property of one datanode, for its next start.
+    pub fn set_datanode_property(&mut self, datanode: usize, key: &str, value: &str) {
+        let own = &mut self.datanodes[datanode - 1];
+        own.retain(|(known, _)| known != key);
+        own.push((key.to_owned(), value.to_owned()));
+    }
+
+    /// Copies site properties from another cluster, so that processes that start later connect to it.
+    pub fn copy_properties_from(&mut self, other: &Self, keys: &[&str]) {
         for key in keys {
             self.set(key, other.property(key));
         }
     }
 
-    /// Makes a bucket, and its volume where needed, and gives its directory.
+    /// Creates a bucket, and its volume if needed. Returns its path in the mount.
     pub fn bucket(&self, volume: &str, bucket: &str) -> PathBuf {
         let path = self.mountpoint().join(volume).join(bucket);
         fs::create_dir_all(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
         path
     }
 
-    /// The command `ozone` with the site file.
+    /// Builds an `ozone` command that uses the site file.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(binary());
         command.arg("--conf").arg(self.site_file()).args(args);
         command
     }
 
-    /// Runs `ozone` to its end.
+    /// Runs `ozone` to completion.
     pub fn ozone(&self, args: &[&str]) -> Output {
         self.command(args).output().expect("the binary starts")
     }
 
-    /// Runs `ozone`, which has to succeed; gives what it printed.
+    /// Runs `ozone`, asserts success, and returns its stdout.
     pub fn succeed(&self, args: &[&str]) -> String {
         let output = self.ozone(args);
         let error = String::from_utf8_lossy(&output.stderr);
@@ -250,12 +255,15 @@ impl Daemons {
     /// Starts one process and waits until it is ready.
     pub fn start_one(&mut self, daemon: Daemon) {
         self.spawn(daemon);
-        wait_for(START_LIMIT, || self.ready(daemon));
+        wait_for(START_TIMEOUT, || self.ready(daemon));
     }
 
     /// Starts one process and does not wait.
     pub fn spawn(&mut self, daemon: Daemon) {
-        assert!(!self.running.contains_key(&daemon), "{daemon} runs already");
+        assert!(
+            !self.running.contains_key(&daemon),
+            "{daemon} is already running"
+        );
         if daemon == Daemon::Mount {
             assert_fuse();
         }
@@ -266,7 +274,9 @@ impl Daemons {
             .expect("a log");
         let mut command = self.daemon_command(daemon);
         if self.options.log_requests {
-            command.arg("--log-json").env("OZONE_LOGLEVEL", REQUESTS);
+            command
+                .arg("--log-json")
+                .env("OZONE_LOGLEVEL", REQUEST_LOG_FILTER);
         }
         let child = command
             .stdin(Stdio::null())
@@ -277,7 +287,7 @@ impl Daemons {
         self.running.insert(daemon, child);
     }
 
-    /// Starts a process that has to end by itself with an error.
+    /// Runs a process that is expected to fail at startup.
     pub fn refused(&self, daemon: Daemon) -> Refused {
         let output = self
             .daemon_command(daemon)
@@ -286,17 +296,17 @@ impl Daemons {
         Refused::from(&output)
     }
 
-    /// How a process ended that was started; none while it runs.
+    /// Returns the exit status of a started process, or `None` while it runs.
     pub fn ended(&mut self, daemon: Daemon) -> Option<ExitStatus> {
-        let child = self.running.get_mut(&daemon).expect("it was started");
-        let ended = child.try_wait().expect("its state");
+        let child = self.running.get_mut(&daemon).expect("a started daemon");
+        let ended = child.try_wait().expect("the process status");
         if ended.is_some() {
             self.running.remove(&daemon);
         }
         ended
     }
 
-    /// Panics when a process has ended that was started.
+    /// Panics if any started process has exited.
     pub fn assert_running(&mut self) {
         let started: Vec<_> = self.running.keys().copied().collect();
         for daemon in started {
@@ -306,12 +316,12 @@ impl Daemons {
 
     fn assert_runs(&mut self, daemon: Daemon) {
         if let Some(status) = self.ended(daemon) {
-            panic!("{daemon} ended with {status}:\n{}", self.log_tail(daemon));
+            panic!("{daemon} exited with {status}:\n{}", self.log_tail(daemon));
         }
     }
 
-    /// Whether a process does its work; it must not have ended.
-    fn ready(&mut self, daemon: Daemon) -> Result<(), String> {
+    /// Checks whether a process is healthy or mounted. Panics if it has exited.
+    pub fn ready(&mut self, daemon: Daemon) -> Result<(), String> {
         self.assert_runs(daemon);
         if daemon == Daemon::Mount {
             return match is_mounted(&self.mountpoint()) {
@@ -325,7 +335,7 @@ impl Daemons {
         }
     }
 
-    /// Where a server shows metrics and health.
+    /// A server's HTTP port, for metrics and health.
     pub fn http_port(&self, daemon: Daemon) -> u16 {
         let address = match daemon {
             Daemon::Scm => self.property("ozone.scm.http-address"),
@@ -337,36 +347,36 @@ impl Daemons {
         port.parse().expect("a number")
     }
 
-    /// What a server says of its health, with the status of the answer.
+    /// Returns the HTTP status and the body of a server's `/health`.
     pub fn health(&self, daemon: Daemon) -> Result<(u16, Value), String> {
         let (status, body) = http::get(self.http_port(daemon), "/health")?;
         let details = serde_json::from_str(&body).map_err(|e| format!("{body}: {e}"))?;
         Ok((status, details))
     }
 
-    /// Process id of what runs.
+    /// The id of a running process.
     pub fn pid(&self, daemon: Daemon) -> u32 {
         self.running[&daemon].id()
     }
 
-    /// A process does nothing for a while, as on a machine that stands still.
-    pub fn stand_still(&self, daemon: Daemon, time: Duration) {
-        stand_still(self.pid(daemon), time);
+    /// Pauses a process for `time`, like a suspended machine.
+    pub fn pause(&self, daemon: Daemon, time: Duration) {
+        pause(self.pid(daemon), time);
     }
 
-    /// Kills a process as `kill -9` does: it is gone when this returns.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill9(&mut self, daemon: Daemon) {
-        let mut child = self.running.remove(&daemon).expect("it runs");
+        let mut child = self.running.remove(&daemon).expect("a running daemon");
         child.kill().expect("SIGKILL");
-        child.wait().expect("the end of the process");
+        child.wait().expect("wait for the process");
     }
 
-    /// Stops a process as an operator does, and checks that it ended well.
+    /// Sends SIGTERM and asserts a clean exit.
     pub fn stop(&mut self, daemon: Daemon) {
-        let mut child = self.running.remove(&daemon).expect("it runs");
+        let mut child = self.running.remove(&daemon).expect("a running daemon");
         let pid = Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
         kill(pid, Signal::SIGTERM).expect("SIGTERM");
-        let status = child.wait().expect("the end of the process");
+        let status = child.wait().expect("wait for the process");
         assert!(
             status.success(),
             "{daemon}: {status}:\n{}",
@@ -384,7 +394,7 @@ impl Daemons {
         self.dir().join("logs").join(format!("{daemon}.log"))
     }
 
-    /// What a process has logged, over all its lives.
+    /// Returns the log of a process, across restarts.
     pub fn log(&self, daemon: Daemon) -> String {
         let log = fs::read(self.log_file(daemon)).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
@@ -420,15 +430,32 @@ impl Drop for Daemons {
             let _ = child.kill();
             let _ = child.wait();
         }
-        // Fails when nothing is mounted, which is as good.
+        // Fails harmlessly if nothing is mounted.
         let _ = umount2(&self.mountpoint(), MntFlags::MNT_DETACH);
+        for log in fs::read_dir(self.dir().join("logs"))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            assert_no_panic(&String::from_utf8_lossy(
+                &fs::read(log.path()).unwrap_or_default(),
+            ));
+        }
     }
 }
 
-/// Whether a filesystem of ours is mounted at `path`.
+/// Unmounts `path`. Retries while it is busy, because another test's child may hold an inherited descriptor until exec.
+pub fn unmount(path: &Path) {
+    wait_for(UNMOUNT_TIMEOUT, || {
+        umount2(path, MntFlags::empty())
+            .map_err(|e| format!("cannot unmount {}: {e}", path.display()))
+    });
+}
+
+/// Whether an Ozone filesystem is mounted at `path`.
 pub fn is_mounted(path: &Path) -> bool {
-    let table = fs::read_to_string("/proc/self/mounts").expect("the table of mounts");
-    let path = path.to_str().expect("a name of plain text");
+    let table = fs::read_to_string("/proc/self/mounts").expect("read /proc/self/mounts");
+    let path = path.to_str().expect("a UTF-8 name");
     table.lines().any(|line| {
         let words: Vec<_> = line.split(' ').collect();
         words[1] == path && words[2] == "fuse.ozone"

@@ -1,26 +1,25 @@
-//! What a server says of itself over HTTP.
+//! A minimal HTTP client for the health and metrics endpoints.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long an answer may take.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Asks for `path`; gives the status and the body.
+/// Sends a GET request, and returns the status and the body.
 pub fn get(port: u16, path: &str) -> Result<(u16, String), String> {
     let text = |error: std::io::Error| format!("port {port}: {error}");
     let address = SocketAddr::from(([127, 0, 0, 1], port));
-    let mut stream = TcpStream::connect_timeout(&address, LIMIT).map_err(text)?;
-    stream.set_read_timeout(Some(LIMIT)).map_err(text)?;
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).map_err(text)?;
+    stream.set_read_timeout(Some(TIMEOUT)).map_err(text)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).map_err(text)?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).map_err(text)?;
-    let status = answer.split(' ').nth(1).and_then(|s| s.parse().ok());
-    let body = answer.split_once("\r\n\r\n").map(|(_, body)| body);
+    let mut response = String::new();
+    stream.read_to_string(&mut response).map_err(text)?;
+    let status = response.split(' ').nth(1).and_then(|s| s.parse().ok());
+    let body = response.split_once("\r\n\r\n").map(|(_, body)| body);
     match (status, body) {
         (Some(status), Some(body)) => Ok((status, body.to_owned())),
-        _ => Err(format!("port {port}: {answer:?} is no answer")),
+        _ => Err(format!("port {port}: {response:?} is not an HTTP response")),
     }
 }

@@ -1,8 +1,8 @@
-//! What the end-to-end tests stand on: clusters that are real processes, killed and restarted, on
-//! directories that can lose power.
+//! The end-to-end test harness: clusters of real processes that can be killed and restarted, on disks that can lose
+//! power.
 //!
-//! Everything here panics with what to do when the machine lacks something: a test that cannot run
-//! is a failure, never a pass.
+//! If the machine lacks a prerequisite, the harness panics with the remedy. A test that cannot run fails instead of
+//! being skipped.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -12,9 +12,11 @@ pub mod content;
 pub mod corrupt;
 pub mod credentials;
 pub mod daemons;
+pub mod freeze;
 pub mod http;
 pub mod memory;
 pub mod ozone_fs;
+mod panics;
 pub mod ports;
 pub mod power;
 pub mod refused;

@@ -1,4 +1,4 @@
-//! `ozone fs`, as scripts run it.
+//! Runs `ozone fs`.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 use crate::Cluster;
 use crate::cluster::binary;
 
-/// `ozone fs` on the cluster.
+/// Builds an `ozone fs` command for the cluster.
 pub fn command(cluster: &Cluster) -> Command {
     let mut command = Command::new(binary());
     command
@@ -16,7 +16,7 @@ pub fn command(cluster: &Cluster) -> Command {
     command
 }
 
-/// Runs `ozone fs` with these words, in a time zone that is not Greenwich.
+/// Runs `ozone fs` with `input` on stdin, in a time zone two hours ahead of UTC.
 pub fn fs_with(cluster: &Cluster, words: &[&str], input: &[u8]) -> Output {
     let mut child = command(cluster)
         .args(words)
@@ -28,24 +28,24 @@ pub fn fs_with(cluster: &Cluster, words: &[&str], input: &[u8]) -> Output {
         .expect("the binary starts");
     // A command that does not read its input closes it.
     let _ = child.stdin.take().unwrap().write_all(input);
-    child.wait_with_output().expect("the end of the process")
+    child.wait_with_output().expect("wait for the process")
 }
 
-/// What a command that succeeds prints.
+/// Runs a command, asserts success, and returns its stdout.
 pub fn ok(cluster: &Cluster, words: &[&str]) -> String {
     let output = fs_with(cluster, words, b"");
     assert_eq!(output.status.code(), Some(0), "{words:?}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// What a command that ends with `code` says on stderr.
+/// Runs a command, asserts that it exits with `code`, and returns its stderr.
 pub fn refused(cluster: &Cluster, code: i32, words: &[&str]) -> String {
     let output = fs_with(cluster, words, b"");
     assert_eq!(output.status.code(), Some(code), "{words:?}: {output:?}");
     String::from_utf8(output.stderr).unwrap()
 }
 
-/// The exit code of a command.
+/// Runs a command and returns its exit code.
 pub fn code(cluster: &Cluster, words: &[&str]) -> i32 {
     fs_with(cluster, words, b"").status.code().unwrap()
 }

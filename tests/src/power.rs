@@ -1,7 +1,6 @@
-//! A disk that can lose power: ext4 in an image, shut down without its journal being written.
+//! Simulates power loss with an ext4 image that is shut down without flushing its journal.
 //!
-//! `kill -9` leaves the page cache to the kernel, and so proves nothing about fsync. Here whatever
-//! was not fsynced is lost, as it is when a machine loses power.
+//! The page cache survives `kill -9`, so a kill proves nothing about fsync. This disk loses data that was not fsynced.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -13,15 +12,15 @@ use nix::mount::{MntFlags, umount2};
 use tempfile::TempDir;
 
 use crate::Cluster;
+use crate::daemons::unmount;
 use crate::shell::run;
 use crate::wait::wait_for;
 
-/// Size of an image where nobody asks for another; it takes only what is written.
+/// Default size of the sparse image.
 const IMAGE_BYTES: u64 = 8 << 30;
-/// What the kernel counts a disk's writes in.
+/// Unit of the kernel's block device statistics, in bytes.
 const SECTOR: u64 = 512;
-/// How long a disk that has failed may stay in use.
-const UNUSED_LIMIT: Duration = Duration::from_secs(60);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Shut down without writing the journal.
 const GOING_FLAGS_NOLOGFLUSH: u32 = 2;
 
@@ -31,18 +30,18 @@ mod ioctl {
     nix::ioctl_read!(ext4_shutdown, b'X', 125, u32);
 }
 
-/// A disk of its own, mounted. Dropping it unmounts and removes it.
+/// A mounted loop device. Unmounted and removed on drop.
 pub struct PowerDisk {
     temp: TempDir,
 }
 
 impl PowerDisk {
-    /// Makes and mounts the disk.
+    /// Creates and mounts a disk.
     pub fn new() -> Self {
         Self::sized(IMAGE_BYTES)
     }
 
-    /// Makes and mounts a disk of a size, for what happens when it is full.
+    /// Creates and mounts a disk of the given size, for out-of-space tests.
     pub fn sized(bytes: u64) -> Self {
         assert_root();
         let temp = tempfile::Builder::new()
@@ -59,94 +58,88 @@ impl PowerDisk {
         disk
     }
 
-    /// Where it is mounted.
+    /// The mount point.
     pub fn path(&self) -> PathBuf {
         self.temp.path().join("disk")
     }
 
-    /// Takes room until only `bytes` are left.
-    pub fn leave(&self, bytes: u64) {
-        let stat = nix::sys::statvfs::statvfs(&self.path()).expect("the room on the disk");
+    /// Fills the disk until only `bytes` are free.
+    pub fn fill_until_free(&self, bytes: u64) {
+        let stat = nix::sys::statvfs::statvfs(&self.path()).expect("statvfs");
         let available = stat.blocks_available() * stat.fragment_size();
         self.take(available.saturating_sub(bytes));
     }
 
-    /// Takes room: a file of `bytes`, or of all that is free where there is less. Give it back with
-    /// [`Self::free`].
+    /// Writes a ballast file of `bytes`, or until the disk is full. [`Self::free`] removes it.
     pub fn take(&self, bytes: u64) {
-        let mut file = File::create(self.ballast()).expect("a file that takes room");
+        let mut file = File::create(self.ballast()).expect("create the ballast file");
         let piece = vec![0x55; 64 << 10];
         for _ in 0..bytes.div_ceil(piece.len() as u64) {
             match file.write_all(&piece) {
                 Ok(()) => {}
                 Err(full) if full.kind() == ErrorKind::StorageFull => return,
-                Err(error) => panic!("taking room: {error}"),
+                Err(error) => panic!("cannot write the ballast file: {error}"),
             }
         }
     }
 
-    /// Gives back the room that was taken.
+    /// Removes the ballast file.
     pub fn free(&self) {
-        fs::remove_file(self.ballast()).expect("the file that takes room");
+        fs::remove_file(self.ballast()).expect("remove the ballast file");
     }
 
-    /// Bytes that have been written to the disk since it got power, as the disk itself counts them.
+    /// Returns the device's count of written bytes.
     pub fn written(&self) -> u64 {
-        let stat = fs::read_to_string(self.device().join("stat")).expect("its numbers");
+        let stat = fs::read_to_string(self.device().join("stat")).expect("the device statistics");
         let sectors = stat.split_whitespace().nth(6).expect("sectors written");
         SECTOR * sectors.parse::<u64>().expect("a number")
     }
 
-    /// Where the kernel describes the loop device that is mounted.
+    /// Returns the sysfs directory of the loop device.
     fn device(&self) -> PathBuf {
-        let mounts = fs::read_to_string("/proc/self/mounts").expect("the table of mounts");
+        let mounts = fs::read_to_string("/proc/self/mounts").expect("read /proc/self/mounts");
         let path = self.path();
         let line = mounts
             .lines()
             .find(|line| line.split(' ').nth(1) == path.to_str());
         let device = line.and_then(|line| line.strip_prefix("/dev/")?.split(' ').next());
-        Path::new("/sys/block").join(device.expect("a disk that is mounted"))
+        Path::new("/sys/block").join(device.expect("a mounted disk"))
     }
 
     fn ballast(&self) -> PathBuf {
         self.path().join("ballast")
     }
 
-    /// Kills the cluster that lives on this disk, takes the power from the disk, and gives it back:
-    /// what was not fsynced is gone.
+    /// Kills the cluster on this disk and power-cycles the disk.
     pub fn power_cut(&self, cluster: &mut Cluster) {
         assert!(
             cluster.dir().starts_with(self.path()),
-            "the cluster lives on another disk"
+            "the cluster is on another disk"
         );
         cluster.kill9();
         self.cut();
     }
 
-    /// Takes the power from the disk and gives it back.
+    /// Power-cycles the disk, which loses data that was not fsynced.
     pub fn cut(&self) {
         self.fail();
-        self.mend();
+        self.recover();
     }
 
-    /// From now on the disk does nothing any more: whoever uses it gets errors.
+    /// Fails all further I/O on the disk.
     pub fn fail(&self) {
         shutdown(&self.path());
     }
 
-    /// Gives back a disk that has failed, with what was fsynced. Nobody may use it.
-    pub fn mend(&self) {
+    /// Remounts a failed disk, which must not be in use. Fsynced data is preserved.
+    pub fn recover(&self) {
         let image = self.temp.path().join("image");
         let image = image.canonicalize().expect("the image");
         let attached = self.device().join("loop/backing_file");
-        // A child of another test may have a descriptor of it, until it executes its program.
-        wait_for(UNUSED_LIMIT, || {
-            umount2(&self.path(), MntFlags::empty())
-                .map_err(|e| format!("unmounting the dead disk: {e}"))
-        });
+        unmount(&self.path());
         // A mount namespace that another test has made meanwhile holds a copy of the mount. Until the last copy is
         // gone, the kernel keeps the dead filesystem, and mounting the image would bring it back.
-        wait_for(UNUSED_LIMIT, || match fs::read_to_string(&attached) {
+        wait_for(DETACH_TIMEOUT, || match fs::read_to_string(&attached) {
             Ok(file) if Path::new(file.trim_end()) == image => {
                 Err("another mount namespace holds the dead disk".to_owned())
             }
@@ -177,20 +170,20 @@ impl Drop for PowerDisk {
     }
 }
 
-/// Panics where disks cannot be mounted.
+/// Panics unless the test runs as root, which mounting disks requires.
 pub fn assert_root() {
     assert!(
         nix::unistd::Uid::effective().is_root(),
-        "this test mounts disks of its own, which takes root and loop devices: run it as root"
+        "this test mounts loop devices: run it as root"
     );
 }
 
-/// Stops the filesystem at `path` at once. Nothing that is not on the disk yet gets there any more.
+/// Shuts down the filesystem at `path` without flushing.
 #[allow(unsafe_code)]
 fn shutdown(path: &Path) {
     let dir = File::open(path).expect("the root of the disk");
     let mut flags = GOING_FLAGS_NOLOGFLUSH;
-    // SAFETY: the descriptor is open, and the kernel reads one u32 behind a pointer that is valid.
+    // SAFETY: the descriptor is open, and the pointer is valid for the one u32 that the kernel reads.
     let done = unsafe { ioctl::ext4_shutdown(dir.as_raw_fd(), &raw mut flags) };
     done.expect("EXT4_IOC_SHUTDOWN");
 }

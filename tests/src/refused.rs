@@ -1,16 +1,16 @@
-//! What the binary refused, and whether it said what it should.
+//! Assertions on error messages and log lines.
 
 use std::process::Output;
 
-/// Exit code of a command that could not do its work.
+/// Exit code of a failed command.
 pub const FAILED: Option<i32> = Some(255);
 
-/// A start or a command that the binary refused.
+/// The result of a failed start or command.
 #[derive(Debug)]
 pub struct Refused {
-    /// Exit code; `None` when a signal ended it.
+    /// The exit code, or `None` if a signal killed the process.
     pub code: Option<i32>,
-    /// What it wrote to its standard error.
+    /// The process's stderr.
     pub text: String,
 }
 
@@ -23,19 +23,22 @@ impl From<&Output> for Refused {
     }
 }
 
-/// A line of the log has all these words.
+/// Asserts that a single log line contains all `words`.
 #[track_caller]
 pub fn assert_logged(log: &str, words: &[&str]) {
-    let told = |line: &str| words.iter().all(|word| line.contains(word));
-    assert!(log.lines().any(told), "no line with {words:?} in {log}");
+    let has_words = |line: &str| words.iter().all(|word| line.contains(word));
+    assert!(
+        log.lines().any(has_words),
+        "no line with {words:?} in {log}"
+    );
 }
 
-/// It failed, with all these words.
+/// Asserts that the command failed and that its stderr contains all `words`.
 #[track_caller]
 pub fn assert_refused(refused: &Refused, words: &[&str]) {
     assert_eq!(refused.code, FAILED, "{}", refused.text);
     for word in words {
-        let says = refused.text.contains(word);
-        assert!(says, "no {word:?} in: {}", refused.text);
+        let contains = refused.text.contains(word);
+        assert!(contains, "no {word:?} in: {}", refused.text);
     }
 }

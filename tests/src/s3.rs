@@ -1,5 +1,4 @@
-//! S3's clients against a cluster: those that people use ([`tools`]), and requests that are signed by hand, so that
-//! they can be signed wrongly.
+//! S3 clients: common third-party [`tools`], and a minimal signing client that can also send invalid signatures.
 
 mod tools;
 
@@ -14,10 +13,9 @@ use time::macros::format_description;
 
 use crate::Cluster;
 
-/// How long an answer may take.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const REGION: &str = "us-east-1";
-/// The digest of a body that is not signed.
+/// The payload hash of an unsigned body.
 pub const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 
 /// A user of a cluster's gateway.
@@ -27,11 +25,11 @@ pub struct S3 {
     pub endpoint: String,
     /// The access id.
     pub id: String,
-    /// Its secret.
+    /// The secret key.
     pub secret: String,
 }
 
-/// A request as it is sent.
+/// A raw HTTP request.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     /// `GET`, `PUT`, ...
@@ -42,23 +40,23 @@ pub struct Request {
     pub query: Vec<(String, String)>,
     /// Names in lower case, and values.
     pub headers: Vec<(String, String)>,
-    /// What follows.
+    /// The request body.
     pub body: Vec<u8>,
 }
 
-/// What came back.
+/// A raw HTTP response.
 #[derive(Debug)]
-pub struct Answer {
-    /// The status.
+pub struct Response {
+    /// The HTTP status code.
     pub status: u16,
-    /// All of it, as text.
+    /// The whole response as text, including the headers.
     pub text: String,
-    /// What follows the head.
+    /// The response body.
     pub body: Vec<u8>,
 }
 
 impl Request {
-    /// Path and query as the first line of the request has them.
+    /// Returns the path and query for the request line.
     pub fn target(&self) -> String {
         match query(&self.query) {
             query if query.is_empty() => self.path.clone(),
@@ -67,13 +65,13 @@ impl Request {
     }
 }
 
-impl Answer {
-    /// The code of an error.
+impl Response {
+    /// Returns the S3 error code.
     pub fn code(&self) -> &str {
         self.element("Code")
     }
 
-    /// What is in the first element of a name.
+    /// Returns the text of the first XML element called `name`, or an empty string.
     pub fn element(&self, name: &str) -> &str {
         let inside = self.text.split_once(&format!("<{name}>"));
         inside
@@ -92,7 +90,7 @@ impl Answer {
 }
 
 impl S3 {
-    /// A user of the cluster, who gets a secret.
+    /// Creates a secret for the user `id`, and returns a client that uses it.
     pub fn of(cluster: &Cluster, id: &str) -> Self {
         let output = cluster.ozone(&["s3", "getsecret", "-u", id]);
         let text = tools::text(&output);
@@ -108,12 +106,12 @@ impl S3 {
         }
     }
 
-    /// Finds the gateway of a cluster that was started again.
-    pub fn follow(&mut self, cluster: &Cluster) {
+    /// Updates the endpoint after a cluster restart.
+    pub fn update_endpoint(&mut self, cluster: &Cluster) {
         self.endpoint = endpoint(cluster);
     }
 
-    /// Signs a request by its headers, at `when`; gives the signature.
+    /// Adds an `Authorization` header for the time `when`. Returns the signature.
     pub fn sign_at(&self, request: &mut Request, payload: &str, when: OffsetDateTime) -> String {
         let (date, _) = dates(when);
         request.headers.push(("host".into(), self.endpoint.clone()));
@@ -137,13 +135,13 @@ impl S3 {
         signature
     }
 
-    /// Signs a request by its headers, its body included.
+    /// Adds an `Authorization` header that also covers the body. Returns the signature.
     pub fn sign(&self, request: &mut Request) -> String {
         let payload = hex(&Sha256::digest(&request.body));
         self.sign_at(request, &payload, OffsetDateTime::now_utc())
     }
 
-    /// Signs a request by its query, for so many seconds.
+    /// Presigns a request, valid for `seconds` from `when`.
     pub fn presign_at(&self, request: &mut Request, seconds: u64, when: OffsetDateTime) {
         let (date, _) = dates(when);
         let credential = format!("{}/{}", self.id, scope(when));
@@ -193,7 +191,7 @@ impl S3 {
         )
     }
 
-    /// The signature of a chunk of a streamed body, behind the one before.
+    /// Returns the signature of a streamed chunk, chained to the previous signature `before`.
     pub fn sign_chunk(&self, before: &str, data: &[u8], when: OffsetDateTime) -> String {
         let (date, empty) = (dates(when).0, hex(&Sha256::digest("")));
         let data = hex(&Sha256::digest(data));
@@ -214,26 +212,32 @@ impl S3 {
         hex(&mac(&key, text.as_bytes()))
     }
 
-    /// Sends a request as it is.
-    pub fn send(&self, request: &Request) -> Answer {
+    /// Sends a request unmodified.
+    pub fn send(&self, request: &Request) -> Response {
+        self.try_send(request)
+            .unwrap_or_else(|text| panic!("no response: {text:?}"))
+    }
+
+    /// Sends a request unmodified. Fails with the received text if there is no response.
+    pub fn try_send(&self, request: &Request) -> Result<Response, String> {
         let mut stream = self.begin(request);
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer);
-        let text = String::from_utf8_lossy(&answer).into_owned();
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response);
+        let text = String::from_utf8_lossy(&response).into_owned();
         let status = text
             .split(' ')
             .nth(1)
             .and_then(|status| status.parse().ok());
-        let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
-        Answer {
-            status: status.unwrap_or_else(|| panic!("no answer: {text:?}")),
+        let end = response.windows(4).position(|bytes| bytes == b"\r\n\r\n");
+        Ok(Response {
+            status: status.ok_or_else(|| text.clone())?,
             text,
-            body: end.map_or(Vec::new(), |end| answer.split_off(end + 4)),
-        }
+            body: end.map_or(Vec::new(), |end| response.split_off(end + 4)),
+        })
     }
 
-    /// Sends a request and goes away.
-    pub fn drop_after(&self, request: &Request) {
+    /// Sends a request and disconnects without reading the response.
+    pub fn send_and_disconnect(&self, request: &Request) {
         drop(self.begin(request));
     }
 
@@ -258,35 +262,37 @@ impl S3 {
         }
         head.push_str("\r\n");
         let mut stream = TcpStream::connect(&self.endpoint).expect("the gateway listens");
-        stream.set_read_timeout(Some(LIMIT)).expect("a limit");
-        stream.write_all(head.as_bytes()).expect("the head is sent");
-        // A gateway that refuses at once does not wait for the body.
+        stream
+            .set_read_timeout(Some(TIMEOUT))
+            .expect("set the read timeout");
+        stream.write_all(head.as_bytes()).expect("send the headers");
+        // The gateway may reject the request without reading the body.
         let _ = stream.write_all(&request.body);
         stream
     }
 
     /// Signs and sends a request.
-    pub fn ask(&self, method: &'static str, path: &str, body: &[u8]) -> Answer {
-        self.ask_with(method, (path, &[]), body)
+    pub fn call(&self, method: &'static str, path: &str, body: &[u8]) -> Response {
+        self.call_with_query(method, (path, &[]), body)
     }
 
     /// Signs and sends a request with a query.
-    pub fn ask_with(
+    pub fn call_with_query(
         &self,
         method: &'static str,
         (path, query): (&str, &[(&str, &str)]),
         body: &[u8],
-    ) -> Answer {
-        self.ask_for((method, path, query), &[], body)
+    ) -> Response {
+        self.call_with_headers((method, path, query), &[], body)
     }
 
     /// Signs and sends a request with a query and headers.
-    pub fn ask_for(
+    pub fn call_with_headers(
         &self,
         (method, path, query): (&'static str, &str, &[(&str, &str)]),
         headers: &[(&str, &str)],
         body: &[u8],
-    ) -> Answer {
+    ) -> Response {
         let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let mut request = Request {
             method,
@@ -300,7 +306,7 @@ impl S3 {
     }
 }
 
-/// Where the cluster's gateway listens.
+/// Returns the `host:port` of the cluster's gateway.
 pub fn endpoint(cluster: &Cluster) -> String {
     let line = cluster.summary().iter().find_map(|line| {
         let words: Vec<_> = line.split_whitespace().collect();
@@ -310,7 +316,7 @@ pub fn endpoint(cluster: &Cluster) -> String {
     endpoint.trim_start_matches("http://").to_owned()
 }
 
-/// Time and day as signatures have them.
+/// Formats the SigV4 timestamp and date.
 fn dates(when: OffsetDateTime) -> (String, String) {
     let date = format_description!("[year][month][day]T[hour][minute][second]Z");
     let day = format_description!("[year][month][day]");

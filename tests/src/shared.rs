@@ -1,4 +1,4 @@
-//! One cluster for many tests of one file: it lives as long as any of them uses it.
+//! A cluster that concurrent tests share. It runs as long as any of them uses it.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -7,7 +7,7 @@ use crate::{Cluster, ClusterOptions};
 
 static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
 
-/// A bucket of its own in the shared cluster.
+/// One test's bucket in the shared cluster.
 pub struct Bucket {
     path: PathBuf,
     name: String,
@@ -15,7 +15,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Makes the bucket `name`, in a cluster that runs already where one does.
+    /// Creates the bucket `name`, and starts the shared cluster if needed.
     pub fn new(name: &str) -> Self {
         let cluster = shared();
         let path = cluster.bucket("shared", name);
@@ -26,14 +26,13 @@ impl Bucket {
         }
     }
 
-    /// A bucket of which the mount has just begun to make use, and one that it has to itself: what it makes
-    /// there, it makes in memory.
+    /// Yields a fresh bucket, then a delegated bucket in which the mount buffers changes.
     pub fn both(name: &str) -> impl Iterator<Item = Self> {
         let name = name.to_owned();
         [false, true].into_iter().map(move |alone| {
             let bucket = Self::new(&format!("{name}-{}", if alone { "alone" } else { "new" }));
             if alone {
-                bucket.cluster.alone(&bucket.path);
+                bucket.cluster.await_delegation(&bucket.path);
             }
             bucket
         })
@@ -45,7 +44,7 @@ impl Bucket {
             .bucket("shared", &format!("{}-sibling", self.name))
     }
 
-    /// The cluster that it is in.
+    /// The shared cluster.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
@@ -55,12 +54,12 @@ impl Bucket {
         format!("shared/{}", self.name)
     }
 
-    /// Its directory.
+    /// The bucket's path in the mount.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A path in it.
+    /// Returns the path of `name` in the bucket.
     pub fn at(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }

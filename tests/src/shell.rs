@@ -1,4 +1,4 @@
-//! Programs that the tests run, and what they and the filesystem refuse.
+//! Runs commands and extracts errors.
 
 use std::fmt;
 use std::io;
@@ -9,18 +9,18 @@ use nix::errno::Errno;
 
 use crate::Cluster;
 
-/// Exit code of a command that could not do its work.
+/// Exit code of a failed command.
 const FAILED: i32 = 255;
 
 impl Cluster {
-    /// Runs `ozone sh` with the words of `line`, which has to succeed; gives what it printed.
+    /// Runs `ozone sh` with the arguments in `line`, asserts success, and returns its stdout.
     pub fn sh(&self, line: &str) -> String {
         let output = self.run_sh(line);
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stdout).expect("text")
     }
 
-    /// What `ozone sh` says when it refuses the words of `line`, as it has to.
+    /// Runs `ozone sh` with the arguments in `line`, asserts failure, and returns its stderr.
     pub fn sh_refused(&self, line: &str) -> String {
         let output = self.run_sh(line);
         assert_eq!(output.status.code(), Some(FAILED), "{line}: {output:?}");
@@ -33,18 +33,18 @@ impl Cluster {
     }
 }
 
-/// What the filesystem refuses with, as it has to.
+/// Returns the errno of a call that must have failed.
 pub fn errno<T: fmt::Debug>(result: io::Result<T>) -> Errno {
     let error = result.expect_err("an error");
     Errno::from_raw(error.raw_os_error().expect("an errno"))
 }
 
-/// Runs `program` in `dir`; panics with its output when it fails, else gives what it printed.
+/// Runs `program` in `dir` and returns its stdout. Panics with its output if it fails.
 pub fn run(dir: &Path, program: &str, args: &[&str]) -> String {
     let output = Command::new(program)
         .args(args)
         .current_dir(dir)
-        // What git finds in the home of the user must not matter.
+        // Ignore the user's git configuration.
         .env("GIT_CONFIG_GLOBAL", "/dev/null")
         .env("GIT_CONFIG_NOSYSTEM", "1")
         .output()

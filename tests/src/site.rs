@@ -1,11 +1,11 @@
-//! The configuration of a cluster of processes: what all share, and what each datanode has for itself.
+//! The shared and per-datanode configuration of a multi-process cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::DaemonOptions;
 
-/// Ports of SCM and OM in the site file, those for HTTP included.
+/// The RPC and HTTP ports of SCM and the OM, each with the prefix of its value.
 pub(crate) const SITE_PORTS: &[(&str, &str)] = &[
     ("ozone.scm.http-address", "127.0.0.1:"),
     ("ozone.om.http-address", "127.0.0.1:"),
@@ -23,8 +23,8 @@ pub(crate) const DATANODE_PORTS: &[(&str, &str)] = &[
     ("hdds.container.ipc.port", ""),
     ("hdds.container.ratis.server.port", ""),
 ];
-/// So that a cluster of some seconds sees what takes a real one hours.
-const QUICK: &[(&str, &str)] = &[
+/// Short intervals, so that failure detection takes seconds.
+const SHORT_INTERVALS: &[(&str, &str)] = &[
     ("hdds.heartbeat.interval", "500ms"),
     ("ozone.scm.stale.node.interval", "3s"),
     ("ozone.scm.dead.node.interval", "10s"),
@@ -32,7 +32,7 @@ const QUICK: &[(&str, &str)] = &[
 ];
 
 /// Properties that all processes share.
-pub(crate) fn of_cluster(
+pub(crate) fn site_properties(
     dir: &Path,
     options: &DaemonOptions,
     ports: &[u16],
@@ -45,7 +45,10 @@ pub(crate) fn of_cluster(
         ("ozone.server.default.replication", options.replication),
         ("hdds.scm.safemode.min.datanode", &datanodes),
     ];
-    let pairs = QUICK.iter().chain(&more).chain(&options.properties);
+    let pairs = SHORT_INTERVALS
+        .iter()
+        .chain(&more)
+        .chain(&options.properties);
     let mut site = with_ports(SITE_PORTS, ports);
     site.extend(pairs.map(|(key, value)| ((*key).to_owned(), value.replace("{dir}", &dir))));
     site
@@ -58,8 +61,8 @@ fn with_ports(keys: &[(&str, &str)], ports: &[u16]) -> BTreeMap<String, String> 
         .collect()
 }
 
-/// Properties of one datanode alone.
-pub(crate) fn of_datanode(dir: &Path, n: usize, ports: &[u16]) -> Vec<(String, String)> {
+/// Properties specific to datanode `n`.
+pub(crate) fn datanode_properties(dir: &Path, n: usize, ports: &[u16]) -> Vec<(String, String)> {
     let home = dir.join(format!("datanode-{n}")).display().to_string();
     let ports = DATANODE_PORTS.iter().zip(ports);
     ports

@@ -1,10 +1,9 @@
-//! Source trees as people have them: what cargo has fetched for this workspace.
+//! Real source trees: the crates that cargo has fetched.
 
 use std::fs;
 use std::path::PathBuf;
 
-/// Where cargo keeps the sources of crates, in the directory of the registry that has most. None if
-/// nothing was fetched yet.
+/// Returns the source directory of the cargo registry with the most crates, or `None` if nothing has been fetched.
 pub fn registry() -> Option<PathBuf> {
     let cargo = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let cargo = cargo.or_else(|| Some(std::env::home_dir()?.join(".cargo")))?;

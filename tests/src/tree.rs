@@ -1,4 +1,4 @@
-//! Trees of files: random changes of them, and what is seen of them.
+//! Applies random changes to file trees and compares the trees.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions, Permissions};
@@ -12,30 +12,30 @@ use rand::rngs::StdRng;
 
 use crate::content::bytes;
 
-/// Names in one directory, so that changes meet.
+/// Names per directory. Small, so that changes collide.
 const NAMES: u32 = 6;
 /// Levels of directories.
 const DEPTH: u32 = 3;
-/// The largest piece that is written: some files are small enough to wait in memory, some are not.
+/// Maximum bytes per write, chosen so that only some files are small enough to stay buffered.
 const PIECE: usize = 40_000;
 
-/// What is seen of one name.
+/// The compared attributes and content of one path.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Seen {
+pub struct Entry {
     mode: u32,
     nlink: u64,
     size: u64,
-    /// Set by the program, else not compared.
+    /// Compared only if set explicitly.
     mtime: Option<i64>,
     content: Vec<u8>,
 }
 
-/// Times that programs set are before this one.
+/// All explicitly set mtimes are earlier than this Unix time.
 const SET_BEFORE: i64 = 1_000_000_000;
 
-/// Everything below a directory, by path.
-pub fn look(root: &Path) -> BTreeMap<PathBuf, Seen> {
-    let mut seen = BTreeMap::new();
+/// Reads all entries under `root`, keyed by relative path.
+pub fn scan(root: &Path) -> BTreeMap<PathBuf, Entry> {
+    let mut entries = BTreeMap::new();
     let mut left = vec![root.to_owned()];
     while let Some(dir) = left.pop() {
         for entry in fs::read_dir(&dir).unwrap() {
@@ -52,54 +52,58 @@ pub fn look(root: &Path) -> BTreeMap<PathBuf, Seen> {
             } else {
                 fs::read(&path).unwrap()
             };
-            let one = Seen {
+            let one = Entry {
                 mode: meta.mode(),
                 nlink: meta.nlink(),
-                // Filesystems differ in what a directory's size is.
+                // Directory sizes differ between filesystems.
                 size: if meta.is_dir() { 0 } else { meta.size() },
                 mtime: Some(meta.mtime()).filter(|time| *time < SET_BEFORE),
                 content,
             };
-            seen.insert(path.strip_prefix(root).unwrap().to_owned(), one);
+            entries.insert(path.strip_prefix(root).unwrap().to_owned(), one);
         }
     }
-    seen
+    entries
 }
 
-/// Panics when two directories do not look the same.
+/// Asserts that two directory trees are equal.
 pub fn compare(local: &Path, other: &Path, when: &str) {
-    same(&look(local), &look(other), when);
+    assert_same(&scan(local), &scan(other), when);
 }
 
-/// Panics when what was seen is not the same.
-pub fn same(expected: &BTreeMap<PathBuf, Seen>, found: &BTreeMap<PathBuf, Seen>, when: &str) {
-    let names = |seen: &BTreeMap<PathBuf, Seen>| seen.keys().cloned().collect::<Vec<_>>();
+/// Asserts that two scans of trees are equal.
+pub fn assert_same(
+    expected: &BTreeMap<PathBuf, Entry>,
+    found: &BTreeMap<PathBuf, Entry>,
+    when: &str,
+) {
+    let names = |entries: &BTreeMap<PathBuf, Entry>| entries.keys().cloned().collect::<Vec<_>>();
     assert_eq!(names(expected), names(found), "{when}");
-    for (path, seen) in expected {
+    for (path, entries) in expected {
         assert!(
-            found[path] == *seen,
-            "{when}: {}: {seen:?} and {:?}",
+            found[path] == *entries,
+            "{when}: {}: {entries:?} and {:?}",
             path.display(),
             found[path]
         );
     }
 }
 
-/// A change, by the same numbers everywhere.
+/// A random change that can be applied to several trees.
 pub struct Change {
-    /// What is done.
+    /// Selects the operation.
     pub kind: u32,
-    /// To what.
+    /// The relative path to change.
     pub path: PathBuf,
-    /// And to what else.
+    /// The second path of a link or rename.
     pub other: PathBuf,
     at: u64,
     data: Vec<u8>,
 }
 
 impl Change {
-    /// Any change.
-    pub fn any(rng: &mut StdRng) -> Self {
+    /// Generates a random change.
+    pub fn random(rng: &mut StdRng) -> Self {
         let path = |rng: &mut StdRng| -> PathBuf {
             let depth = rng.random_range(1..=DEPTH);
             (0..depth)
@@ -116,8 +120,8 @@ impl Change {
         }
     }
 
-    /// Makes it below `root`.
-    pub fn make(&self, root: &Path) -> io::Result<()> {
+    /// Applies the change under `root`.
+    pub fn apply(&self, root: &Path) -> io::Result<()> {
         let (path, other) = (root.join(&self.path), root.join(&self.other));
         match self.kind {
             0..=1 => fs::create_dir(path),
@@ -138,8 +142,8 @@ impl Change {
             11 => fs::remove_dir(path),
             12 => {
                 let bits = 0o600 | (self.at as u32 & 0o177);
-                let kept = fs::symlink_metadata(&path)?;
-                let bits = if kept.is_dir() { bits | 0o700 } else { bits };
+                let meta = fs::symlink_metadata(&path)?;
+                let bits = if meta.is_dir() { bits | 0o700 } else { bits };
                 fs::set_permissions(path, Permissions::from_mode(bits))
             }
             _ => {

@@ -1,31 +1,30 @@
-//! Waiting for what the cluster does by itself, for a while and no longer.
+//! Polling with a timeout, and stopping background threads.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Between two looks.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Looks again and again until `look` gives something. Panics after `limit` with the last reason.
-pub fn wait_for<T>(limit: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + limit;
+/// Calls `poll` until it succeeds. Panics with its last error after `timeout`.
+pub fn wait_for<T>(timeout: Duration, mut poll: impl FnMut() -> Result<T, String>) -> T {
+    let deadline = Instant::now() + timeout;
     loop {
-        match look() {
+        match poll() {
             Ok(found) => return found,
             Err(reason) => assert!(
                 Instant::now() < deadline,
-                "still after {} s: {reason}",
-                limit.as_secs()
+                "timed out after {} s: {reason}",
+                timeout.as_secs()
             ),
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Tells other threads that the work is over, however it ends: a test that fails is not to wait for them for ever.
-pub struct Over<'a>(pub &'a AtomicBool);
+/// Sets a stop flag on drop, so that a panicking test does not wait forever for its threads.
+pub struct SetOnDrop<'a>(pub &'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }

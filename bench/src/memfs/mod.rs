@@ -1,10 +1,8 @@
-//! The floor: a FUSE filesystem that keeps everything in memory.
+//! A minimal in-memory FUSE filesystem: the `floor` column, a lower bound on FUSE overhead.
 //!
-//! It does as little as one can behind the kernel's FUSE: it is alone, so the kernel may believe
-//! every name and attribute, and its fsync has nothing to wait for. What the mount loses against it
-//! is the mount's own; what this loses against the raw disk is the price of FUSE. Like the mount it
-//! takes requests on several threads, moves a mebibyte at a time, and does without the kernel's
-//! writeback cache.
+//! It has no other clients, so the kernel may cache all names and attributes, and fsync is a no-op. Its gap to the raw
+//! disk is the cost of FUSE; the mount's gap to it is the mount's own overhead. Like the mount, it uses several threads
+//! and 1 MiB transfers, and does not use the kernel's write-back cache.
 
 mod tree;
 
@@ -17,7 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use fuser::{
     BsdFileFlags, Config, Errno, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    InitFlags, KernelConfig, LockOwner, MountOption, OpenFlags, RenameFlags, ReplyAttr,
+    InitFlags, KernelConfig, LockOwner, MountOption, OpenFlags, Owner, RenameFlags, ReplyAttr,
     ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyOpen,
     ReplyStatfs, ReplyWrite, Request, Session, TimeOrNow, WriteFlags,
 };
@@ -27,9 +25,9 @@ use parking_lot::RwLock;
 
 use self::tree::{Changes, NewNode, Tree};
 
-/// How long the kernel may believe what it was told: nobody else changes anything.
+/// Validity of the kernel's cached names and attributes. All changes go through the kernel, so they never become stale.
 const TTL: Duration = Duration::from_secs(3600);
-/// As the mount has them.
+/// These four settings match the mount's.
 const MAX_WRITE: u32 = 1 << 20;
 const BACKGROUND: u16 = 64;
 const THREADS: usize = 4;
@@ -41,8 +39,7 @@ struct MemFs {
     tree: RwLock<Tree>,
 }
 
-/// Mounts at `mountpoint` and serves until standard input ends, which it does when whoever started
-/// this process is gone.
+/// Mounts at `mountpoint` and serves until standard input is closed, at the latest when the parent process exits.
 pub(crate) fn serve(mountpoint: &Path) -> io::Result<()> {
     let (uid, gid) = (Uid::effective(), Gid::effective());
     let fs = MemFs {
@@ -59,19 +56,19 @@ pub(crate) fn serve(mountpoint: &Path) -> io::Result<()> {
     let device = fs::metadata(mountpoint)?.dev();
     let bdi = format!("{}:{}", libc::major(device), libc::minor(device));
     let read_ahead = format!("/sys/class/bdi/{bdi}/read_ahead_kb");
-    // Users other than root have the kernel's default, for the mount as well.
+    // Requires root. Otherwise the kernel's default applies, as it does for the mount.
     let _ = fs::write(read_ahead, (READ_AHEAD >> 10).to_string());
     println!("mounted");
     io::stdin().read_to_end(&mut Vec::new())?;
     session.umount_and_join()
 }
 
-fn regular(req: &Request, kind: FileType, mode: u32) -> NewNode {
+fn regular(owner: Owner, kind: FileType, mode: u32) -> NewNode {
     NewNode {
         kind,
         mode,
-        uid: req.uid(),
-        gid: req.gid(),
+        uid: owner.uid,
+        gid: owner.gid,
         target: OsString::new(),
     }
 }
@@ -87,8 +84,8 @@ fn position(offset: u64) -> usize {
     usize::try_from(offset).unwrap_or(usize::MAX)
 }
 
-fn entry(reply: ReplyEntry, made: tree::Result<fuser::FileAttr>) {
-    match made {
+fn entry(reply: ReplyEntry, created: tree::Result<fuser::FileAttr>) {
+    match created {
         Ok(attr) => reply.entry(&TTL, &attr, GENERATION),
         Err(errno) => reply.error(errno),
     }
@@ -119,7 +116,7 @@ impl Filesystem for MemFs {
             InitFlags::FUSE_CACHE_SYMLINKS,
         ];
         for flag in wanted {
-            // An older kernel does without.
+            // Older kernels may lack the capability.
             let _ = config.add_capabilities(flag);
         }
         let sizes = [
@@ -160,6 +157,7 @@ impl Filesystem for MemFs {
         _: Option<SystemTime>,
         _: Option<SystemTime>,
         _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let changes = Changes {
@@ -182,32 +180,34 @@ impl Filesystem for MemFs {
 
     fn mknod(
         &self,
-        req: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
         _: u32,
         _: u32,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
         if !matches!(mode & libc::S_IFMT, 0 | libc::S_IFREG) {
             return reply.error(Errno::EPERM);
         }
-        let new = regular(req, FileType::RegularFile, mode);
-        entry(reply, self.tree.write().make(parent.0, name, new));
+        let new = regular(owner, FileType::RegularFile, mode);
+        entry(reply, self.tree.write().create(parent.0, name, new));
     }
 
     fn mkdir(
         &self,
-        req: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
         _: u32,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
-        let new = regular(req, FileType::Directory, mode);
-        entry(reply, self.tree.write().make(parent.0, name, new));
+        let new = regular(owner, FileType::Directory, mode);
+        entry(reply, self.tree.write().create(parent.0, name, new));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -220,17 +220,18 @@ impl Filesystem for MemFs {
 
     fn symlink(
         &self,
-        req: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
         let new = NewNode {
             target: target.as_os_str().to_owned(),
-            ..regular(req, FileType::Symlink, 0o777)
+            ..regular(owner, FileType::Symlink, 0o777)
         };
-        entry(reply, self.tree.write().make(parent.0, name, new));
+        entry(reply, self.tree.write().create(parent.0, name, new));
     }
 
     fn rename(
@@ -241,15 +242,16 @@ impl Filesystem for MemFs {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let keep = match flags {
+        let no_replace = match flags {
             f if f.is_empty() => false,
             RenameFlags::RENAME_NOREPLACE => true,
             _ => return reply.error(Errno::EINVAL),
         };
         let (from, to) = ((parent.0, name), (newparent.0, newname));
-        empty(reply, self.tree.write().rename(from, to, keep));
+        empty(reply, self.tree.write().rename(from, to, no_replace));
     }
 
     fn link(
@@ -263,22 +265,24 @@ impl Filesystem for MemFs {
         entry(reply, self.tree.write().link(ino.0, newparent.0, newname));
     }
 
-    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         reply.opened(NO_HANDLE, FopenFlags::FOPEN_KEEP_CACHE);
     }
 
     fn create(
         &self,
-        req: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
         _: u32,
         _: i32,
+        _: bool,
+        owner: Owner,
         reply: ReplyCreate,
     ) {
-        let new = regular(req, FileType::RegularFile, mode);
-        match self.tree.write().make(parent.0, name, new) {
+        let new = regular(owner, FileType::RegularFile, mode);
+        match self.tree.write().create(parent.0, name, new) {
             Ok(attr) => {
                 let flags = FopenFlags::FOPEN_KEEP_CACHE;
                 reply.created(&TTL, &attr, GENERATION, NO_HANDLE, flags);
@@ -347,7 +351,7 @@ impl Filesystem for MemFs {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let add = |listed: &tree::Listed| {
+        let add = |listed: &tree::DirEntry| {
             reply.add(
                 listed.attr.ino,
                 listed.cookie,
@@ -370,7 +374,7 @@ impl Filesystem for MemFs {
         offset: u64,
         mut reply: ReplyDirectoryPlus,
     ) {
-        let add = |listed: &tree::Listed| {
+        let add = |listed: &tree::DirEntry| {
             let attr = &listed.attr;
             reply.add(
                 attr.ino,

@@ -1,4 +1,4 @@
-//! Names, inodes and bytes in memory.
+//! In-memory directories, inodes and file content.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::{OsStr, OsString};
@@ -8,14 +8,13 @@ use std::time::SystemTime;
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 use parking_lot::RwLock;
 
-/// What programs are told to read and write at a time, bytes.
+/// Preferred I/O size (`st_blksize`) in bytes.
 const IO_SIZE: u32 = 128 << 10;
 
 pub(super) type Result<T> = std::result::Result<T, Errno>;
 pub(super) type SharedContent = Arc<RwLock<Content>>;
 
-/// The bytes of a file, with a lock of their own: readers and writers of files do not meet in the
-/// tree's.
+/// File content. It has its own lock, so that reads and writes do not contend on the tree's lock.
 pub(super) struct Content {
     pub(super) bytes: Vec<u8>,
     modified: SystemTime,
@@ -33,7 +32,7 @@ impl Content {
         self.modified = SystemTime::now();
     }
 
-    /// The bytes of a read, fewer at the end.
+    /// Returns up to `size` bytes at `offset`.
     pub(super) fn slice(&self, offset: usize, size: usize) -> &[u8] {
         let start = offset.min(self.bytes.len());
         let end = offset.saturating_add(size).min(self.bytes.len());
@@ -41,8 +40,7 @@ impl Content {
     }
 }
 
-/// A directory: names in the order of their making, so that a listing goes on where it was
-/// whatever was removed meanwhile.
+/// Entries are in creation order, so a listing can resume at its cookie despite concurrent removals.
 #[derive(Default)]
 struct Directory {
     cookies: HashMap<OsString, u64>,
@@ -77,7 +75,7 @@ enum Body {
 
 struct Node {
     attr: FileAttr,
-    /// How often the kernel was told of it and has not forgotten.
+    /// The FUSE lookup count.
     lookups: u64,
     body: Body,
 }
@@ -95,7 +93,7 @@ impl Node {
     }
 }
 
-/// Whose a new node is, and what.
+/// The initial attributes of a node.
 pub(super) struct NewNode {
     pub(super) kind: FileType,
     pub(super) mode: u32,
@@ -104,7 +102,7 @@ pub(super) struct NewNode {
     pub(super) target: OsString,
 }
 
-/// What setattr changes.
+/// The attributes that a setattr request changes.
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) mode: Option<u32>,
@@ -115,21 +113,20 @@ pub(super) struct Changes {
     pub(super) mtime: Option<SystemTime>,
 }
 
-/// One name of a listing.
-pub(super) struct Listed {
+pub(super) struct DirEntry {
     pub(super) cookie: u64,
     pub(super) name: OsString,
     pub(super) attr: FileAttr,
 }
 
-/// All nodes. The kernel checks modes and owners, and the kinds of what it asks for.
+/// All nodes. The kernel checks permissions and file types.
 pub(super) struct Tree {
     nodes: HashMap<u64, Node>,
     last: u64,
 }
 
 impl Tree {
-    /// An empty tree, whose root belongs to the user.
+    /// Creates an empty tree whose root is owned by `uid` and `gid`.
     pub(super) fn new(uid: u32, gid: u32) -> Self {
         let mut tree = Self {
             nodes: HashMap::new(),
@@ -209,7 +206,7 @@ impl Tree {
         }
     }
 
-    /// The directory's own times, after its names changed.
+    /// Updates a directory's mtime and ctime.
     fn touch(&mut self, ino: u64) -> Result<()> {
         let node = self.node_mut(ino)?;
         node.attr.mtime = SystemTime::now();
@@ -217,8 +214,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Attributes for the kernel, which remembers the node from now on.
-    fn told(&mut self, ino: u64) -> Result<FileAttr> {
+    /// Increments the lookup count and returns the attributes.
+    fn add_lookup(&mut self, ino: u64) -> Result<FileAttr> {
         let node = self.node_mut(ino)?;
         node.lookups += 1;
         Ok(node.attr())
@@ -226,7 +223,7 @@ impl Tree {
 
     pub(super) fn lookup(&mut self, parent: u64, name: &OsStr) -> Result<FileAttr> {
         let ino = self.child(parent, name)?;
-        self.told(ino)
+        self.add_lookup(ino)
     }
 
     pub(super) fn attr(&self, ino: u64) -> Result<FileAttr> {
@@ -247,7 +244,7 @@ impl Tree {
         }
     }
 
-    pub(super) fn make(&mut self, parent: u64, name: &OsStr, new: NewNode) -> Result<FileAttr> {
+    pub(super) fn create(&mut self, parent: u64, name: &OsStr, new: NewNode) -> Result<FileAttr> {
         if self.child(parent, name).is_ok() {
             return Err(Errno::EEXIST);
         }
@@ -268,10 +265,10 @@ impl Tree {
         self.node_mut(ino)?.attr.nlink += 1;
         self.directory(parent)?.insert(name, ino);
         self.touch(parent)?;
-        self.told(ino)
+        self.add_lookup(ino)
     }
 
-    /// Removes a name; of a directory only when nothing is in it.
+    /// Removes an entry. A directory must be empty.
     pub(super) fn remove(&mut self, parent: u64, name: &OsStr) -> Result<()> {
         let ino = self.child(parent, name)?;
         let node = self.node_mut(ino)?;
@@ -292,16 +289,16 @@ impl Tree {
         Ok(())
     }
 
-    /// Moves a name, in place of what is there unless `keep`.
+    /// Renames an entry. Replaces an existing destination unless `no_replace` is set.
     pub(super) fn rename(
         &mut self,
         (parent, name): (u64, &OsStr),
         (to, to_name): (u64, &OsStr),
-        keep: bool,
+        no_replace: bool,
     ) -> Result<()> {
         let ino = self.child(parent, name)?;
         match self.child(to, to_name) {
-            Ok(_) if keep => return Err(Errno::EEXIST),
+            Ok(_) if no_replace => return Err(Errno::EEXIST),
             Ok(there) if there == ino => return Ok(()),
             Ok(_) => self.remove(to, to_name)?,
             Err(_) => {}
@@ -338,14 +335,14 @@ impl Tree {
         Ok(node.attr())
     }
 
-    /// Names after `cookie`, as many as `take` has room for. With `told` the kernel remembers
-    /// them.
+    /// Passes the entries after `cookie` to `full` until it returns true. With `plus` (READDIRPLUS), each accepted
+    /// entry counts as a lookup.
     pub(super) fn list(
         &mut self,
         ino: u64,
         cookie: u64,
-        told: bool,
-        mut full: impl FnMut(&Listed) -> bool,
+        plus: bool,
+        mut full: impl FnMut(&DirEntry) -> bool,
     ) -> Result<()> {
         let mut at = cookie;
         loop {
@@ -354,11 +351,11 @@ impl Tree {
                 return Ok(());
             };
             let attr = self.attr(child)?;
-            if full(&Listed { cookie, name, attr }) {
+            if full(&DirEntry { cookie, name, attr }) {
                 return Ok(());
             }
-            if told {
-                self.told(child)?;
+            if plus {
+                self.add_lookup(child)?;
             }
             at = cookie;
         }
@@ -371,7 +368,7 @@ impl Tree {
         self.drop_unused(ino);
     }
 
-    /// A file that has no name lives as long as the kernel knows it: programs may have it open.
+    /// Frees an unlinked node once its lookup count is zero. Until then, a process may have it open.
     fn drop_unused(&mut self, ino: u64) {
         let unused = |node: &Node| node.attr.nlink == 0 && node.lookups == 0;
         if self.nodes.get(&ino).is_some_and(unused) {
@@ -387,7 +384,7 @@ mod tests {
 
     const ROOT: u64 = 1;
 
-    fn make(tree: &mut Tree, parent: u64, name: &str, kind: FileType) -> u64 {
+    fn create(tree: &mut Tree, parent: u64, name: &str, kind: FileType) -> u64 {
         let new = NewNode {
             kind,
             mode: 0o644,
@@ -395,12 +392,12 @@ mod tests {
             gid: 0,
             target: OsString::new(),
         };
-        tree.make(parent, OsStr::new(name), new).unwrap().ino.0
+        tree.create(parent, OsStr::new(name), new).unwrap().ino.0
     }
 
     fn names(tree: &mut Tree, ino: u64, after: u64) -> Vec<String> {
         let mut names = Vec::new();
-        let collect = |listed: &Listed| {
+        let collect = |listed: &DirEntry| {
             names.push(listed.name.to_string_lossy().into_owned());
             false
         };
@@ -411,7 +408,7 @@ mod tests {
     #[test]
     fn an_unlinked_file_lives_until_the_kernel_forgets_it() {
         let mut tree = Tree::new(0, 0);
-        let ino = make(&mut tree, ROOT, "f", FileType::RegularFile);
+        let ino = create(&mut tree, ROOT, "f", FileType::RegularFile);
         tree.content(ino).unwrap().write().write(0, b"bytes");
         tree.remove(ROOT, OsStr::new("f")).unwrap();
         assert!(tree.lookup(ROOT, OsStr::new("f")).is_err());
@@ -421,10 +418,10 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_goes_on_after_removals() {
+    fn a_listing_resumes_after_removals() {
         let mut tree = Tree::new(0, 0);
         for name in ["a", "b", "c", "d"] {
-            make(&mut tree, ROOT, name, FileType::RegularFile);
+            create(&mut tree, ROOT, name, FileType::RegularFile);
         }
         tree.remove(ROOT, OsStr::new("b")).unwrap();
         assert_eq!(names(&mut tree, ROOT, 2), ["c", "d"]);
@@ -432,12 +429,12 @@ mod tests {
     }
 
     #[test]
-    fn rename_replaces_and_directories_with_names_stay() {
+    fn rename_replaces_and_rmdir_requires_an_empty_directory() {
         let mut tree = Tree::new(0, 0);
         let [dir, other] =
-            ["dir", "other"].map(|name| make(&mut tree, ROOT, name, FileType::Directory));
-        let file = make(&mut tree, dir, "f", FileType::RegularFile);
-        make(&mut tree, other, "g", FileType::RegularFile);
+            ["dir", "other"].map(|name| create(&mut tree, ROOT, name, FileType::Directory));
+        let file = create(&mut tree, dir, "f", FileType::RegularFile);
+        create(&mut tree, other, "g", FileType::RegularFile);
         let to = (other, OsStr::new("g"));
         let from = (dir, OsStr::new("f"));
         assert!(tree.rename(from, to, true).is_err());
@@ -449,18 +446,18 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_written_anywhere() {
+    fn writes_work_at_any_offset() {
         let mut tree = Tree::new(0, 0);
-        let ino = make(&mut tree, ROOT, "f", FileType::RegularFile);
+        let ino = create(&mut tree, ROOT, "f", FileType::RegularFile);
         let content = tree.content(ino).unwrap();
         content.write().write(2, b"xy");
         content.write().write(1, b"ab");
         assert_eq!(content.read().slice(0, 9), b"\0aby");
-        let cut = Changes {
+        let truncate = Changes {
             size: Some(2),
             ..Changes::default()
         };
-        assert_eq!(tree.change(ino, cut).unwrap().size, 2);
+        assert_eq!(tree.change(ino, truncate).unwrap().size, 2);
         assert_eq!(content.read().slice(5, 9), b"");
     }
 }

@@ -1,4 +1,4 @@
-//! A client of S3 that costs little: a connection that stays, requests signed by hand. All stores are measured by it.
+//! A low-overhead S3 client with a persistent connection, used for all stores.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 
 use crate::error::{BenchError, Result};
 
-/// Bytes to send, with the digest that signatures cover: made once, so that the client is not what is measured.
+/// A request body with a precomputed SHA-256, which keeps hashing out of the measurement.
 #[derive(Clone)]
 pub(crate) struct Content {
     pub(crate) bytes: Bytes,
@@ -35,15 +35,15 @@ impl Content {
     }
 }
 
-/// An answer whose body was read.
-pub(crate) struct Answer {
+/// A response with its complete body.
+pub(crate) struct FullResponse {
     /// The ETag, with its quotes.
     pub(crate) etag: String,
     pub(crate) body: Bytes,
 }
 
-impl Answer {
-    /// What is between the tags of an element, the first of its name.
+impl FullResponse {
+    /// Returns the text of the first XML element called `name`.
     pub(crate) fn element(&self, name: &str) -> Option<String> {
         let text = String::from_utf8_lossy(&self.body);
         let (_, rest) = text.split_once(&format!("<{name}>"))?;
@@ -51,14 +51,14 @@ impl Answer {
         Some(inside.to_owned())
     }
 
-    /// How many elements of a name there are.
+    /// Counts the XML elements called `name`.
     pub(crate) fn count(&self, name: &str) -> usize {
         let text = String::from_utf8_lossy(&self.body);
         text.matches(&format!("<{name}>")).count()
     }
 }
 
-/// A connection to a store, for one request after the other.
+/// A connection with one request in flight at a time.
 pub(crate) struct Connection {
     s3: S3,
     sender: SendRequest<Full<Bytes>>,
@@ -74,7 +74,7 @@ impl Connection {
         let (sender, connection) = handshake(TokioIo::new(stream))
             .await
             .map_err(|error| failed(s3, error))?;
-        // Its end is seen by the next request.
+        // The next request reports any connection error.
         tokio::spawn(connection);
         Ok(Self {
             s3: s3.clone(),
@@ -82,7 +82,8 @@ impl Connection {
         })
     }
 
-    /// Signs and sends a request; the answer's head.
+    /// Signs and sends a request. Returns the response with its body unread, or an error if the status is 300 or
+    /// higher.
     pub(crate) async fn begin(
         &mut self,
         mut request: Request,
@@ -96,35 +97,39 @@ impl Connection {
         for (name, value) in &request.headers {
             head = head.header(name, value);
         }
-        let what = format!("{} {}", request.method, request.path);
+        let operation = format!("{} {}", request.method, request.path);
         let sent = head
             .body(Full::new(content.bytes.clone()))
             .map_err(|error| failed(&self.s3, error))?;
-        let answer = self.sender.send_request(sent).await;
-        let answer = answer.map_err(|error| failed(&self.s3, error))?;
-        if answer.status() < StatusCode::MULTIPLE_CHOICES {
-            return Ok(answer);
+        let response = self.sender.send_request(sent).await;
+        let response = response.map_err(|error| failed(&self.s3, error))?;
+        if response.status() < StatusCode::MULTIPLE_CHOICES {
+            return Ok(response);
         }
-        let status = answer.status();
-        let body = answer.into_body().collect().await;
+        let status = response.status();
+        let body = response.into_body().collect().await;
         let body = body.map_or_else(|_| Bytes::new(), |body| body.to_bytes());
         let text = String::from_utf8_lossy(&body);
-        Err(failed(&self.s3, format!("{what}: {status}: {text}")))
+        Err(failed(&self.s3, format!("{operation}: {status}: {text}")))
     }
 
-    /// Signs and sends a request; the whole answer.
-    pub(crate) async fn ask(&mut self, request: Request, content: &Content) -> Result<Answer> {
-        let answer = self.begin(request, content).await?;
-        let etag = answer.headers().get(hyper::header::ETAG);
+    /// Signs and sends a request, and reads the whole response.
+    pub(crate) async fn call(
+        &mut self,
+        request: Request,
+        content: &Content,
+    ) -> Result<FullResponse> {
+        let response = self.begin(request, content).await?;
+        let etag = response.headers().get(hyper::header::ETAG);
         let etag = etag.and_then(|etag| etag.to_str().ok());
         let etag = etag.unwrap_or_default().to_owned();
-        let body = answer.into_body().collect().await;
+        let body = response.into_body().collect().await;
         let body = body.map_err(|error| failed(&self.s3, error))?.to_bytes();
-        Ok(Answer { etag, body })
+        Ok(FullResponse { etag, body })
     }
 
-    /// The store did something else than was asked of it.
-    pub(crate) fn wrong(&self, problem: impl std::fmt::Display) -> BenchError {
+    /// Builds an error for an unexpected response.
+    pub(crate) fn error(&self, problem: impl std::fmt::Display) -> BenchError {
         failed(&self.s3, problem)
     }
 }

@@ -1,4 +1,4 @@
-//! MinIO, started on the disk that is measured, as it is shipped: one drive.
+//! Runs MinIO on the measured disk, with its default single-drive setup.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -11,15 +11,13 @@ use ozone_tests::wait::wait_for;
 
 use crate::error::{Result, io_error};
 
-/// How long a start may take.
-const START: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 const USER: &str = "bench";
 const SECRET: &str = "bench-secret";
 
-/// A running server; it ends when it is dropped.
+/// A running server, killed on drop.
 pub(crate) struct Minio {
     child: Child,
-    /// How it is reached.
     pub(crate) s3: S3,
 }
 
@@ -29,12 +27,14 @@ impl Minio {
         fs::create_dir_all(&data).map_err(io_error("create", &data))?;
         let log = dir.join("log");
         let log = File::create(&log).map_err(io_error("create", &log))?;
-        // Free a moment ago, which is as good as it gets.
+        // Best effort: another process may take the port before MinIO binds it.
         let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let address = free
             .map_err(io_error("find a port for", binary))?
             .to_string();
-        let errors = log.try_clone().map_err(io_error("log for", binary))?;
+        let errors = log
+            .try_clone()
+            .map_err(io_error("open the log for", binary))?;
         let child = Command::new(binary)
             .args(["server", "--quiet", "--address", &address])
             .arg(&data)
@@ -55,10 +55,10 @@ impl Minio {
         let minio = Self { child, s3 };
         let port = minio.s3.endpoint.rsplit(':').next();
         let port = port.and_then(|port| port.parse().ok()).unwrap_or(0);
-        wait_for(START, || {
+        wait_for(START_TIMEOUT, || {
             match ozone_tests::http::get(port, "/minio/health/live") {
                 Ok((200, _)) => Ok(()),
-                other => Err(format!("MinIO does not answer: {other:?}")),
+                other => Err(format!("MinIO is not responding: {other:?}")),
             }
         });
         Ok(minio)
@@ -67,7 +67,7 @@ impl Minio {
 
 impl Drop for Minio {
     fn drop(&mut self) {
-        // It was started, so it can be ended and waited for.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,8 +1,7 @@
-//! Objects by S3: small ones by one client and by many, a large one in parts, and a listing; on the gateway, on the
-//! raw disk with the same promises, and on MinIO where its binary is given.
+//! S3 benchmarks: small objects with one and many clients, a large multipart object, and a listing.
 //!
-//! The places take turns in each round, so that whatever else the machine does hits all of them. All stores are
-//! asked by the same client.
+//! The targets are the gateway, the raw disk with equivalent guarantees, and optionally MinIO. They are interleaved in
+//! each round, so background load affects all of them. All stores use the same client.
 
 mod connection;
 mod minio;
@@ -26,40 +25,40 @@ use crate::args::{RunArgs, Sizes};
 use crate::error::{BenchError, Result, io_error};
 use crate::measure::timed;
 
-/// Bytes of a small object.
-const SMALL: usize = 4 << 10;
-/// Bytes of a part.
-pub(crate) const PART: usize = 16 << 20;
-/// Clients of the rows with many.
-const MANY: usize = 16;
+/// Size of a small object in bytes.
+const SMALL_SIZE: usize = 4 << 10;
+/// Size of a part in bytes.
+pub(crate) const PART_SIZE: usize = 16 << 20;
+/// Number of clients in the concurrent workloads.
+const CONCURRENT_CLIENTS: usize = 16;
 
-/// How much is stored.
+/// Workload sizes.
 pub(crate) struct Amounts {
-    /// Small objects of many clients, which are listed, too.
+    /// Number of small objects in the concurrent workloads and the listing.
     objects: usize,
-    /// MiB of the large object.
+    /// Size of the large object in MiB.
     mib: u64,
 }
 
 impl Amounts {
-    /// Parts of the large object.
+    /// Returns the number of parts of the large object.
     pub(crate) fn parts(&self) -> usize {
-        let parts = (self.mib << 20).div_ceil(PART as u64);
+        let parts = (self.mib << 20).div_ceil(PART_SIZE as u64);
         usize::try_from(parts).unwrap_or(usize::MAX)
     }
 }
 
-/// Where objects are kept.
-pub(crate) trait Place {
+/// An object store under test.
+pub(crate) trait Target {
     fn name(&self) -> &'static str;
 
-    /// Puts so many small objects.
+    /// Writes `count` small objects.
     fn put(&self, prefix: &str, count: usize, clients: usize) -> Result<()>;
 
-    /// Gets those that were put.
+    /// Reads and verifies the objects that `put` wrote.
     fn get(&self, prefix: &str, count: usize, clients: usize) -> Result<()>;
 
-    /// Lists them with their sizes; how many there are.
+    /// Lists the objects with their sizes, and returns their count.
     fn list(&self, prefix: &str) -> Result<usize>;
 
     fn put_large(&self, amounts: &Amounts) -> Result<()>;
@@ -82,73 +81,83 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
     let minio = args.minio.as_deref();
     let minio = minio.map(|binary| Minio::start(binary, &dir.join("minio")));
     let minio = minio.transpose()?;
-    let (small, part) = (content::bytes(1, SMALL), content::bytes(2, PART));
+    let (small, part) = (content::bytes(1, SMALL_SIZE), content::bytes(2, PART_SIZE));
     let gateway = Store::new("ozone", S3::of(&cluster, "bench"), &small, &part)?;
-    let mut places: Vec<Box<dyn Place>> = vec![
+    let mut targets: Vec<Box<dyn Target>> = vec![
         Box::new(Raw::new(dir.join("raw"), &small, &part)?),
         Box::new(gateway),
     ];
     if let Some(minio) = &minio {
         let store = Store::new("minio", minio.s3.clone(), &small, &part)?;
-        places.push(Box::new(store));
+        targets.push(Box::new(store));
     }
-    let mut table = Table::new(places.iter().map(|place| place.name()).collect());
+    let mut table = Table::new(targets.iter().map(|target| target.name()).collect());
     for round in 1..=sizes.rounds {
         eprintln!("S3, round {round} of {}", sizes.rounds);
-        for (at, place) in places.iter().enumerate() {
-            settle(dir)?;
-            measure(place.as_ref(), &amounts, round, &mut |row, amount, work| {
-                let ((), time) = timed(work)?;
-                table.record(row, at, amount / time.as_secs_f64());
-                Ok(())
-            })?;
+        for (at, target) in targets.iter().enumerate() {
+            sync_disk(dir)?;
+            measure(
+                target.as_ref(),
+                &amounts,
+                round,
+                &mut |row, amount, work| {
+                    let ((), time) = timed(work)?;
+                    table.record(row, at, amount / time.as_secs_f64());
+                    Ok(())
+                },
+            )?;
         }
     }
     println!("{table}");
     Ok(())
 }
 
-/// Lets the disk finish what was left to it.
-fn settle(dir: &Path) -> Result<()> {
+/// Flushes pending writes.
+fn sync_disk(dir: &Path) -> Result<()> {
     let opened = fs::File::open(dir).map_err(io_error("open", dir))?;
     syncfs(opened).map_err(|e| io_error("sync", dir)(e.into()))
 }
 
-/// Takes the name of a row, how much its work is, and the work.
+/// Measures one row, given its name, the amount of work, and the workload.
 type Step<'a> = dyn FnMut(&'static str, f64, &dyn Fn() -> Result<()>) -> Result<()> + 'a;
 
-/// Runs all workloads once. Rounds put objects of their own; the large one is replaced.
-fn measure(place: &dyn Place, amounts: &Amounts, round: usize, step: &mut Step<'_>) -> Result<()> {
+/// Runs all workloads once. Each round writes new small objects and overwrites the large object.
+fn measure(
+    target: &dyn Target,
+    amounts: &Amounts,
+    round: usize,
+    step: &mut Step<'_>,
+) -> Result<()> {
     let (one, many) = (format!("one-{round}"), format!("many-{round}"));
     let (count, few) = (amounts.objects, amounts.objects / 8);
     step("PUT 4 KiB, 1 client      /s", few as f64, &|| {
-        place.put(&one, few, 1)
+        target.put(&one, few, 1)
     })?;
     step("PUT 4 KiB, 16 clients    /s", count as f64, &|| {
-        place.put(&many, count, MANY)
+        target.put(&many, count, CONCURRENT_CLIENTS)
     })?;
     step("GET 4 KiB, 1 client      /s", few as f64, &|| {
-        place.get(&one, few, 1)
+        target.get(&one, few, 1)
     })?;
     step("GET 4 KiB, 16 clients    /s", count as f64, &|| {
-        place.get(&many, count, MANY)
+        target.get(&many, count, CONCURRENT_CLIENTS)
     })?;
     step(
         "LIST with sizes       keys/s",
         count as f64,
-        &|| match place.list(&many)? {
+        &|| match target.list(&many)? {
             found if found == count => Ok(()),
             found => Err(BenchError::S3 {
-                endpoint: place.name().to_owned(),
-                problem: format!("{found} keys are listed instead of {count}"),
+                endpoint: target.name().to_owned(),
+                problem: format!("listed {found} keys, expected {count}"),
             }),
         },
     )?;
-    let mib = (amounts.parts() * PART / (1 << 20)) as f64;
+    let mib = (amounts.parts() * PART_SIZE / (1 << 20)) as f64;
     step("multipart PUT         MiB/s", mib, &|| {
-        place.put_large(amounts)
+        target.put_large(amounts)
     })?;
     step("large GET             MiB/s", mib, &|| {
-        place.get_large(amounts)
+        target.get_large(amounts)
     })
 }

@@ -1,5 +1,4 @@
-//! The disk by itself, with what an object store promises: an object that was put is on disk, its name too, and
-//! nobody ever sees half of it.
+//! The raw disk with the guarantees of an object store: a put is atomic, and both data and name are durable.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -7,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use super::{Amounts, PART, Place};
+use super::{Amounts, PART_SIZE, Target};
 use crate::error::{BenchError, Result, io_error};
 
-/// Files in directories, as a store has objects.
+/// Stores each object as a file.
 pub(crate) struct Raw {
     dir: PathBuf,
     small: Vec<u8>,
@@ -33,8 +32,12 @@ impl Raw {
     }
 }
 
-/// Lets `clients` threads take the next of `count` numbers until there are no more.
-fn share(count: usize, clients: usize, work: impl Fn(usize) -> Result<()> + Sync) -> Result<()> {
+/// Distributes the indexes `0..count` over `clients` threads.
+fn distribute(
+    count: usize,
+    clients: usize,
+    work: impl Fn(usize) -> Result<()> + Sync,
+) -> Result<()> {
     let next = AtomicUsize::new(0);
     let client = || {
         loop {
@@ -54,21 +57,22 @@ fn share(count: usize, clients: usize, work: impl Fn(usize) -> Result<()> + Sync
     })
 }
 
-/// Writes a file under another name, and gives it its own when it is on disk.
+/// Writes and fsyncs a temporary file, renames it to `path`, and fsyncs the directory.
 fn store(path: &Path, pieces: usize, piece: &[u8]) -> Result<()> {
-    let hidden = path.with_extension("new");
-    let mut file = File::create(&hidden).map_err(io_error("create", &hidden))?;
+    let temporary = path.with_extension("new");
+    let mut file = File::create(&temporary).map_err(io_error("create", &temporary))?;
     for _ in 0..pieces {
-        file.write_all(piece).map_err(io_error("write", &hidden))?;
+        file.write_all(piece)
+            .map_err(io_error("write", &temporary))?;
     }
-    file.sync_all().map_err(io_error("sync", &hidden))?;
-    fs::rename(&hidden, path).map_err(io_error("rename", &hidden))?;
+    file.sync_all().map_err(io_error("sync", &temporary))?;
+    fs::rename(&temporary, path).map_err(io_error("rename", &temporary))?;
     let dir = path.parent().unwrap_or(path);
     let synced = File::open(dir).and_then(|dir| dir.sync_all());
     synced.map_err(io_error("sync", dir))
 }
 
-impl Place for Raw {
+impl Target for Raw {
     fn name(&self) -> &'static str {
         "raw"
     }
@@ -79,18 +83,18 @@ impl Place for Raw {
             let dir = path.parent().unwrap_or(&path);
             fs::create_dir_all(dir).map_err(io_error("create", dir))?;
         }
-        share(count, clients, |n| {
+        distribute(count, clients, |n| {
             store(&self.path(prefix, n), 1, &self.small)
         })
     }
 
     fn get(&self, prefix: &str, count: usize, clients: usize) -> Result<()> {
-        share(count, clients, |n| {
+        distribute(count, clients, |n| {
             let path = self.path(prefix, n);
             let found = fs::read(&path).map_err(io_error("read", &path))?;
             match found == self.small {
                 true => Ok(()),
-                false => Err(BenchError::OtherBytes { path, block: 0 }),
+                false => Err(BenchError::DataMismatch { path, block: 0 }),
             }
         })
     }
@@ -115,12 +119,12 @@ impl Place for Raw {
     fn get_large(&self, amounts: &Amounts) -> Result<()> {
         let path = self.dir.join("large");
         let mut file = File::open(&path).map_err(io_error("open", &path))?;
-        let mut piece = vec![0; PART];
+        let mut piece = vec![0; PART_SIZE];
         for block in 0..amounts.parts() as u64 {
             file.read_exact(&mut piece)
                 .map_err(io_error("read", &path))?;
             if piece != self.part {
-                return Err(BenchError::OtherBytes { path, block });
+                return Err(BenchError::DataMismatch { path, block });
             }
         }
         Ok(())

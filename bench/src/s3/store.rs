@@ -1,5 +1,5 @@
-//! A store of objects under load: so many clients at a time, each with a connection of its own, all on one thread, so
-//! that they leave the machine to the store.
+//! The S3 load generator. Each client has its own connection. All clients share one thread, which leaves the other
+//! cores to the store.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -9,8 +9,8 @@ use ozone_tests::s3::{Request, S3};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
-use super::connection::{Answer, Connection, Content};
-use super::{Amounts, PART, Place};
+use super::connection::{Connection, Content, FullResponse};
+use super::{Amounts, PART_SIZE, Target};
 use crate::error::{BenchError, Result, io_error};
 
 const BUCKET: &str = "/bench";
@@ -18,7 +18,7 @@ const LARGE: &str = "/bench/large";
 /// Connections that send the parts of a large object.
 const SENDERS: usize = 4;
 
-/// A store that speaks S3.
+/// An S3 endpoint under test.
 pub(crate) struct Store {
     name: &'static str,
     s3: S3,
@@ -38,7 +38,7 @@ fn request(method: &'static str, path: &str, query: &[(&str, &str)]) -> Request 
 }
 
 impl Store {
-    /// With an empty bucket in it.
+    /// Connects to the store and creates the benchmark's bucket.
     pub(crate) fn new(name: &'static str, s3: S3, small: &[u8], part: &[u8]) -> Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let store = Self {
@@ -48,16 +48,16 @@ impl Store {
             small: Content::new(small.to_vec()),
             part: Content::new(part.to_vec()),
         };
-        let made = request("PUT", BUCKET, &[]);
+        let create_bucket = request("PUT", BUCKET, &[]);
         store.runtime.block_on(async {
             let mut connection = Connection::open(&store.s3).await?;
-            connection.ask(made, &Content::empty()).await
+            connection.call(create_bucket, &Content::empty()).await
         })?;
         Ok(store)
     }
 
-    /// Lets `clients` take the next of `count` numbers until there are no more.
-    fn share<F, W>(&self, count: usize, clients: usize, work: F) -> Result<()>
+    /// Distributes the indexes `0..count` over `clients` concurrent connections.
+    fn distribute<F, W>(&self, count: usize, clients: usize, work: F) -> Result<()>
     where
         F: Fn(Connection, Rc<Cell<usize>>) -> W,
         W: Future<Output = Result<()>> + 'static,
@@ -78,7 +78,7 @@ impl Store {
     }
 }
 
-/// The next number to work on.
+/// Claims the next index.
 fn next(left: &Cell<usize>) -> Option<usize> {
     let next = left.get().checked_sub(1)?;
     left.set(next);
@@ -89,18 +89,18 @@ fn key(prefix: &str, n: usize) -> String {
     format!("{BUCKET}/{prefix}/{}/{n:06}", n % 10)
 }
 
-impl Place for Store {
+impl Target for Store {
     fn name(&self) -> &'static str {
         self.name
     }
 
     fn put(&self, prefix: &str, count: usize, clients: usize) -> Result<()> {
-        self.share(count, clients, |mut connection, left| {
+        self.distribute(count, clients, |mut connection, left| {
             let (prefix, content) = (prefix.to_owned(), self.small.clone());
             async move {
                 while let Some(n) = next(&left) {
                     let put = request("PUT", &key(&prefix, n), &[]);
-                    connection.ask(put, &content).await?;
+                    connection.call(put, &content).await?;
                 }
                 Ok(())
             }
@@ -108,15 +108,17 @@ impl Place for Store {
     }
 
     fn get(&self, prefix: &str, count: usize, clients: usize) -> Result<()> {
-        self.share(count, clients, |mut connection, left| {
+        self.distribute(count, clients, |mut connection, left| {
             let (prefix, content) = (prefix.to_owned(), self.small.clone());
             async move {
                 let nothing = Content::empty();
                 while let Some(n) = next(&left) {
                     let get = request("GET", &key(&prefix, n), &[]);
-                    let answer = connection.ask(get, &nothing).await?;
-                    if answer.body != content.bytes {
-                        return Err(connection.wrong("other bytes than were put"));
+                    let response = connection.call(get, &nothing).await?;
+                    if response.body != content.bytes {
+                        return Err(
+                            connection.error("GET returned different data than was written")
+                        );
                     }
                 }
                 Ok(())
@@ -133,7 +135,7 @@ impl Place for Store {
                 let mut query = vec![("list-type", "2"), ("prefix", prefix.as_str())];
                 query.extend(token.as_deref().map(|token| ("continuation-token", token)));
                 let list = request("GET", BUCKET, &query);
-                let page = connection.ask(list, &Content::empty()).await?;
+                let page = connection.call(list, &Content::empty()).await?;
                 found += page.count("Key");
                 token = page.element("NextContinuationToken");
                 if token.is_none() {
@@ -145,19 +147,21 @@ impl Place for Store {
 
     fn put_large(&self, amounts: &Amounts) -> Result<()> {
         let begin = request("POST", LARGE, &[("uploads", "")]);
-        let begun = self.one(begin, &Content::empty())?;
+        let begun = self.call_once(begin, &Content::empty())?;
         let id = begun.element("UploadId").unwrap_or_default();
         let etags = Rc::new(std::cell::RefCell::new(vec![
             String::new();
             amounts.parts()
         ]));
-        self.share(amounts.parts(), SENDERS, |mut connection, left| {
+        self.distribute(amounts.parts(), SENDERS, |mut connection, left| {
             let (id, part, etags) = (id.clone(), self.part.clone(), etags.clone());
             async move {
                 while let Some(n) = next(&left) {
                     let number = (n + 1).to_string();
                     let query = [("partNumber", number.as_str()), ("uploadId", id.as_str())];
-                    let sent = connection.ask(request("PUT", LARGE, &query), &part).await?;
+                    let sent = connection
+                        .call(request("PUT", LARGE, &query), &part)
+                        .await?;
                     etags.borrow_mut()[n] = sent.etag;
                 }
                 Ok(())
@@ -170,51 +174,53 @@ impl Place for Store {
         let parts: String = etags.borrow().iter().enumerate().map(part).collect();
         let whole = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         let complete = request("POST", LARGE, &[("uploadId", id.as_str())]);
-        let done = self.one(complete, &Content::new(whole.into_bytes()))?;
+        let done = self.call_once(complete, &Content::new(whole.into_bytes()))?;
         match done.element("ETag") {
             Some(_) => Ok(()),
-            None => Err(self.wrong(&String::from_utf8_lossy(&done.body))),
+            None => Err(self.error(&String::from_utf8_lossy(&done.body))),
         }
     }
 
     fn get_large(&self, amounts: &Amounts) -> Result<()> {
-        let wanted = amounts.parts() * PART;
+        let wanted = amounts.parts() * PART_SIZE;
         self.runtime.block_on(async {
             let mut connection = Connection::open(&self.s3).await?;
             let get = request("GET", LARGE, &[]);
             let mut body = connection.begin(get, &Content::empty()).await?.into_body();
             let mut read = 0;
             while let Some(frame) = body.frame().await {
-                let frame = frame.map_err(|error| connection.wrong(error))?;
+                let frame = frame.map_err(|error| connection.error(error))?;
                 let Some(mut data) = frame.data_ref().cloned() else {
                     continue;
                 };
                 while !data.is_empty() {
-                    let at = read % PART;
-                    let piece = data.split_to(data.len().min(PART - at));
+                    let at = read % PART_SIZE;
+                    let piece = data.split_to(data.len().min(PART_SIZE - at));
                     if piece != self.part.bytes[at..at + piece.len()] {
-                        return Err(connection.wrong("other bytes than were put"));
+                        return Err(
+                            connection.error("GET returned different data than was written")
+                        );
                     }
                     read += piece.len();
                 }
             }
             match read == wanted {
                 true => Ok(()),
-                false => Err(connection.wrong(format!("{read} bytes instead of {wanted}"))),
+                false => Err(connection.error(format!("{read} bytes instead of {wanted}"))),
             }
         })
     }
 }
 
 impl Store {
-    fn one(&self, request: Request, content: &Content) -> Result<Answer> {
+    fn call_once(&self, request: Request, content: &Content) -> Result<FullResponse> {
         self.runtime.block_on(async {
             let mut connection = Connection::open(&self.s3).await?;
-            connection.ask(request, content).await
+            connection.call(request, content).await
         })
     }
 
-    fn wrong(&self, problem: &str) -> BenchError {
+    fn error(&self, problem: &str) -> BenchError {
         BenchError::S3 {
             endpoint: self.s3.endpoint.clone(),
             problem: problem.to_owned(),

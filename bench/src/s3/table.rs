@@ -1,59 +1,58 @@
-//! The table of ratios of S3.
+//! The S3 result table.
 
 use std::fmt;
 
 use crate::measure::median;
 
-/// The place whose rates are compared with those of all others.
+/// The target that is compared with all others.
 const OURS: &str = "ozone";
 
 struct Row {
     name: &'static str,
-    /// Rates by place, one a round.
+    /// Indexed by target and round.
     rates: Vec<Vec<f64>>,
 }
 
-/// Rates of places, by row.
 pub(crate) struct Table {
-    places: Vec<&'static str>,
+    targets: Vec<&'static str>,
     rows: Vec<Row>,
 }
 
 impl Table {
-    pub(crate) fn new(places: Vec<&'static str>) -> Self {
+    pub(crate) fn new(targets: Vec<&'static str>) -> Self {
         Self {
-            places,
+            targets,
             rows: Vec::new(),
         }
     }
 
-    /// Notes a rate of a place, which is named by its position.
-    pub(crate) fn record(&mut self, name: &'static str, place: usize, rate: f64) {
-        eprintln!("  {name}  {:>5}  {rate:>10.1}", self.places[place]);
+    /// Records a rate for the target with the given index.
+    pub(crate) fn record(&mut self, name: &'static str, target: usize, rate: f64) {
+        eprintln!("  {name}  {:>5}  {rate:>10.1}", self.targets[target]);
         let known = self.rows.iter().position(|row| row.name == name);
         let at = known.unwrap_or_else(|| {
             self.rows.push(Row {
                 name,
-                rates: vec![Vec::new(); self.places.len()],
+                rates: vec![Vec::new(); self.targets.len()],
             });
             self.rows.len() - 1
         });
-        self.rows[at].rates[place].push(rate);
+        self.rows[at].rates[target].push(rate);
     }
 
     fn ours(&self) -> Option<usize> {
-        self.places.iter().position(|name| *name == OURS)
+        self.targets.iter().position(|name| *name == OURS)
     }
 }
 
 impl Row {
-    /// Ratios of `ours` to `other`, round by round: the median, the least and the most.
+    /// Returns the median, minimum and maximum of the per-round ratios of `ours` to `other`.
     fn ratio(&self, ours: usize, other: usize) -> (f64, f64, f64) {
         let pairs = self.rates[ours].iter().zip(&self.rates[other]);
         let ratios: Vec<f64> = pairs.map(|(ours, other)| ours / other).collect();
-        let least = ratios.iter().copied().fold(f64::INFINITY, f64::min);
-        let most = ratios.iter().copied().fold(0.0, f64::max);
-        (median(&ratios), least, most)
+        let min = ratios.iter().copied().fold(f64::INFINITY, f64::min);
+        let max = ratios.iter().copied().fold(0.0, f64::max);
+        (median(&ratios), min, max)
     }
 }
 
@@ -62,13 +61,13 @@ impl fmt::Display for Table {
         let Some(ours) = self.ours() else {
             return Ok(());
         };
-        let others: Vec<usize> = (0..self.places.len()).filter(|at| *at != ours).collect();
+        let others: Vec<usize> = (0..self.targets.len()).filter(|at| *at != ours).collect();
         write!(f, "{:<28}", "S3")?;
-        for place in &self.places {
-            write!(f, " {place:>10}")?;
+        for target in &self.targets {
+            write!(f, " {target:>10}")?;
         }
         for other in &others {
-            let title = format!("{OURS}/{}", self.places[*other]);
+            let title = format!("{OURS}/{}", self.targets[*other]);
             write!(f, " {title:>12} {:>13}", "least-most")?;
         }
         for row in &self.rows {
@@ -77,8 +76,8 @@ impl fmt::Display for Table {
                 write!(f, " {:>10.1}", median(rates))?;
             }
             for other in &others {
-                let (middle, least, most) = row.ratio(ours, *other);
-                write!(f, " {middle:>12.3} {:>13}", format!("{least:.2}-{most:.2}"))?;
+                let (middle, min, max) = row.ratio(ours, *other);
+                write!(f, " {middle:>12.3} {:>13}", format!("{min:.2}-{max:.2}"))?;
             }
         }
         Ok(())
@@ -90,11 +89,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_other_place_is_compared_round_by_round() {
+    fn targets_are_compared_round_by_round() {
         let mut table = Table::new(vec!["raw", "ozone", "minio"]);
         for (raw, ours, minio) in [(100.0, 50.0, 25.0), (200.0, 80.0, 80.0)] {
-            for (place, rate) in [raw, ours, minio].into_iter().enumerate() {
-                table.record("PUT", place, rate);
+            for (target, rate) in [raw, ours, minio].into_iter().enumerate() {
+                table.record("PUT", target, rate);
             }
         }
         let text = table.to_string();

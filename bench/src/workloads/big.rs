@@ -1,4 +1,4 @@
-//! One large file: written and fsynced, read from the disk, read again from memory.
+//! One large file: sequential write with fsync, cold read, and cached re-read.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -6,15 +6,15 @@ use std::path::Path;
 
 use ozone_tests::content;
 
-use super::{At, Scenario};
+use super::{Scenario, WorkDir};
 use crate::error::{BenchError, Result, io_error};
 use crate::measure::{Results, Workload, timed};
-use crate::place::Places;
+use crate::targets::Targets;
 
-/// Bytes of a read or write.
-const BLOCK: usize = 1 << 20;
-/// How often is read again what is in memory: once takes a tenth of a second, in which anything may happen.
-const AGAIN: u32 = 5;
+/// Bytes per read or write.
+const BLOCK_SIZE: usize = 1 << 20;
+/// Number of cached reads. A single read takes about 0.1 s, which is too noisy.
+const CACHED_READS: u32 = 5;
 
 const WRITE: Workload = Workload {
     name: "sequential write, fsync",
@@ -32,7 +32,6 @@ const CACHED: Workload = Workload {
     goal: Some(0.9),
 };
 
-/// The scenario.
 pub(crate) struct BigFile {
     blocks: u64,
     block: Vec<u8>,
@@ -42,11 +41,11 @@ impl BigFile {
     pub(crate) fn new(mib: u64) -> Self {
         Self {
             blocks: mib,
-            block: content::bytes(mib, BLOCK),
+            block: content::bytes(mib, BLOCK_SIZE),
         }
     }
 
-    /// Each block begins with its number.
+    /// Writes and fsyncs the file. Each block starts with its index.
     fn write(&self, path: &Path) -> Result<()> {
         let mut block = self.block.clone();
         let mut file = File::create(path).map_err(io_error("create", path))?;
@@ -57,17 +56,17 @@ impl BigFile {
         file.sync_all().map_err(io_error("fsync", path))
     }
 
-    /// Reads all, and looks at both ends of each block.
+    /// Reads the file and verifies both ends of each block.
     fn read(&self, path: &Path) -> Result<()> {
-        let mut block = vec![0; BLOCK];
+        let mut block = vec![0; BLOCK_SIZE];
         let mut file = File::open(path).map_err(io_error("open", path))?;
         for n in 0..self.blocks {
             file.read_exact(&mut block)
                 .map_err(io_error("read", path))?;
-            let tail = BLOCK - 8;
+            let tail = BLOCK_SIZE - 8;
             if block[..8] != n.to_le_bytes() || block[tail..] != self.block[tail..] {
                 let path = path.to_owned();
-                return Err(BenchError::OtherBytes { path, block: n });
+                return Err(BenchError::DataMismatch { path, block: n });
             }
         }
         Ok(())
@@ -79,16 +78,16 @@ impl Scenario for BigFile {
         "large file"
     }
 
-    fn run(&self, at: At, places: &mut Places, results: &mut Results) -> Result<()> {
+    fn run(&self, at: WorkDir, targets: &mut Targets, results: &mut Results) -> Result<()> {
         let path = at.dir.join("large");
         let mib = self.blocks as f64;
         let ((), time) = timed(|| self.write(&path))?;
         results.record(WRITE, at.kind, (mib, time));
-        places.cool(at.kind, &path)?;
+        targets.evict_caches(at.kind, &path)?;
         let ((), time) = timed(|| self.read(&path))?;
         results.record(COLD, at.kind, (mib, time));
-        let ((), time) = timed(|| (0..AGAIN).try_for_each(|_| self.read(&path)))?;
-        results.record(CACHED, at.kind, (mib * f64::from(AGAIN), time));
+        let ((), time) = timed(|| (0..CACHED_READS).try_for_each(|_| self.read(&path)))?;
+        results.record(CACHED, at.kind, (mib * f64::from(CACHED_READS), time));
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Small files that are on disk when their maker goes on, as mail servers and databases make them.
+//! Small files that are fsynced one by one, as by mail servers and databases.
 
 use std::fs::File;
 use std::io::Write;
@@ -7,10 +7,10 @@ use std::thread;
 
 use ozone_tests::content;
 
-use super::{At, SMALL, Scenario};
+use super::{SMALL_SIZE, Scenario, WorkDir};
 use crate::error::{BenchError, Result, io_error};
 use crate::measure::{Results, Workload, timed};
-use crate::place::Places;
+use crate::targets::Targets;
 
 const THREADS: usize = 8;
 
@@ -25,7 +25,6 @@ const ONE: Workload = Workload {
     goal: None,
 };
 
-/// The scenario.
 pub(crate) struct DurableFiles {
     per_thread: usize,
     content: Vec<u8>,
@@ -35,12 +34,12 @@ impl DurableFiles {
     pub(crate) fn new(files: usize) -> Self {
         Self {
             per_thread: files / THREADS,
-            content: content::bytes(files as u64, SMALL),
+            content: content::bytes(files as u64, SMALL_SIZE),
         }
     }
 
-    /// One thread's files: each is written, fsynced and closed before the next.
-    fn make(&self, dir: &Path, thread: &str) -> Result<()> {
+    /// Creates one thread's files. Each is written, fsynced and closed before the next.
+    fn create(&self, dir: &Path, thread: &str) -> Result<()> {
         for n in 0..self.per_thread {
             let path = dir.join(format!("{thread}-{n}"));
             let mut file = File::create_new(&path).map_err(io_error("create", &path))?;
@@ -51,10 +50,10 @@ impl DurableFiles {
         Ok(())
     }
 
-    fn make_in_parallel(&self, dir: &Path) -> Result<()> {
+    fn create_in_parallel(&self, dir: &Path) -> Result<()> {
         thread::scope(|scope| {
             let workers: Vec<_> = (0..THREADS)
-                .map(|n| scope.spawn(move || self.make(dir, &format!("many{n}"))))
+                .map(|n| scope.spawn(move || self.create(dir, &format!("many{n}"))))
                 .collect();
             workers
                 .into_iter()
@@ -68,10 +67,10 @@ impl Scenario for DurableFiles {
         "durable small files"
     }
 
-    fn run(&self, at: At, _: &mut Places, results: &mut Results) -> Result<()> {
-        let ((), time) = timed(|| self.make_in_parallel(&at.dir))?;
+    fn run(&self, at: WorkDir, _: &mut Targets, results: &mut Results) -> Result<()> {
+        let ((), time) = timed(|| self.create_in_parallel(&at.dir))?;
         results.record(MANY, at.kind, ((self.per_thread * THREADS) as f64, time));
-        let ((), time) = timed(|| self.make(&at.dir, "one"))?;
+        let ((), time) = timed(|| self.create(&at.dir, "one"))?;
         results.record(ONE, at.kind, (self.per_thread as f64, time));
         Ok(())
     }

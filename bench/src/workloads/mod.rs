@@ -1,5 +1,4 @@
-//! What is measured. A scenario is a chain of workloads in one directory of one place, since a read
-//! needs what was written before it.
+//! Filesystem workloads. A scenario runs several in sequence in one directory, because reads depend on earlier writes.
 
 mod big;
 mod durable;
@@ -16,44 +15,43 @@ pub(crate) use tree::SourceTree;
 
 use crate::error::{Result, io_error};
 use crate::measure::Results;
-use crate::place::{Kind, Places};
+use crate::targets::{TargetKind, Targets};
 
-/// Bytes of a small file.
-const SMALL: usize = 4 << 10;
+/// Size of a small file in bytes.
+const SMALL_SIZE: usize = 4 << 10;
 
-/// A chain of workloads.
+/// A sequence of workloads.
 pub(crate) trait Scenario {
     fn name(&self) -> &'static str;
 
-    /// Runs all of it once, in `at.dir`.
-    fn run(&self, at: At, places: &mut Places, results: &mut Results) -> Result<()>;
+    /// Runs each workload once in `at.dir`.
+    fn run(&self, at: WorkDir, targets: &mut Targets, results: &mut Results) -> Result<()>;
 }
 
-/// Where a scenario runs.
-pub(crate) struct At {
-    pub(crate) kind: Kind,
-    /// Empty at first, and removed after.
+/// The target and directory of one run.
+pub(crate) struct WorkDir {
+    pub(crate) kind: TargetKind,
+    /// Initially empty; removed after the run.
     pub(crate) dir: PathBuf,
 }
 
-/// Runs a scenario everywhere, one place after the other, round after round: what the machine does
-/// beside it hits all of them.
+/// Runs a scenario on all targets in each round, so that background load affects all of them.
 pub(crate) fn run_rounds(
     scenario: &dyn Scenario,
     rounds: usize,
-    places: &mut Places,
+    targets: &mut Targets,
     results: &mut Results,
 ) -> Result<()> {
     for round in 1..=rounds {
         eprintln!("{}, round {round} of {rounds}", scenario.name());
-        for kind in Kind::ALL {
-            places.settle()?;
-            let dir = places.fresh(kind)?;
-            let at = At {
+        for kind in TargetKind::ALL {
+            targets.sync_disk()?;
+            let dir = targets.create_work_dir(kind)?;
+            let at = WorkDir {
                 kind,
                 dir: dir.clone(),
             };
-            scenario.run(at, places, results)?;
+            scenario.run(at, targets, results)?;
             remove(&dir)?;
         }
     }

@@ -1,14 +1,14 @@
-//! Small files as most programs make them, without a word about durability, and their names.
+//! Small files without fsync: create, stat, readdir and unlink.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use ozone_tests::content;
 
-use super::{At, SMALL, Scenario};
+use super::{SMALL_SIZE, Scenario, WorkDir};
 use crate::error::{BenchError, Result, io_error};
 use crate::measure::{Results, Workload, timed};
-use crate::place::Places;
+use crate::targets::Targets;
 
 const fn files(name: &'static str) -> Workload {
     Workload {
@@ -23,7 +23,6 @@ const STAT: Workload = files("stat");
 const READDIR: Workload = files("readdir");
 const UNLINK: Workload = files("unlink");
 
-/// The scenario.
 pub(crate) struct PlainFiles {
     count: usize,
     content: Vec<u8>,
@@ -33,7 +32,7 @@ impl PlainFiles {
     pub(crate) fn new(count: usize) -> Self {
         Self {
             count,
-            content: content::bytes(count as u64, SMALL),
+            content: content::bytes(count as u64, SMALL_SIZE),
         }
     }
 
@@ -46,7 +45,7 @@ impl PlainFiles {
         if found == self.count {
             return Ok(());
         }
-        Err(BenchError::Names {
+        Err(BenchError::EntryCount {
             path: dir.to_owned(),
             found,
             expected: self.count,
@@ -56,9 +55,9 @@ impl PlainFiles {
 
 fn stat(path: &PathBuf) -> Result<()> {
     let info = fs::symlink_metadata(path).map_err(io_error("stat", path))?;
-    match info.len() == SMALL as u64 {
+    match info.len() == SMALL_SIZE as u64 {
         true => Ok(()),
-        false => Err(BenchError::OtherBytes {
+        false => Err(BenchError::DataMismatch {
             path: path.clone(),
             block: 0,
         }),
@@ -70,7 +69,7 @@ impl Scenario for PlainFiles {
         "plain small files"
     }
 
-    fn run(&self, at: At, _: &mut Places, results: &mut Results) -> Result<()> {
+    fn run(&self, at: WorkDir, _: &mut Targets, results: &mut Results) -> Result<()> {
         let path = |n| at.dir.join(format!("file-{n}"));
         let paths: Vec<PathBuf> = (0..self.count).map(path).collect();
         let write =

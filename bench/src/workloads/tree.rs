@@ -1,14 +1,14 @@
-//! Source trees: `tar x` and `git clone` of what the cargo registry holds.
+//! Source trees: `tar x` and `git clone` of crates from the cargo registry.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use ozone_tests::shell::run;
 
-use super::{At, Scenario};
+use super::{Scenario, WorkDir};
 use crate::error::{BenchError, Result, io_error};
 use crate::measure::{Results, Workload, timed};
-use crate::place::Places;
+use crate::targets::Targets;
 
 const TAR: Workload = Workload {
     name: "tar x",
@@ -21,7 +21,7 @@ const CLONE: Workload = Workload {
     goal: None,
 };
 
-/// The scenario: an archive and a repository of the same files, on the raw disk.
+/// An archive and a repository of the same files, on the raw disk.
 pub(crate) struct SourceTree {
     files: usize,
     archive: PathBuf,
@@ -29,9 +29,9 @@ pub(crate) struct SourceTree {
 }
 
 impl SourceTree {
-    /// Makes both in `dir` from the crates in `sources`: as many whole crates as it takes for
-    /// `files` files, a commit each, the last one cut.
-    pub(crate) fn make(dir: &Path, sources: &Path, files: usize) -> Result<Self> {
+    /// Creates the archive and repository in `dir` from the first `files` files in `sources`, with one commit per
+    /// crate.
+    pub(crate) fn create(dir: &Path, sources: &Path, files: usize) -> Result<Self> {
         let tree = Self {
             files,
             archive: dir.join("tree.tar"),
@@ -77,7 +77,7 @@ impl SourceTree {
 
 fn git(dir: &Path, args: &[&str]) {
     let identity = ["-c", "user.name=bench", "-c", "user.email=bench@localhost"];
-    // No repacking in the background, which would still run when the measuring begins.
+    // Disable background repacking, which would overlap with the measurement.
     let quiet = ["-c", "gc.auto=0", "-c", "maintenance.auto=false"];
     run(dir, "git", &[&identity[..], &quiet, args].concat());
 }
@@ -116,7 +116,7 @@ impl Scenario for SourceTree {
         "source tree"
     }
 
-    fn run(&self, at: At, places: &mut Places, results: &mut Results) -> Result<()> {
+    fn run(&self, at: WorkDir, targets: &mut Targets, results: &mut Results) -> Result<()> {
         let unpacked = at.dir.join("unpacked");
         fs::create_dir(&unpacked).map_err(io_error("create", &unpacked))?;
         let [archive, repository] =
@@ -124,9 +124,8 @@ impl Scenario for SourceTree {
         let files = self.files as f64;
         let (_, time) = timed(|| Ok(run(&unpacked, "tar", &["xf", &archive])))?;
         results.record(TAR, at.kind, (files, time));
-        places.settle()?;
-        // Over the protocol that carries objects from elsewhere: a clone by hard links would
-        // measure nothing where it is possible.
+        targets.sync_disk()?;
+        // Use the transfer protocol. A local clone would only create hard links where it can.
         let clone = ["clone", "-q", "--no-local", &repository, "clone"];
         let (_, time) = timed(|| Ok(run(&at.dir, "git", &clone)))?;
         results.record(CLONE, at.kind, (files, time));

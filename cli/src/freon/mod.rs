@@ -1,7 +1,7 @@
 //! `ozone freon`: load tests, with Ozone's names, options and summary.
 //!
-//! A generator does one thing `-n` times on `-t` workers. Objects are named `<prefix>/<number>`, so
-//! that one run's keys can be found, read and checked by another.
+//! A generator runs one operation `-n` times on `-t` workers. Objects are named `<prefix>/<number>`, so that a later
+//! run can find and validate them.
 
 mod ockg;
 mod ockv;
@@ -21,7 +21,7 @@ use crate::error::Result;
 use crate::sh::{exit, missing};
 use crate::shell::Shell;
 
-/// What stands after `ozone freon`.
+/// The arguments of `ozone freon`.
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "ozone freon",
@@ -35,29 +35,29 @@ pub struct FreonArgs {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Generator {
-    /// Write keys of the same content
+    /// Write keys with identical content
     #[command(visible_alias = "ozone-client-key-generator")]
     Ockg(ockg::Ockg),
-    /// Check that keys have the content of the first of them
+    /// Check that all keys have the same content as the first
     #[command(visible_alias = "ozone-client-key-validator")]
     Ockv(ockv::Ockv),
 }
 
-/// Where the keys are.
+/// The bucket that a load test uses.
 #[derive(Debug, Clone, clap::Args)]
-struct Place {
-    /// The volume
+struct TargetBucket {
+    /// Volume name
     #[arg(short, long, default_value = "vol1")]
     volume: String,
-    /// The bucket
+    /// Bucket name
     #[arg(short, long, default_value = "bucket1")]
     bucket: String,
-    /// The OM service, where several are configured
+    /// OM service id, if several are configured
     #[arg(long, value_name = "ID")]
     om_service_id: Option<String>,
 }
 
-impl Place {
+impl TargetBucket {
     fn key<'a>(&'a self, key: &'a str) -> KeyName<'a> {
         KeyName {
             volume: &self.volume,
@@ -75,8 +75,8 @@ impl Place {
     }
 }
 
-/// Runs a load test: its summary goes to stdout, what failed to stderr. Ends with 0, with 2 when the
-/// command line made no sense, or with 255 when anything failed.
+/// Runs a load test. Prints the summary to stdout and errors to stderr. The exit code is 0 on success, 2 for an invalid
+/// command line, and 255 if any operation failed.
 pub fn run_freon(args: FreonArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
     Box::pin(async move {
         let shell = Shell::new(config);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn ozones_spellings_are_understood() {
+    fn ozone_command_lines_are_accepted() {
         for line in [
             "ockg -t=1 -n=1 -p warmup",
             "ozone-client-key-generator -t 10 -n 100 -s 1MB -v vol -b bucket -p prefix",
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_command_line_ends_with_two() {
+    fn an_invalid_command_line_exits_with_2() {
         for line in [
             "ockg -n 0",
             "ockg -t 0",

@@ -12,7 +12,7 @@ use ozone_common::rng::{OsRng, Rng};
 use ozone_common::units::parse_size;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::Place;
+use super::TargetBucket;
 use super::runner::RunOptions;
 use crate::error::Result;
 use crate::output::print_line;
@@ -24,14 +24,14 @@ pub(super) struct Ockg {
     #[command(flatten)]
     run: RunOptions,
     #[command(flatten)]
-    place: Place,
+    target: TargetBucket,
     /// Size of each key, such as 10KB
     #[arg(short, long, default_value = "10KB", value_parser = parse_size)]
     size: u64,
-    /// Size of the random text that fills the keys, over and over
+    /// Size of the random text that is repeated to fill each key
     #[arg(long, default_value = "4096", value_parser = buffer_size)]
     buffer: usize,
-    /// How many replicas: ONE or THREE
+    /// Replication factor: ONE or THREE
     #[arg(short, long, visible_short_alias = 'F', visible_alias = "factor")]
     replication: Option<String>,
 }
@@ -40,20 +40,20 @@ fn buffer_size(text: &str) -> std::result::Result<usize, String> {
     let size = parse_size(text).map_err(|e| e.to_string())?;
     match usize::try_from(size) {
         Ok(size) if size > 0 => Ok(size),
-        _ => Err("a buffer has at least one byte".to_owned()),
+        _ => Err("the buffer size must be at least 1 byte".to_owned()),
     }
 }
 
 impl Ockg {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let replicas = ReplicationOptions::of_replicas(self.replication.clone());
+        let replicas = ReplicationOptions::from_factor(self.replication.clone());
         let replication = replicas.or_configured(shell.config())?;
-        let client = self.place.client(shell).await?;
-        ensure_bucket(client.objects(), &self.place).await?;
+        let client = self.target.client(shell).await?;
+        ensure_bucket(client.objects(), &self.target).await?;
         let prefix = self.run.prefix();
         let work = Arc::new(Work {
             client,
-            place: self.place,
+            target: self.target,
             prefix,
             text: text(self.buffer),
             size: self.size,
@@ -72,10 +72,10 @@ impl Ockg {
     }
 }
 
-/// What every worker needs.
+/// State shared by all workers.
 struct Work {
     client: Client,
-    place: Place,
+    target: TargetBucket,
     prefix: String,
     text: Arc<[u8]>,
     size: u64,
@@ -91,27 +91,27 @@ impl Work {
             left: self.size,
         };
         let objects = self.client.objects();
-        let name = self.place.key(&key);
+        let name = self.target.key(&key);
         Ok(objects.put_key(name, content, self.new.clone()).await?)
     }
 }
 
-/// Makes volume and bucket unless they are there.
-async fn ensure_bucket(objects: &Objects, place: &Place) -> Result<()> {
-    let (volume, bucket) = (&place.volume, &place.bucket);
-    unless(
+/// Creates the volume and bucket if they do not exist.
+async fn ensure_bucket(objects: &Objects, target: &TargetBucket) -> Result<()> {
+    let (volume, bucket) = (&target.volume, &target.bucket);
+    ignore_status(
         Status::VolumeAlreadyExists,
         objects.create_volume(volume, None).await,
     )?;
     let new = NewBucket::default();
-    let made = objects.create_bucket(volume, bucket, new).await;
-    unless(Status::BucketAlreadyExists, made)
+    let created = objects.create_bucket(volume, bucket, new).await;
+    ignore_status(Status::BucketAlreadyExists, created)
 }
 
-fn unless(fine: Status, made: Result<(), ClientError>) -> Result<()> {
-    match made {
-        Err(ClientError::Om { status, .. }) if status == fine => Ok(()),
-        made => Ok(made?),
+fn ignore_status(ignored: Status, created: Result<(), ClientError>) -> Result<()> {
+    match created {
+        Err(ClientError::Om { status, .. }) if status == ignored => Ok(()),
+        created => Ok(created?),
     }
 }
 
@@ -123,7 +123,7 @@ fn text(length: usize) -> Arc<[u8]> {
     bytes.into_iter().map(printable).collect()
 }
 
-/// A text over and over, up to a length.
+/// A reader that repeats `text` until `left` bytes have been read.
 struct Repeated {
     text: Arc<[u8]>,
     at: usize,
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn content_is_the_text_over_and_over() {
+    async fn content_repeats_the_text() {
         for size in [0, 1, 3, 10, 3 * 4096 + 1] {
             let mut content = Repeated {
                 text: Arc::from(&b"abc"[..]),

@@ -1,11 +1,11 @@
-//! `ozone freon ockv`: reads the keys of a load test and compares their digests with the first's.
+//! `ozone freon ockv`: reads the keys of a load test and compares each digest with that of the first key.
 
 use std::sync::Arc;
 
 use ozone_client::Client;
 use sha2::{Digest, Sha256};
 
-use super::Place;
+use super::TargetBucket;
 use super::runner::RunOptions;
 use crate::content::Content;
 use crate::error::{CliError, Result};
@@ -17,16 +17,16 @@ pub(super) struct Ockv {
     #[command(flatten)]
     run: RunOptions,
     #[command(flatten)]
-    place: Place,
+    target: TargetBucket,
 }
 
 impl Ockv {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let client = self.place.client(shell).await?;
+        let client = self.target.client(shell).await?;
         let mut work = Work {
             client,
             prefix: self.run.prefix(),
-            place: self.place,
+            target: self.target,
             reference: [0; 32],
         };
         (work.reference, _) = work.digest(&work.name(0)).await?;
@@ -41,10 +41,10 @@ impl Ockv {
     }
 }
 
-/// What every worker needs.
+/// State shared by all workers.
 struct Work {
     client: Client,
-    place: Place,
+    target: TargetBucket,
     prefix: String,
     /// Digest of the first key.
     reference: [u8; 32],
@@ -60,13 +60,13 @@ impl Work {
         let (digest, bytes) = self.digest(&key).await?;
         match digest == self.reference {
             true => Ok(bytes),
-            false => Err(CliError::OtherDigest { key }),
+            false => Err(CliError::DigestMismatch { key }),
         }
     }
 
-    /// Digest and size of a key's content.
+    /// Returns the SHA-256 digest and the size of a key's content.
     async fn digest(&self, key: &str) -> Result<([u8; 32], u64)> {
-        let name = self.place.key(key);
+        let name = self.target.key(key);
         let mut content = Content::open(&self.client, name, key.to_owned()).await?;
         let mut hash = Sha256::new();
         let mut size = 0;

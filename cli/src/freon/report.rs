@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::error::{CliError, Result};
 
-/// Share of executions, and how Ozone calls the time that they stayed under.
+/// Latency quantiles and their labels in Ozone's output.
 const QUANTILES: [(f64, &str); 6] = [
     (0.5, "median ="),
     (0.75, "75% <="),
@@ -15,13 +15,13 @@ const QUANTILES: [(f64, &str); 6] = [
     (0.999, "99.9% <="),
 ];
 
-/// What a load test did.
+/// The results of a load test.
 pub(super) struct Report {
     timer: &'static str,
-    /// Of each success, in milliseconds; sorted when finished.
+    /// The latency of each successful operation, in milliseconds. Sorted by `finish`.
     times: Vec<f64>,
     failures: u64,
-    took: Duration,
+    elapsed: Duration,
     bytes: u64,
 }
 
@@ -31,32 +31,31 @@ impl Report {
             timer,
             times: Vec::new(),
             failures: 0,
-            took: Duration::ZERO,
+            elapsed: Duration::ZERO,
             bytes: 0,
         }
     }
 
-    /// Adds what a worker did.
+    /// Adds the results of one worker.
     pub(super) fn add(&mut self, times: Vec<Duration>, failures: u64) {
         let milliseconds = times.iter().map(|time| time.as_secs_f64() * 1e3);
         self.times.extend(milliseconds);
         self.failures += failures;
     }
 
-    /// Closes the report of a run that took so long and moved so many bytes.
-    pub(super) fn finish(mut self, took: Duration, bytes: u64) -> Self {
+    /// Records the elapsed time and the bytes transferred, and sorts the latencies.
+    pub(super) fn finish(mut self, elapsed: Duration, bytes: u64) -> Self {
         self.times.sort_by(f64::total_cmp);
-        self.took = took;
+        self.elapsed = elapsed;
         self.bytes = bytes;
         self
     }
 
-    /// How often it went well.
     pub(super) fn successes(&self) -> usize {
         self.times.len()
     }
 
-    /// An error when anything failed.
+    /// Fails if any operation failed.
     pub(super) fn check(&self) -> Result<()> {
         match self.failures {
             0 => Ok(()),
@@ -64,9 +63,9 @@ impl Report {
         }
     }
 
-    /// The time under which a share of the executions stayed.
-    fn quantile(&self, share: f64) -> f64 {
-        let rank = (share * self.times.len() as f64).ceil() as usize;
+    /// Returns the nearest-rank latency quantile, in milliseconds.
+    fn quantile(&self, fraction: f64) -> f64 {
+        let rank = (fraction * self.times.len() as f64).ceil() as usize;
         let at = rank.clamp(1, self.times.len().max(1)) - 1;
         self.times.get(at).copied().unwrap_or_default()
     }
@@ -84,7 +83,8 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.took.as_secs_f64();
+        debug_assert!(self.times.is_sorted(), "quantiles need sorted latencies");
+        let seconds = self.elapsed.as_secs_f64();
         writeln!(f, "-- Timers {:-<70}\n{}", "", self.timer)?;
         writeln!(f, "{:>20} {}", "count =", self.times.len())?;
         let mut line =
@@ -98,8 +98,8 @@ impl fmt::Display for Report {
         line("max =", self.quantile(1.0), "milliseconds")?;
         line("mean =", self.mean(), "milliseconds")?;
         line("stddev =", self.deviation(), "milliseconds")?;
-        for (share, name) in QUANTILES {
-            line(name, self.quantile(share), "milliseconds")?;
+        for (fraction, name) in QUANTILES {
+            line(name, self.quantile(fraction), "milliseconds")?;
         }
         writeln!(f, "\n\nTotal execution time (sec): {seconds:.0}")?;
         writeln!(f, "Failures: {}", self.failures)?;

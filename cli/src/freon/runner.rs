@@ -1,4 +1,4 @@
-//! Does one thing many times at once, and keeps the time.
+//! Runs an operation repeatedly on concurrent workers and measures its latency.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,33 +9,33 @@ use ozone_common::units::parse_duration;
 
 use super::report::Report;
 use crate::error::{CliError, Result};
-use crate::sh::complain;
+use crate::sh::print_stderr;
 
-/// Characters of a prefix that nobody chose.
+/// Length of a random key prefix.
 const PREFIX_LENGTH: usize = 10;
 const PREFIX_LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
 /// Options of every load test.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct RunOptions {
-    /// How many objects
+    /// Number of objects
     #[arg(short, long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
     number_of_tests: u64,
-    /// How many workers
+    /// Number of concurrent workers
     #[arg(short, long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     threads: u16,
-    /// Objects are named PREFIX/NUMBER; random when not given
+    /// Objects are named PREFIX/NUMBER (default: a random prefix)
     #[arg(short, long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Go on for this long, whatever the number of objects, such as 30s
+    /// Run for this long, such as 30s, regardless of the number of objects
     #[arg(long, value_parser = parse_duration)]
     duration: Option<Duration>,
-    /// Go on after a failure
+    /// Continue after a failure
     #[arg(short, long)]
     fail_at_end: bool,
 }
 
-/// The work that workers share.
+/// Hands out object numbers to the workers.
 struct Queue {
     next: AtomicU64,
     limit: u64,
@@ -54,15 +54,14 @@ impl Queue {
     }
 }
 
-/// What a worker did.
 #[derive(Default)]
-struct Done {
+struct WorkerResult {
     times: Vec<Duration>,
     failures: u64,
 }
 
 impl RunOptions {
-    /// What names begin with.
+    /// Returns the configured key prefix, or a new random one.
     pub(super) fn prefix(&self) -> String {
         if !self.prefix.is_empty() {
             return self.prefix.clone();
@@ -74,8 +73,8 @@ impl RunOptions {
         (0..PREFIX_LENGTH).map(letter).collect()
     }
 
-    /// Runs `task` for each number. Fails when the workers cannot be run; failures of the task are
-    /// in the report, and on stderr as they come.
+    /// Runs `task` for each object number. Task errors are printed to stderr immediately and counted in the report.
+    /// Fails only if a worker panics.
     pub(super) async fn run<T, F>(&self, timer: &'static str, task: T) -> Result<Report>
     where
         T: Fn(u64) -> F + Send + Sync + 'static,
@@ -96,9 +95,9 @@ impl RunOptions {
         let mut workers = Vec::new();
         for _ in 0..self.threads {
             let (queue, task, bytes) = (queue.clone(), task.clone(), bytes.clone());
-            let go_on = self.fail_at_end;
+            let fail_at_end = self.fail_at_end;
             workers.push(tokio::spawn(async move {
-                let mut done = Done::default();
+                let mut done = WorkerResult::default();
                 while let Some(number) = queue.take() {
                     let start = Instant::now();
                     match task(number).await {
@@ -107,9 +106,9 @@ impl RunOptions {
                             bytes.fetch_add(moved, Ordering::Relaxed);
                         }
                         Err(error) => {
-                            complain(&format!("{timer} {number} failed: {}", error.report()));
+                            print_stderr(&format!("{timer} {number} failed: {}", error.report()));
                             done.failures += 1;
-                            queue.stopped.fetch_or(!go_on, Ordering::Relaxed);
+                            queue.stopped.fetch_or(!fail_at_end, Ordering::Relaxed);
                         }
                     }
                 }
@@ -147,7 +146,7 @@ mod tests {
     #[tokio::test]
     async fn each_number_is_done_once() {
         let seen: Arc<Mutex<Vec<u64>>> = Arc::default();
-        let kept = seen.clone();
+        let recorded = seen.clone();
         let report = options(100, false)
             .run("work", move |number| {
                 let seen = seen.clone();
@@ -158,7 +157,7 @@ mod tests {
             })
             .await
             .unwrap();
-        let seen = kept.lock().unwrap();
+        let seen = recorded.lock().unwrap();
         assert_eq!(seen.len(), 100);
         assert_eq!(seen.iter().copied().collect::<BTreeSet<_>>().len(), 100);
         assert!(report.to_string().contains("Successful executions: 100"));
@@ -179,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failure_ends_the_run_unless_told_otherwise() {
+    async fn a_failure_stops_the_run_without_fail_at_end() {
         let stopped = with_failures(false).await;
         assert!(stopped.successes() < 99_999);
         let whole = with_failures(true).await;
@@ -191,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_that_nobody_chose_is_new_each_time() {
+    fn the_default_prefix_is_random() {
         let options = options(1, false);
         let (one, other) = (options.prefix(), options.prefix());
         assert_eq!(one.len(), PREFIX_LENGTH);

@@ -1,42 +1,40 @@
 //! `-chmod`, `-chown`, `-chgrp`, `-setrep`.
 
-use super::error::{FsError, Result, Trouble};
+use super::error::{BackendError, FsError, Result};
 use super::item::Item;
-use super::options::{ANY, Format};
+use super::options::{ANY, CommandFormat};
 use super::run::{Run, Step, Walk};
 
-const CHANGE: Format = Format::new(&["R"], (2, ANY));
-const SETREP: Format = Format::new(&["R", "w"], (2, ANY));
+const CHANGE: CommandFormat = CommandFormat::new(&["R"], (2, ANY));
+const SETREP: CommandFormat = CommandFormat::new(&["R", "w"], (2, ANY));
 
 /// A change of the permission bits.
 #[derive(Debug, PartialEq, Eq)]
 enum Mode {
-    /// To these.
     Octal(u32),
-    /// One step after the other.
-    Steps(Vec<ModeStep>),
+    /// Symbolic clauses such as `u+x`, applied in order.
+    Symbolic(Vec<ModeClause>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct ModeStep {
-    /// The bits of those whom it is about.
-    who: u32,
+struct ModeClause {
+    /// The mask of the affected user classes.
+    classes: u32,
     operator: char,
-    /// The bits, for everybody.
-    what: u32,
-    /// `X`: execution as well, where somebody may execute already and of directories.
+    /// The permission bits, set for all classes.
+    permissions: u32,
+    /// `X`: includes the execute bit for directories and for files that already have one.
     execute_if: bool,
 }
 
-/// Changes modes.
 pub(super) async fn chmod(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     // `-rwx` is a mode, not an option.
     let (options, words) = split_options(words);
-    let mut given = CHANGE.parse([options, vec!["--".to_owned()], words].concat())?;
-    let text = given.arguments.remove(0);
+    let mut args = CHANGE.parse([options, vec!["--".to_owned()], words].concat())?;
+    let text = args.arguments.remove(0);
     let wrong = || format!("chmod : mode '{text}' does not match the expected pattern.");
     let mode = parse_mode(&text).ok_or_else(|| FsError::Argument(wrong()))?;
-    let recursive = given.has("R");
+    let recursive = args.has("R");
     let change = async |item: &Item| {
         let status = item.status()?;
         let new = mode.apply(status.mode, status.is_directory());
@@ -44,9 +42,9 @@ pub(super) async fn chmod(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
             return Ok(());
         }
         let set = item.system.set_permission(&item.path, new).await;
-        set.map_err(|trouble| failed("permissions", item, &trouble))
+        set.map_err(|error| failed("permissions", item, &error))
     };
-    every(run, &given.arguments, recursive, change).await
+    apply_to_all(run, &args.arguments, recursive, change).await
 }
 
 fn split_options(mut words: Vec<String>) -> (Vec<String>, Vec<String>) {
@@ -55,10 +53,10 @@ fn split_options(mut words: Vec<String>) -> (Vec<String>, Vec<String>) {
     (words, rest)
 }
 
-/// Changes owners, and groups behind a colon.
+/// Changes ownership to `[owner][:group]`.
 pub(super) async fn chown(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = CHANGE.parse(words)?;
-    let text = given.arguments[0].clone();
+    let args = CHANGE.parse(words)?;
+    let text = args.arguments[0].clone();
     let (owner, group) = match text.split_once(':') {
         Some((owner, group)) => (owner.to_owned(), group.to_owned()),
         None => (text.clone(), String::new()),
@@ -67,19 +65,18 @@ pub(super) async fn chown(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
         let text = format!("'{text}' does not match expected pattern for [owner][:group].");
         return Err(FsError::Argument(text));
     }
-    change_owner(run, &given.arguments[1..], given.has("R"), (owner, group)).await
+    change_owner(run, &args.arguments[1..], args.has("R"), (owner, group)).await
 }
 
-/// Changes groups.
 pub(super) async fn chgrp(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = CHANGE.parse(words)?;
-    let group = given.arguments[0].clone();
+    let args = CHANGE.parse(words)?;
+    let group = args.arguments[0].clone();
     if group.is_empty() || !is_name(&group) {
         let text = format!("'{group}' does not match expected pattern for group");
         return Err(FsError::Argument(text));
     }
     let names = (String::new(), group);
-    change_owner(run, &given.arguments[1..], given.has("R"), names).await
+    change_owner(run, &args.arguments[1..], args.has("R"), names).await
 }
 
 async fn change_owner(
@@ -100,9 +97,9 @@ async fn change_owner(
             .system
             .set_owner(&item.path, owner.clone(), group.clone());
         let set = set.await;
-        set.map_err(|trouble| failed("ownership", item, &trouble))
+        set.map_err(|error| failed("ownership", item, &error))
     };
-    every(run, arguments, recursive, change).await
+    apply_to_all(run, arguments, recursive, change).await
 }
 
 fn is_name(text: &str) -> bool {
@@ -110,14 +107,14 @@ fn is_name(text: &str) -> bool {
         .all(|c| c.is_alphanumeric() || "-_./@$ ".contains(c))
 }
 
-fn failed(what: &str, item: &Item, trouble: &Trouble) -> FsError {
-    FsError::Other(format!("changing {what} of '{}': {trouble}", item.text))
+fn failed(attribute: &str, item: &Item, error: &BackendError) -> FsError {
+    FsError::Other(format!("changing {attribute} of '{}': {error}", item.text))
 }
 
-/// Ozone replicates a file as it was written.
+/// Fails for every path: Ozone fixes a file's replication when the file is written.
 pub(super) async fn setrep(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = SETREP.parse(words)?;
-    match given.arguments[0].parse::<i64>() {
+    let args = SETREP.parse(words)?;
+    match args.arguments[0].parse::<i64>() {
         Ok(1..) => {}
         Ok(_) => {
             let text = "replication must be >= 1".to_owned();
@@ -128,15 +125,15 @@ pub(super) async fn setrep(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
             return Err(FsError::Argument(text));
         }
     }
-    run.each(&given.arguments[1..], async |_, item| {
+    run.each(&args.arguments[1..], async |_, item| {
         let text = format!("Could not set replication for: {}", item.text);
         Err(FsError::Other(text))
     })
     .await
 }
 
-/// Does something with each argument, and with everything below it where asked to.
-async fn every(
+/// Applies `change` to each argument and, if `recursive`, to its descendants.
+async fn apply_to_all(
     run: &mut Run<'_>,
     arguments: &[String],
     recursive: bool,
@@ -155,17 +152,17 @@ async fn every(
                 Ok(Some(Step::Leave(_))) => continue,
                 Ok(Some(Step::Entry(item))) => item,
                 Err(error) => {
-                    run.tell(error).await?;
+                    run.report_error(error).await?;
                     continue;
                 }
             };
             if let Err(error) = change(&item).await {
-                run.tell(error).await?;
+                run.report_error(error).await?;
             }
             if item.is_directory()
                 && let Err(error) = walk.enter(item).await
             {
-                run.tell(error).await?;
+                run.report_error(error).await?;
             }
         }
     })
@@ -174,49 +171,49 @@ async fn every(
 
 impl Mode {
     fn apply(&self, old: u32, directory: bool) -> u32 {
-        let steps = match self {
+        let clauses = match self {
             Self::Octal(mode) => return *mode,
-            Self::Steps(steps) => steps,
+            Self::Symbolic(clauses) => clauses,
         };
-        steps.iter().fold(old, |mode, step| {
-            let execute = match step.execute_if && (directory || mode & 0o111 != 0) {
+        clauses.iter().fold(old, |mode, clause| {
+            let execute = match clause.execute_if && (directory || mode & 0o111 != 0) {
                 true => 0o111,
                 false => 0,
             };
-            let bits = (step.what | execute) & step.who;
-            match step.operator {
+            let bits = (clause.permissions | execute) & clause.classes;
+            match clause.operator {
                 '+' => mode | bits,
                 '-' => mode & !bits,
-                _ => (mode & !step.who) | bits,
+                _ => (mode & !clause.classes) | bits,
             }
         })
     }
 }
 
-/// `755`, `1777`, `u+x,go-w`, `a=r`.
+/// Parses a mode such as `755`, `1777`, `u+x,go-w` or `a=r`.
 fn parse_mode(text: &str) -> Option<Mode> {
     let digits = text.strip_prefix('+').unwrap_or(text);
     if matches!(digits.len(), 3 | 4) && digits.bytes().all(|b| (b'0'..=b'7').contains(&b)) {
         let mode = u32::from_str_radix(digits, 8).ok()?;
         return Some(Mode::Octal(mode)).filter(|_| mode <= 0o1777);
     }
-    let steps = text.split(',').map(parse_step);
-    Some(Mode::Steps(steps.collect::<Option<Vec<_>>>()?))
+    let clauses = text.split(',').map(parse_clause);
+    Some(Mode::Symbolic(clauses.collect::<Option<Vec<_>>>()?))
 }
 
-fn parse_step(text: &str) -> Option<ModeStep> {
+fn parse_clause(text: &str) -> Option<ModeClause> {
     let at = text.find(['+', '-', '='])?;
-    let (who, rest) = text.split_at(at);
+    let (classes, rest) = text.split_at(at);
     let mut chars = rest.chars();
     let operator = chars.next()?;
-    let mut step = ModeStep {
-        who: if who.is_empty() { 0o1777 } else { 0 },
+    let mut clause = ModeClause {
+        classes: if classes.is_empty() { 0o1777 } else { 0 },
         operator,
-        what: 0,
+        permissions: 0,
         execute_if: false,
     };
-    for c in who.chars() {
-        step.who |= match c {
+    for c in classes.chars() {
+        clause.classes |= match c {
             'u' => 0o700,
             'g' => 0o070,
             'o' => 0o1007,
@@ -226,15 +223,15 @@ fn parse_step(text: &str) -> Option<ModeStep> {
     }
     for c in chars {
         match c {
-            'r' => step.what |= 0o444,
-            'w' => step.what |= 0o222,
-            'x' => step.what |= 0o111,
-            't' => step.what |= 0o1000,
-            'X' => step.execute_if = true,
+            'r' => clause.permissions |= 0o444,
+            'w' => clause.permissions |= 0o222,
+            'x' => clause.permissions |= 0o111,
+            't' => clause.permissions |= 0o1000,
+            'X' => clause.execute_if = true,
             _ => return None,
         }
     }
-    Some(step).filter(|step| step.what != 0 || step.execute_if || operator == '=')
+    Some(clause).filter(|clause| clause.permissions != 0 || clause.execute_if || operator == '=')
 }
 
 #[cfg(test)]
@@ -243,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_are_octal_or_said_in_letters() {
+    fn octal_and_symbolic_modes_are_applied() {
         let apply = |text: &str, old, dir| parse_mode(text).unwrap().apply(old, dir);
         for (text, old, expected) in [
             ("755", 0o644, 0o755),
@@ -266,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mode_that_takes_away_is_no_option() {
+    fn a_mode_with_a_leading_minus_is_not_an_option() {
         let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let (options, rest) = split_options(words("-R -w /a"));
         assert_eq!((options, rest), (words("-R"), words("-w /a")));

@@ -1,19 +1,19 @@
-//! The commands: what each is called, takes and does. The texts are Hadoop's where its scripts and people know them.
+//! The table of commands and their dispatch. Usage and help texts follow Hadoop's.
 
 use super::error::Result;
 use super::run::Run;
 use super::{
-    ask, attributes, copy, find, help, list, make, merge, remove, show, snapshots, sums, text,
+    attributes, copy, create, disk_usage, find, help, list, merge, remove, show, snapshots, stat,
+    text,
 };
 
-/// A command.
 #[derive(Debug)]
 pub(super) struct Command {
-    /// Its name, without the dash.
+    /// Without the leading dash.
     pub name: &'static str,
-    /// Its options and arguments.
+    /// The synopsis of options and arguments.
     pub usage: &'static str,
-    /// What it does.
+    /// The description that `-help` prints.
     pub about: &'static str,
 }
 
@@ -21,7 +21,7 @@ const fn command(name: &'static str, usage: &'static str, about: &'static str) -
     Command { name, usage, about }
 }
 
-/// All commands, in the order of their names.
+/// All commands, sorted by name.
 pub(super) const COMMANDS: &[Command] = &[
     command(
         "appendToFile",
@@ -96,7 +96,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command(
         "expunge",
         "[-immediate] [-fs <path>]",
-        "Delete files from the trash that are older than the retention threshold, and give what was thrown away since the time as its name. -immediate deletes everything in the trash.",
+        "Delete files from the trash that are older than the retention threshold, and create a new trash checkpoint. -immediate deletes everything in the trash.",
     ),
     command(
         "find",
@@ -163,7 +163,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command(
         "setrep",
         "[-R] [-w] <rep> <path> ...",
-        "Set the replication level of a file, which Ozone does not do: a file is replicated as it was written.",
+        "Set the replication level of a file. Not supported: replication is fixed when a file is written.",
     ),
     command(
         "stat",
@@ -173,7 +173,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command(
         "tail",
         "[-f] [-s <sleep interval>] <file>",
-        "Show the last 1KB of the file. -f shows appended data as the file grows, -s says how many milliseconds to sleep in between.",
+        "Show the last 1KB of the file. -f shows appended data as the file grows, -s sets the poll interval in milliseconds.",
     ),
     command(
         "test",
@@ -202,12 +202,11 @@ pub(super) const COMMANDS: &[Command] = &[
     ),
 ];
 
-/// The command of that name.
 pub(super) fn find(name: &str) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.name == name)
 }
 
-/// Does what a command does with these words.
+/// Dispatches a command to its implementation.
 pub(super) async fn run(command: &Command, run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     match command.name {
         "appendToFile" => merge::append(run, words).await,
@@ -219,19 +218,19 @@ pub(super) async fn run(command: &Command, run: &mut Run<'_>, words: Vec<String>
         "chown" => attributes::chown(run, words).await,
         "copyFromLocal" | "put" => copy::put(run, words).await,
         "copyToLocal" | "get" => copy::get(run, words).await,
-        "count" => sums::count(run, words).await,
+        "count" => disk_usage::count(run, words).await,
         "cp" => copy::cp(run, words).await,
         "createSnapshot" => snapshots::create(run, words).await,
         "deleteSnapshot" => snapshots::delete(run, words).await,
-        "df" => sums::df(run, words).await,
-        "du" => sums::du(run, words).await,
+        "df" => disk_usage::df(run, words).await,
+        "du" => disk_usage::du(run, words).await,
         "expunge" => remove::expunge(run, words).await,
         "find" => find::find(run, words).await,
         "getmerge" => merge::getmerge(run, words).await,
         "head" => show::head(run, words).await,
         "help" => help::help(run, words).await,
         "ls" => list::ls(run, words).await,
-        "mkdir" => make::mkdir(run, words).await,
+        "mkdir" => create::mkdir(run, words).await,
         "moveFromLocal" => copy::move_from_local(run, words).await,
         "moveToLocal" => copy::move_to_local(),
         "mv" => copy::mv(run, words).await,
@@ -239,11 +238,11 @@ pub(super) async fn run(command: &Command, run: &mut Run<'_>, words: Vec<String>
         "rm" => remove::rm(run, words).await,
         "rmdir" => remove::rmdir(run, words).await,
         "setrep" => attributes::setrep(run, words).await,
-        "stat" => ask::stat(run, words).await,
+        "stat" => stat::stat(run, words).await,
         "tail" => show::tail(run, words).await,
-        "test" => ask::test(run, words).await,
-        "touch" => make::touch(run, words).await,
-        "touchz" => make::touchz(run, words).await,
+        "test" => stat::test(run, words).await,
+        "touch" => create::touch(run, words).await,
+        "touchz" => create::touchz(run, words).await,
         _ => help::usage(run, words).await,
     }
 }
@@ -253,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_in_the_order_of_their_names() {
+    fn commands_are_sorted_by_name() {
         assert!(COMMANDS.is_sorted_by_key(|command| command.name));
     }
 }

@@ -1,63 +1,64 @@
-//! `-put`, `-get`, `-cp`, `-moveFromLocal`, `-mv`: from one place to another.
+//! `-put`, `-get`, `-cp`, `-moveFromLocal`, `-mv`.
 //!
-//! A file appears under its name when all of it is there, so no other name is needed meanwhile, which is
-//! what `-d` asks for in Hadoop.
+//! A file appears in the cluster atomically once it is complete. No temporary name is needed, so Hadoop's `-d` (direct
+//! write) has no effect.
 
 use ozone_client::ofs::Times;
 
-use super::error::{FsError, Result};
+use super::error::{BackendError, FsError, Result};
+use super::filesystem::Source;
 use super::item::Item;
-use super::options::{ANY, Format};
+use super::local;
+use super::options::{ANY, CommandFormat};
 use super::run::{Run, Step, Walk};
-use super::system::Source;
 
-const PUT: Format = Format {
+const PUT: CommandFormat = CommandFormat {
     flags: &["f", "p", "l", "d"],
     values: &["t", "q"],
     arguments: (1, ANY),
 };
-const GET: Format = Format {
+const GET: CommandFormat = CommandFormat {
     flags: &["f", "p", "crc", "ignoreCrc"],
     values: &["t", "q"],
     arguments: (1, ANY),
 };
-const CP: Format = Format {
+const CP: CommandFormat = CommandFormat {
     flags: &["f", "p", "d"],
     values: &["t", "q"],
     arguments: (2, ANY),
 };
-const MV: Format = Format::new(&[], (2, ANY));
+const MV: CommandFormat = CommandFormat::new(&[], (2, ANY));
 
-/// A copy of one or several things.
+/// The destination and options of a copy or move.
 struct Copy {
     to: Item,
     overwrite: bool,
-    /// Whether times, owner and mode come along.
-    keep: bool,
-    /// Whether what was copied is removed, and directories that are there are left alone.
+    /// Preserve times, ownership and mode.
+    preserve: bool,
+    /// Remove each source after copying it, and refuse to merge into existing directories.
     moving: bool,
 }
 
-/// Stores local files.
+/// Uploads local files.
 pub(super) async fn put(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     from_local(run, words, false).await
 }
 
-/// Stores local files and removes them here.
+/// Uploads local files, then deletes them. For a symlink, uploads the target and deletes only the link.
 pub(super) async fn move_from_local(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     from_local(run, words, true).await
 }
 
 async fn from_local(run: &mut Run<'_>, words: Vec<String>, moving: bool) -> Result<()> {
-    let mut given = PUT.parse(words)?;
-    let to = last_or_here(&mut given.arguments);
+    let mut args = PUT.parse(words)?;
+    let to = pop_destination(&mut args.arguments);
     let copy = Copy {
-        to: run.systems.destination(&to).await?,
-        overwrite: given.has("f"),
-        keep: given.has("p"),
+        to: run.resolver.destination(&to).await?,
+        overwrite: args.has("f"),
+        preserve: args.has("p"),
         moving,
     };
-    if let [only] = given.arguments.as_slice()
+    if let [only] = args.arguments.as_slice()
         && only == "-"
         && !moving
     {
@@ -65,83 +66,84 @@ async fn from_local(run: &mut Run<'_>, words: Vec<String>, moving: bool) -> Resu
         return copy.write(Box::pin(tokio::io::stdin()), &target).await;
     }
     let mut items = Vec::new();
-    for text in &given.arguments {
-        items.push(run.systems.local(text).await?);
+    for text in &args.arguments {
+        items.push(run.resolver.local(text).await?);
     }
     copy.all(run, items).await
 }
 
-/// Fetches files to this machine.
+/// Downloads files.
 pub(super) async fn get(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let mut given = GET.parse(words)?;
-    let to = last_or_here(&mut given.arguments);
+    let mut args = GET.parse(words)?;
+    let to = pop_destination(&mut args.arguments);
     let copy = Copy {
-        to: run.systems.local(&to).await?,
-        overwrite: given.has("f"),
-        keep: given.has("p"),
+        to: run.resolver.local(&to).await?,
+        overwrite: args.has("f"),
+        preserve: args.has("p"),
         moving: false,
     };
-    let items = run.expand(&given.arguments).await?;
+    let items = run.expand(&args.arguments).await?;
     copy.all(run, items).await
 }
 
-/// Hadoop does not do it either.
+/// Not implemented, as in Hadoop.
 pub(super) fn move_to_local() -> Result<()> {
     let text = "Option '-moveToLocal' is not implemented yet.";
     Err(FsError::Other(text.to_owned()))
 }
 
-/// Copies.
 pub(super) async fn cp(run: &mut Run<'_>, mut words: Vec<String>) -> Result<()> {
-    let keep = take_keep(&mut words);
-    let mut given = CP.parse(words)?;
-    let to = last_or_here(&mut given.arguments);
+    let preserve = take_preserve_option(&mut words);
+    let mut args = CP.parse(words)?;
+    let to = pop_destination(&mut args.arguments);
     let copy = Copy {
-        to: run.systems.destination(&to).await?,
-        overwrite: given.has("f"),
-        keep: keep || given.has("p"),
+        to: run.resolver.destination(&to).await?,
+        overwrite: args.has("f"),
+        preserve: preserve || args.has("p"),
         moving: false,
     };
-    let items = run.expand(&given.arguments).await?;
+    let items = run.expand(&args.arguments).await?;
     copy.all(run, items).await
 }
 
-/// Gives things other names.
+/// Renames files and directories within one filesystem.
 pub(super) async fn mv(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let mut given = MV.parse(words)?;
-    let to = last_or_here(&mut given.arguments);
+    let mut args = MV.parse(words)?;
+    let to = pop_destination(&mut args.arguments);
     let copy = Copy {
-        to: run.systems.destination(&to).await?,
+        to: run.resolver.destination(&to).await?,
         overwrite: false,
-        keep: false,
+        preserve: false,
         moving: true,
     };
-    let items = run.expand(&given.arguments).await?;
+    let items = run.expand(&args.arguments).await?;
     copy.check(items.len()).await?;
     for item in items {
         if let Err(error) = copy.rename(&item).await {
-            run.tell(error).await?;
+            run.report_error(error).await?;
         }
     }
     Ok(())
 }
 
-/// The last argument, or without a second one the directory where paths start.
-fn last_or_here(arguments: &mut Vec<String>) -> String {
+/// Pops the destination argument. With only one argument, the destination is the working directory.
+fn pop_destination(arguments: &mut Vec<String>) -> String {
     match arguments.len() {
         0 | 1 => ".".to_owned(),
         _ => arguments.pop().unwrap_or_default(),
     }
 }
 
-/// Takes `-ptopax`, which may name what is to be kept, out of the options.
-fn take_keep(words: &mut Vec<String>) -> bool {
-    let is_keep = |word: &String| {
-        let what = word.strip_prefix("-p");
-        what.is_some_and(|what| !what.is_empty() && what.chars().all(|c| "topax".contains(c)))
+/// Removes a `-p` option with an attribute list, such as `-ptopax`. Returns whether there was one.
+fn take_preserve_option(words: &mut Vec<String>) -> bool {
+    let is_preserve = |word: &String| {
+        let attributes = word.strip_prefix("-p");
+        attributes.is_some_and(|attributes| {
+            !attributes.is_empty() && attributes.chars().all(|c| "topax".contains(c))
+        })
     };
     let options = words.iter().take_while(|word| word.starts_with('-'));
-    let Some(at) = options.clone().position(is_keep) else {
+    let Some(at) = options.clone().position(is_preserve) else {
         return false;
     };
     words.remove(at);
@@ -149,7 +151,7 @@ fn take_keep(words: &mut Vec<String>) -> bool {
 }
 
 impl Copy {
-    /// Whether so many things can go there at all.
+    /// Checks that the destination can receive `count` sources.
     async fn check(&self, count: usize) -> Result<()> {
         let to = &self.to;
         if count > 1 {
@@ -158,7 +160,7 @@ impl Copy {
         }
         match to.exists() {
             true if !to.is_directory() && !self.overwrite => Err(FsError::exists(&to.text)),
-            false if !to.parent_exists().await? => Err(to.missing_in_full()),
+            false if !to.parent_exists().await? => Err(to.missing_with_uri()),
             _ => Ok(()),
         }
     }
@@ -167,17 +169,17 @@ impl Copy {
         self.check(items.len()).await?;
         for item in items {
             let done = match item.exists() {
-                true => self.one(run, item).await,
+                true => self.copy_item(run, item).await,
                 false => Err(item.missing()),
             };
             if let Err(error) = done {
-                run.tell(error).await?;
+                run.report_error(error).await?;
             }
         }
         Ok(())
     }
 
-    /// Where something of that name goes.
+    /// Returns the destination of a source called `name`.
     fn target_of(&self, name: &str) -> Item {
         match self.to.is_directory() || self.to.looks_like_directory() {
             true => self.to.child(name, None),
@@ -185,32 +187,44 @@ impl Copy {
         }
     }
 
-    async fn one(&self, run: &mut Run<'_>, from: Item) -> Result<()> {
+    async fn copy_item(&self, run: &mut Run<'_>, from: Item) -> Result<()> {
         let target = self.target_of(from.name());
         if !from.is_directory() {
-            return self.file(&from, &target).await;
+            return self.file(&from, &target, &from.path).await;
         }
-        check_apart(&from, &target)?;
+        check_not_nested(&from, &target)?;
         let mut walk = Walk::default();
         let mut targets = vec![self.directory(target).await?];
+        let root = from.path.clone();
         walk.enter(from).await?;
         loop {
+            debug_assert_eq!(
+                targets.len(),
+                walk.depth(),
+                "each open source directory has one target"
+            );
             let step = match walk.next().await {
                 Ok(None) => return Ok(()),
                 Ok(Some(step)) => step,
                 Err(error) => {
                     targets.pop();
-                    run.tell(error).await?;
+                    run.report_error(error).await?;
                     continue;
                 }
             };
-            if let Err(error) = self.step(step, &mut walk, &mut targets).await {
-                run.tell(error).await?;
+            if let Err(error) = self.step(step, &root, &mut walk, &mut targets).await {
+                run.report_error(error).await?;
             }
         }
     }
 
-    async fn step(&self, step: Step, walk: &mut Walk, targets: &mut Vec<Item>) -> Result<()> {
+    async fn step(
+        &self,
+        step: Step,
+        root: &str,
+        walk: &mut Walk,
+        targets: &mut Vec<Item>,
+    ) -> Result<()> {
         match step {
             Step::Entry(item) => {
                 let Some(dir) = targets.last() else {
@@ -218,7 +232,7 @@ impl Copy {
                 };
                 let target = dir.child(item.name(), None);
                 if !item.is_directory() {
-                    return self.file(&item, &target).await;
+                    return self.file(&item, &target, root).await;
                 }
                 let target = self.directory(target).await?;
                 walk.enter(item).await?;
@@ -226,13 +240,13 @@ impl Copy {
                 Ok(())
             }
             Step::Leave(dir) => match targets.pop() {
-                Some(target) => self.finish(&dir, &target).await,
+                Some(target) => self.finish(&dir, &target, root).await,
                 None => Ok(()),
             },
         }
     }
 
-    /// The directory that a directory is copied to, made if it is missing.
+    /// Creates the target directory if it is missing, and returns it.
     async fn directory(&self, mut target: Item) -> Result<Item> {
         target.refresh().await?;
         if target.exists() {
@@ -242,48 +256,54 @@ impl Copy {
                 false => Ok(target),
             };
         }
-        let made = target.system.mkdirs(&target.path).await;
-        made.map_err(|trouble| trouble.at(&target.text))?;
+        let created = target.system.mkdirs(&target.path).await;
+        created.map_err(|error| error.at(&target.text))?;
         Ok(target)
     }
 
-    async fn file(&self, from: &Item, target: &Item) -> Result<()> {
+    async fn file(&self, from: &Item, target: &Item, root: &str) -> Result<()> {
         let source = from.system.read(&from.path, 0).await;
-        let source = source.map_err(|trouble| trouble.at(&from.text))?;
+        let source = source.map_err(|error| error.at(&from.text))?;
         self.write(source, target).await?;
-        self.finish(from, target).await
+        self.finish(from, target, root).await
     }
 
     async fn write(&self, source: Source, target: &Item) -> Result<()> {
         let system = &target.system;
         match system.write(&target.path, source, self.overwrite).await {
             Ok(()) => Ok(()),
-            // A file does not take the place of a directory, whatever was asked for.
-            Err(trouble) if trouble.is_taken() => Err(FsError::exists(&target.text)),
-            Err(trouble) => Err(trouble.at(&target.text)),
+            // A file never replaces a directory, even with `-f`.
+            Err(error) if error.is_already_exists() => Err(FsError::exists(&target.text)),
+            Err(error) => Err(error.at(&target.text)),
         }
     }
 
-    /// What is left to do when all of it is there.
-    async fn finish(&self, from: &Item, target: &Item) -> Result<()> {
-        if self.keep {
-            self.keep_attributes(from, target).await?;
+    /// Completes a copy: preserves the attributes and removes the source, if requested. `root` is the path of the source
+    /// argument that contains `from`.
+    async fn finish(&self, from: &Item, target: &Item, root: &str) -> Result<()> {
+        if self.preserve {
+            self.preserve_attributes(from, target).await?;
         }
         if !self.moving {
             return Ok(());
         }
+        // Only local sources are moved by copying. A symlink's target is not part of the tree being moved.
+        let linked = local::is_behind_symlink(&from.path, root).await;
+        if linked.map_err(|error| BackendError::from(error).at(&from.text))? {
+            return Ok(());
+        }
         let removed = from.system.delete(&from.path, false).await;
-        removed.map_err(|trouble| trouble.at(&from.text))
+        removed.map_err(|error| error.at(&from.text))
     }
 
-    async fn keep_attributes(&self, from: &Item, target: &Item) -> Result<()> {
+    async fn preserve_attributes(&self, from: &Item, target: &Item) -> Result<()> {
         let (status, system, path) = (from.status()?, &target.system, &target.path);
         let times = Times {
             modified_ms: Some(status.modified_ms),
             accessed_ms: Some(status.accessed_ms),
         };
         let (owner, group) = (status.owner.clone(), status.group.clone());
-        let failed = |trouble: super::error::Trouble| trouble.at(&target.text);
+        let failed = |error: BackendError| error.at(&target.text);
         let owned = system.set_owner(path, Some(owner), Some(group)).await;
         owned.map_err(failed)?;
         let set = system.set_permission(path, status.mode).await;
@@ -294,38 +314,38 @@ impl Copy {
     async fn rename(&self, from: &Item) -> Result<()> {
         from.status()?;
         let mut target = self.target_of(from.name());
-        check_apart(from, &target)?;
+        check_not_nested(from, &target)?;
         if !from.same_system(&target) {
-            let what = "Does not match target filesystem";
-            return Err(FsError::path(&from.text, what));
+            let reason = "Does not match target filesystem";
+            return Err(FsError::path(&from.text, reason));
         }
         target.refresh().await?;
         if target.exists() {
             return Err(FsError::exists(&target.text));
         }
         let renamed = from.system.rename(&from.path, &target.path).await;
-        renamed.map_err(|trouble| trouble.at(&from.text))
+        renamed.map_err(|error| error.at(&from.text))
     }
 }
 
-/// Refuses to put a directory into itself.
-fn check_apart(from: &Item, target: &Item) -> Result<()> {
+/// Rejects copying or moving a directory into itself.
+fn check_not_nested(from: &Item, target: &Item) -> Result<()> {
     if !from.is_directory() || !from.same_system(target) {
         return Ok(());
     }
-    let what = if from.path == target.path {
+    let reason = if from.path == target.path {
         "are identical"
     } else if target.path.starts_with(&format!("{}/", from.path)) {
         "is a subdirectory of itself"
     } else {
         return Ok(());
     };
-    let shown = match what {
+    let display_path = match reason {
         "are identical" => target.full(),
         _ => target.text.clone(),
     };
     Err(FsError::Other(format!(
-        "`{}' to `{shown}': {what}",
+        "`{}' to `{display_path}': {reason}",
         from.text
     )))
 }
@@ -335,10 +355,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_to_be_kept_may_be_named() {
+    fn the_preserve_option_accepts_an_attribute_list() {
         let taken = |line: &str| {
             let mut words = line.split(' ').map(str::to_owned).collect();
-            (take_keep(&mut words), words.join(" "))
+            (take_preserve_option(&mut words), words.join(" "))
         };
         assert_eq!(taken("-f -ptopa a b"), (true, "-f a b".to_owned()));
         assert_eq!(taken("-p a b"), (false, "-p a b".to_owned()));

@@ -1,4 +1,4 @@
-//! What goes wrong in a command of `ozone fs`, in the words in which Hadoop's shell says it.
+//! Errors of `ozone fs`, worded as in Hadoop's shell.
 
 use std::io;
 
@@ -6,72 +6,62 @@ use ozone_client::ofs::OfsError;
 
 use crate::error::CliError;
 
-/// A command, or a part of one, that did not succeed.
+/// The failure of a command, or of one of its arguments.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FsError {
-    /// A command line that makes no sense: told with the usage, and with an exit code of its own.
+    /// An invalid command line. Printed with the usage; the exit code is 255.
     #[error("{0}")]
     Argument(String),
-    /// A bucket that is no tree.
+    /// The bucket does not have a filesystem layout.
     #[error("{0}")]
     Layout(String),
-    /// Something about a path.
-    #[error("`{path}': {what}")]
+    #[error("`{path}': {reason}")]
     Path {
         /// As the user wrote it.
         path: String,
-        /// What is wrong with it.
-        what: String,
+        reason: String,
     },
-    /// Something else.
     #[error("{0}")]
     Other(String),
-    /// Standard output cannot be written: the command ends.
+    /// Standard output cannot be written, which aborts the command.
     #[error("Unable to write to output stream: {0}")]
     Output(io::Error),
 }
 
-/// What a filesystem says, before it is known how the user called the path.
+/// An error from a filesystem, without a path. [`BackendError::at`] adds the path as the user wrote it.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Trouble {
-    /// The cluster's.
+pub(super) enum BackendError {
     #[error(transparent)]
     Ofs(#[from] OfsError),
-    /// This machine's.
     #[error(transparent)]
     Local(#[from] io::Error),
 }
 
-/// What commands give.
 pub(super) type Result<T, E = FsError> = std::result::Result<T, E>;
 
 impl FsError {
-    /// Something about a path.
-    pub(super) fn path(path: &str, what: impl Into<String>) -> Self {
+    pub(super) fn path(path: &str, reason: impl Into<String>) -> Self {
         Self::Path {
             path: path.to_owned(),
-            what: what.into(),
+            reason: reason.into(),
         }
     }
 
-    /// Nothing is there.
     pub(super) fn missing(path: &str) -> Self {
         Self::path(path, OfsError::NotFound.to_string())
     }
 
-    /// Something is there.
     pub(super) fn exists(path: &str) -> Self {
         Self::path(path, OfsError::Exists.to_string())
     }
 
-    /// Whether nothing more of the command can be done.
-    pub(super) fn ends(&self) -> bool {
+    /// Whether the error aborts the whole command.
+    pub(super) fn is_fatal(&self) -> bool {
         matches!(self, Self::Argument(_) | Self::Output(_))
     }
 }
 
-impl Trouble {
-    /// Whether nothing is there.
+impl BackendError {
     pub(super) fn is_missing(&self) -> bool {
         match self {
             Self::Ofs(error) => matches!(error, OfsError::NotFound),
@@ -82,8 +72,8 @@ impl Trouble {
         }
     }
 
-    /// Whether something else has the name of a file that was to be made.
-    pub(super) fn is_taken(&self) -> bool {
+    /// Whether a file could not be created because its name is in use.
+    pub(super) fn is_already_exists(&self) -> bool {
         match self {
             Self::Ofs(error) => matches!(error, OfsError::Exists | OfsError::IsADirectory),
             Self::Local(error) => matches!(
@@ -93,29 +83,28 @@ impl Trouble {
         }
     }
 
-    /// Whether a directory is not empty.
-    pub(super) fn is_full(&self) -> bool {
+    pub(super) fn is_not_empty(&self) -> bool {
         match self {
             Self::Ofs(error) => matches!(error, OfsError::NotEmpty),
             Self::Local(error) => error.kind() == io::ErrorKind::DirectoryNotEmpty,
         }
     }
 
-    /// Whether a pattern has nothing to match: no directory is there.
+    /// Whether the directory that a glob searches is missing or is not a directory.
     pub(super) fn matches_nothing(&self) -> bool {
         self.is_missing() || matches!(self, Self::Ofs(OfsError::NotADirectory))
     }
 
-    /// The same about the path that the user wrote so.
+    /// Converts this into an error about `path`.
     pub(super) fn at(self, path: &str) -> FsError {
         match self {
-            Self::Ofs(error) => of_ofs(error, path),
-            Self::Local(error) => FsError::path(path, of_io(&error)),
+            Self::Ofs(error) => from_ofs(error, path),
+            Self::Local(error) => FsError::path(path, io_message(&error)),
         }
     }
 }
 
-fn of_ofs(error: OfsError, path: &str) -> FsError {
+fn from_ofs(error: OfsError, path: &str) -> FsError {
     match error {
         OfsError::NotFound
         | OfsError::Exists
@@ -132,7 +121,7 @@ fn of_ofs(error: OfsError, path: &str) -> FsError {
     }
 }
 
-fn of_io(error: &io::Error) -> String {
+fn io_message(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => OfsError::NotFound.to_string(),
         io::ErrorKind::AlreadyExists => OfsError::Exists.to_string(),

@@ -5,18 +5,18 @@ use super::glob::Pattern;
 use super::item::Item;
 use super::run::{Run, Step, Walk};
 
-/// One thing that is asked about a file, or done with it.
+/// A test or action in a find expression.
 enum Term {
-    /// Its name matches; with lower-case letters for upper-case ones where asked for.
+    /// Matches the name against a pattern, ignoring case if the flag is set.
     Name(Pattern, bool),
-    /// Print it, with this behind it.
+    /// Prints the path followed by this terminator.
     Print(u8),
 }
 
-/// Prints what is below paths and matches.
+/// Walks the given paths and evaluates the expression for each entry.
 pub(super) async fn find(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     let mut words = words.into_iter().peekable();
-    // Links are shown and not followed.
+    // `-L` and `-H` are accepted and ignored.
     while words.next_if(|word| word == "-L" || word == "-H").is_some() {}
     let mut paths = Vec::new();
     while let Some(path) = words.next_if(|word| !word.starts_with('-') || word == "-") {
@@ -29,7 +29,7 @@ pub(super) async fn find(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     if paths.is_empty() {
         paths.push(".".to_owned());
     }
-    run.each(&paths, async |run, item| below(run, item, &terms).await)
+    run.each(&paths, async |run, item| search(run, item, &terms).await)
         .await
 }
 
@@ -59,7 +59,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Vec<Term>> {
     Ok(terms)
 }
 
-async fn below(run: &mut Run<'_>, top: Item, terms: &[Term]) -> Result<()> {
+async fn search(run: &mut Run<'_>, top: Item, terms: &[Term]) -> Result<()> {
     apply(run, &top, terms).await?;
     if !top.is_directory() {
         return Ok(());
@@ -72,7 +72,7 @@ async fn below(run: &mut Run<'_>, top: Item, terms: &[Term]) -> Result<()> {
             Ok(Some(Step::Leave(_))) => continue,
             Ok(Some(Step::Entry(item))) => item,
             Err(error) => {
-                run.tell(error).await?;
+                run.report_error(error).await?;
                 continue;
             }
         };
@@ -80,21 +80,21 @@ async fn below(run: &mut Run<'_>, top: Item, terms: &[Term]) -> Result<()> {
         if item.is_directory()
             && let Err(error) = walk.enter(item).await
         {
-            run.tell(error).await?;
+            run.report_error(error).await?;
         }
     }
 }
 
-/// Goes through the terms until one does not hold.
+/// Evaluates the terms in order, stopping at the first failed test.
 async fn apply(run: &mut Run<'_>, item: &Item, terms: &[Term]) -> Result<()> {
     for term in terms {
         match term {
             Term::Name(pattern, ignore_case) => {
-                let fits = match ignore_case {
+                let is_match = match ignore_case {
                     true => pattern.matches(&item.name().to_lowercase()),
                     false => pattern.matches(item.name()),
                 };
-                if !fits {
+                if !is_match {
                     return Ok(());
                 }
             }

@@ -1,8 +1,8 @@
-//! Patterns in names: `*`, `?`, `[a-c]`, `[^a]`, `{a,b}`, and `\` before what is meant as it is.
+//! Glob patterns: `*`, `?`, `[a-c]`, `[^a]`, `{a,b}`, and `\` as the escape character.
 
 use super::error::{FsError, Result};
 
-/// One name's pattern.
+/// A pattern for one path component.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Pattern {
     tokens: Vec<Token>,
@@ -10,91 +10,90 @@ pub(super) struct Pattern {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Token {
-    /// This very character.
-    One(char),
-    /// Any character.
+    Literal(char),
+    /// `?`
     Any,
-    /// Any run of characters.
-    Run,
-    /// One of these ranges, or none of them.
+    /// `*`
+    Star,
+    /// A character class of inclusive ranges.
     Set {
         ranges: Vec<(char, char)>,
-        not: bool,
+        negated: bool,
     },
 }
 
 impl Token {
-    fn takes(&self, c: char) -> bool {
+    fn accepts(&self, c: char) -> bool {
         match self {
-            Self::One(one) => *one == c,
+            Self::Literal(one) => *one == c,
             Self::Any => true,
-            Self::Run => false,
-            Self::Set { ranges, not } => {
+            Self::Star => false,
+            Self::Set { ranges, negated } => {
                 let within = ranges.iter().any(|(from, to)| (*from..=*to).contains(&c));
-                within != *not
+                within != *negated
             }
         }
     }
 }
 
 impl Pattern {
-    /// Reads a pattern without braces.
+    /// Parses a pattern whose braces are already expanded.
     pub(super) fn parse(text: &str) -> Result<Self> {
         let mut tokens = Vec::new();
         let mut chars = text.chars();
         while let Some(c) = chars.next() {
             let token = match c {
-                '\\' => Token::One(chars.next().unwrap_or('\\')),
+                '\\' => Token::Literal(chars.next().unwrap_or('\\')),
                 '?' => Token::Any,
-                '*' => Token::Run,
+                '*' => Token::Star,
                 '[' => set(&mut chars).ok_or_else(|| illegal(text, "unclosed ["))?,
-                c => Token::One(c),
+                c => Token::Literal(c),
             };
             tokens.push(token);
         }
         Ok(Self { tokens })
     }
 
-    /// Whether a name is as the pattern says.
+    /// Whether the whole name matches.
     pub(super) fn matches(&self, name: &str) -> bool {
         let name: Vec<char> = name.chars().collect();
         let (mut at, mut token) = (0, 0);
-        // Where to go on when what was tried does not fit: after the last run, one character further.
+        // The backtracking point: on a mismatch, the last `*` consumes one more character.
         let mut retry = None;
         while at < name.len() {
             match self.tokens.get(token) {
-                Some(Token::Run) => {
+                Some(Token::Star) => {
                     retry = Some((at, token));
                     token += 1;
                 }
-                Some(other) if other.takes(name[at]) => {
+                Some(other) if other.accepts(name[at]) => {
                     at += 1;
                     token += 1;
                 }
                 _ => {
-                    let Some((from, run)) = retry else {
+                    let Some((from, star)) = retry else {
                         return false;
                     };
-                    (at, token) = (from + 1, run + 1);
-                    retry = Some((from + 1, run));
+                    (at, token) = (from + 1, star + 1);
+                    retry = Some((from + 1, star));
                 }
             }
         }
-        self.tokens[token..].iter().all(|rest| *rest == Token::Run)
+        self.tokens[token..].iter().all(|rest| *rest == Token::Star)
     }
 }
 
-fn illegal(text: &str, why: &str) -> FsError {
-    FsError::Other(format!("Illegal file pattern: {why} in {text}"))
+fn illegal(text: &str, reason: &str) -> FsError {
+    FsError::Other(format!("Illegal file pattern: {reason} in {text}"))
 }
 
-/// The characters up to `]`.
+/// Parses a character class up to its `]`. Returns `None` if it is unclosed.
 fn set(chars: &mut std::str::Chars<'_>) -> Option<Token> {
     let mut members = Vec::new();
-    let mut not = false;
+    let mut negated = false;
     loop {
         match chars.next()? {
-            '^' | '!' if members.is_empty() && !not => not = true,
+            '^' | '!' if members.is_empty() && !negated => negated = true,
             ']' if !members.is_empty() => break,
             '\\' => members.push((chars.next()?, true)),
             c => members.push((c, false)),
@@ -115,10 +114,10 @@ fn set(chars: &mut std::str::Chars<'_>) -> Option<Token> {
             }
         }
     }
-    Some(Token::Set { ranges, not })
+    Some(Token::Set { ranges, negated })
 }
 
-/// Whether the text has a pattern in it.
+/// Whether the text contains an unescaped glob character.
 pub(super) fn is_pattern(text: &str) -> bool {
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
@@ -131,7 +130,7 @@ pub(super) fn is_pattern(text: &str) -> bool {
     false
 }
 
-/// The text without the backslashes that take the meaning from what follows them.
+/// Removes escaping backslashes.
 pub(super) fn unescape(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars();
@@ -144,8 +143,8 @@ pub(super) fn unescape(text: &str) -> String {
     plain
 }
 
-/// Every text that `{a,b}` stands for; braces may be nested.
-pub(super) fn braces(text: &str) -> Result<Vec<String>> {
+/// Expands `{a,b}` into all alternatives. Braces may be nested.
+pub(super) fn expand_braces(text: &str) -> Result<Vec<String>> {
     let Some((start, end, commas)) = first_braces(text)? else {
         return Ok(vec![text.to_owned()]);
     };
@@ -153,13 +152,13 @@ pub(super) fn braces(text: &str) -> Result<Vec<String>> {
     let mut from = start + 1;
     for to in commas.into_iter().chain([end]) {
         let one = [&text[..start], &text[from..to], &text[end + 1..]].concat();
-        all.append(&mut braces(&one)?);
+        all.append(&mut expand_braces(&one)?);
         from = to + 1;
     }
     Ok(all)
 }
 
-/// The first braces, and the commas right inside them.
+/// Returns the byte offsets of the first `{`, its matching `}`, and the top-level commas between them.
 fn first_braces(text: &str) -> Result<Option<(usize, usize, Vec<usize>)>> {
     let (mut depth, mut start, mut commas) = (0_u32, 0, Vec::new());
     let mut chars = text.char_indices();
@@ -189,7 +188,7 @@ fn first_braces(text: &str) -> Result<Option<(usize, usize, Vec<usize>)>> {
 mod tests {
     use super::*;
 
-    fn fits(pattern: &str, name: &str) -> bool {
+    fn is_match(pattern: &str, name: &str) -> bool {
         Pattern::parse(pattern).unwrap().matches(name)
     }
 
@@ -209,7 +208,7 @@ mod tests {
             ("\\*", "*"),
             ("part-*", "part-0001"),
         ] {
-            assert!(fits(pattern, name), "{pattern} {name}");
+            assert!(is_match(pattern, name), "{pattern} {name}");
         }
         for (pattern, name) in [
             ("a*c", "abcd"),
@@ -219,23 +218,23 @@ mod tests {
             ("\\*", "x"),
             ("a", "ab"),
         ] {
-            assert!(!fits(pattern, name), "{pattern} {name}");
+            assert!(!is_match(pattern, name), "{pattern} {name}");
         }
         assert!(Pattern::parse("[a").is_err());
     }
 
     #[test]
-    fn braces_stand_for_several_texts() {
-        assert_eq!(braces("/a").unwrap(), ["/a"]);
-        assert_eq!(braces("/{a,b/c}/d").unwrap(), ["/a/d", "/b/c/d"]);
-        assert_eq!(braces("{a,{b,c}}x").unwrap(), ["ax", "bx", "cx"]);
-        assert_eq!(braces("{a,}").unwrap(), ["a", ""]);
-        assert_eq!(braces("\\{a,b\\}").unwrap(), ["\\{a,b\\}"]);
-        assert!(braces("{a").is_err());
+    fn braces_expand_to_all_alternatives() {
+        assert_eq!(expand_braces("/a").unwrap(), ["/a"]);
+        assert_eq!(expand_braces("/{a,b/c}/d").unwrap(), ["/a/d", "/b/c/d"]);
+        assert_eq!(expand_braces("{a,{b,c}}x").unwrap(), ["ax", "bx", "cx"]);
+        assert_eq!(expand_braces("{a,}").unwrap(), ["a", ""]);
+        assert_eq!(expand_braces("\\{a,b\\}").unwrap(), ["\\{a,b\\}"]);
+        assert!(expand_braces("{a").is_err());
     }
 
     #[test]
-    fn a_backslash_takes_the_meaning_away() {
+    fn a_backslash_escapes_glob_characters() {
         assert!(is_pattern("a*") && is_pattern("{a}") && is_pattern("[a]"));
         assert!(!is_pattern("a\\*b") && !is_pattern("a]b"));
         assert_eq!(unescape("a\\*b\\\\"), "a*b\\");

@@ -1,11 +1,11 @@
-//! What is printed about the commands themselves.
+//! `-help`, `-usage` and usage errors.
 
 use super::commands::{COMMANDS, Command, find};
 use super::error::{FsError, Result};
 use super::run::Run;
 
 const PREFIX: &str = "Usage: ozone fs [generic options]";
-/// Columns of a description.
+/// Line width of a description.
 const WIDTH: usize = 80;
 const GENERIC: &str = "
 Generic options supported are:
@@ -17,7 +17,7 @@ The general command line syntax is:
 command [genericOptions] [commandOptions]
 ";
 
-/// The usage of all commands.
+/// Returns the usage of all commands.
 pub(super) fn all() -> String {
     let lines = COMMANDS
         .iter()
@@ -25,8 +25,8 @@ pub(super) fn all() -> String {
     format!("{PREFIX}\n{}{GENERIC}", lines.collect::<String>())
 }
 
-/// What is said to a command line that makes no sense.
-pub(super) fn senseless(word: &str, error: &FsError) -> String {
+/// Formats the error for an invalid command line, followed by the usage.
+pub(super) fn usage_error(word: &str, error: &FsError) -> String {
     let mut text = String::new();
     for line in error.to_string().lines() {
         text.push_str(&format!("{word}: {line}\n"));
@@ -44,7 +44,7 @@ pub(super) fn senseless(word: &str, error: &FsError) -> String {
     text
 }
 
-/// Prints the usage of some commands, or of all.
+/// Prints the usage of the named commands, or of all commands.
 pub(super) async fn usage(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     if words.is_empty() {
         return run.bytes(all().as_bytes()).await;
@@ -56,7 +56,7 @@ pub(super) async fn usage(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     Ok(())
 }
 
-/// Prints what some commands do, or all.
+/// Prints the descriptions of the named commands, or of all commands.
 pub(super) async fn help(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     if words.is_empty() {
         run.bytes(all().as_bytes()).await?;
@@ -116,9 +116,9 @@ mod tests {
     }
 
     #[test]
-    fn a_senseless_line_is_answered_with_what_would_make_sense() {
+    fn an_invalid_command_line_prints_the_usage() {
         let error = FsError::Argument("Illegal option -z".to_owned());
-        let text = senseless("-ls", &error);
+        let text = usage_error("-ls", &error);
         assert!(text.starts_with("-ls: Illegal option -z\nUsage: ozone fs [generic options]\n"));
         let last = text.lines().last().unwrap();
         assert!(
@@ -126,6 +126,6 @@ mod tests {
             "{last}"
         );
         let error = FsError::Argument("Unknown command".to_owned());
-        assert!(senseless("ls", &error).contains("Did you mean -ls?"));
+        assert!(usage_error("ls", &error).contains("Did you mean -ls?"));
     }
 }

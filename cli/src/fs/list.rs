@@ -2,19 +2,19 @@
 
 use ozone_client::ofs::{FileStatus, Kind};
 
+use super::display::{local_minute, permission, size};
 use super::error::Result;
+use super::filesystem::Entries;
 use super::item::Item;
-use super::options::{ANY, Format};
-use super::run::{GROUP, Run};
-use super::system::Entries;
-use super::words::{local_minute, permission, size};
+use super::options::{ANY, CommandFormat};
+use super::run::{BATCH_SIZE, Run};
 
-const FORMAT: Format = Format::new(
+const FORMAT: CommandFormat = CommandFormat::new(
     &["C", "d", "h", "q", "R", "t", "S", "r", "u", "e"],
     (0, ANY),
 );
 
-/// In which order the entries of a directory are printed.
+/// The sort order of directory entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
     Name,
@@ -22,7 +22,7 @@ enum Order {
     Size,
 }
 
-/// What was asked for, and how wide the columns are by now.
+/// The options of a listing and its current column widths.
 struct List {
     only_paths: bool,
     contents: bool,
@@ -36,7 +36,7 @@ struct List {
     widths: Widths,
 }
 
-/// Columns grow, and never shrink again.
+/// Column widths. They only grow during a listing.
 struct Widths {
     replication: usize,
     owner: usize,
@@ -44,24 +44,24 @@ struct Widths {
     length: usize,
 }
 
-/// Lists directories, and files by themselves.
+/// Lists the entries of each directory argument, and each file argument itself.
 pub(super) async fn ls(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = FORMAT.parse(words)?;
-    let contents = !given.has("d");
+    let args = FORMAT.parse(words)?;
+    let contents = !args.has("d");
     let mut list = List {
-        only_paths: given.has("C"),
+        only_paths: args.has("C"),
         contents,
-        recursive: given.has("R") && contents,
-        human: given.has("h"),
-        hide: given.has("q"),
-        by_access: given.has("u"),
-        policy: given.has("e"),
-        order: match (given.has("t"), given.has("S")) {
+        recursive: args.has("R") && contents,
+        human: args.has("h"),
+        hide: args.has("q"),
+        by_access: args.has("u"),
+        policy: args.has("e"),
+        order: match (args.has("t"), args.has("S")) {
             (true, _) => Order::Time,
             (false, true) => Order::Size,
             (false, false) => Order::Name,
         },
-        reverse: given.has("r"),
+        reverse: args.has("r"),
         widths: Widths {
             replication: 3,
             owner: 0,
@@ -70,9 +70,9 @@ pub(super) async fn ls(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
         },
     };
     let here = vec![".".to_owned()];
-    let arguments = match given.arguments.is_empty() {
+    let arguments = match args.arguments.is_empty() {
         true => here,
-        false => given.arguments,
+        false => args.arguments,
     };
     run.each(&arguments, async |run, item| {
         match list.contents && item.is_directory() {
@@ -85,7 +85,7 @@ pub(super) async fn ls(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
 }
 
 impl List {
-    /// Prints what is in a directory, with how many there are.
+    /// Prints the entry count and the entries of a directory.
     async fn directory(&mut self, run: &mut Run<'_>, dir: Item) -> Result<()> {
         let items = self.sorted(&dir).await?;
         if !items.is_empty() && !self.only_paths {
@@ -94,7 +94,7 @@ impl List {
         self.items(run, items).await
     }
 
-    /// Prints what is in a directory and below. In the order of names it is read in pieces.
+    /// Prints a directory recursively. In ascending name order, entries are streamed page by page.
     async fn tree(&mut self, run: &mut Run<'_>, top: Item) -> Result<()> {
         let mut open = vec![self.group(top).await?];
         while let Some(mut group) = open.pop() {
@@ -102,7 +102,7 @@ impl List {
                 Ok(None) => continue,
                 Ok(Some(item)) => item,
                 Err(error) => {
-                    run.tell(error).await?;
+                    run.report_error(error).await?;
                     continue;
                 }
             };
@@ -113,17 +113,17 @@ impl List {
             }
             match self.group(item).await {
                 Ok(group) => open.push(group),
-                Err(error) => run.tell(error).await?,
+                Err(error) => run.report_error(error).await?,
             }
         }
         Ok(())
     }
 
-    async fn group(&self, dir: Item) -> Result<Group> {
+    async fn group(&self, dir: Item) -> Result<DirCursor> {
         if self.order == Order::Name && !self.reverse {
             let entries = dir.system.list(&dir.path).await;
-            return Ok(Group {
-                more: Some(entries.map_err(|trouble| trouble.at(&dir.text))?),
+            return Ok(DirCursor {
+                more: Some(entries.map_err(|error| error.at(&dir.text))?),
                 dir,
                 ready: Vec::new(),
                 seen: Vec::new(),
@@ -131,7 +131,7 @@ impl List {
         }
         let mut items = self.sorted(&dir).await?;
         items.reverse();
-        Ok(Group {
+        Ok(DirCursor {
             more: None,
             dir,
             ready: Vec::new(),
@@ -139,9 +139,9 @@ impl List {
         })
     }
 
-    /// All that is in a directory, in the order that was asked for.
+    /// Reads all entries of a directory and sorts them as requested.
     async fn sorted(&self, dir: &Item) -> Result<Vec<Item>> {
-        let failed = |trouble: super::error::Trouble| trouble.at(&dir.text);
+        let failed = |error: super::error::BackendError| error.at(&dir.text);
         let mut entries = dir.system.list(&dir.path).await.map_err(failed)?;
         let mut items = Vec::new();
         loop {
@@ -225,17 +225,17 @@ impl List {
     }
 }
 
-/// A directory on the way through a tree.
-struct Group {
+/// The position within one directory of a recursive listing.
+struct DirCursor {
     dir: Item,
     more: Option<Entries>,
-    /// A group of entries whose widths are counted, the next one last.
+    /// The batch being printed, in reverse order. The column widths already account for it.
     ready: Vec<Item>,
-    /// Entries that were read, the next one last.
+    /// Fetched entries that are not yet in a batch, in reverse order.
     seen: Vec<Item>,
 }
 
-impl Group {
+impl DirCursor {
     async fn next(&mut self, list: &mut List) -> Result<Option<Item>> {
         if let Some(item) = self.ready.pop() {
             return Ok(Some(item));
@@ -244,12 +244,12 @@ impl Group {
             && let Some(entries) = &mut self.more
         {
             let page = entries.next_page().await;
-            let page: Vec<FileStatus> = page.map_err(|trouble| trouble.at(&self.dir.text))?;
+            let page: Vec<FileStatus> = page.map_err(|error| error.at(&self.dir.text))?;
             let items = page.into_iter().rev().map(|entry| child(&self.dir, entry));
             self.seen = items.collect();
         }
         let rest = match self.more {
-            Some(_) => self.seen.len().saturating_sub(GROUP),
+            Some(_) => self.seen.len().saturating_sub(BATCH_SIZE),
             None => 0,
         };
         self.ready = self.seen.split_off(rest);
@@ -262,7 +262,7 @@ fn child(dir: &Item, entry: FileStatus) -> Item {
     dir.child(&entry.name.clone(), Some(entry))
 }
 
-/// Text with a space behind it, in a column that is as wide as its widest text.
+/// Pads `text` to `width` and appends a space. A column of width 0 is omitted.
 fn column(text: &str, width: usize) -> String {
     match width {
         0 => String::new(),
@@ -270,7 +270,7 @@ fn column(text: &str, width: usize) -> String {
     }
 }
 
-/// The text with a question mark for every character that cannot be seen.
+/// Replaces control characters with `?`.
 fn printable(text: &str) -> String {
     let seen = |c: char| if c.is_control() { '?' } else { c };
     text.chars().map(seen).collect()

@@ -1,4 +1,4 @@
-//! This machine's own files, as `file:` paths and as the local end of copies.
+//! The local filesystem, for `file:` paths and the local side of copies.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -10,19 +10,19 @@ use ozone_common::caller::{group_id, group_name, user_id, user_name};
 use tokio::fs;
 use tokio::io::{AsyncSeekExt, AsyncWriteExt};
 
-use super::error::Trouble;
-use super::system::Source;
+use super::error::BackendError;
+use super::filesystem::Source;
 
-/// As Hadoop's local filesystem says.
+/// The block size that Hadoop's local filesystem reports.
 const BLOCK_SIZE: u64 = 32 << 20;
 
-/// Where paths that are not absolute start.
+/// Returns the base directory of relative paths.
 pub(super) fn home() -> String {
     let dir = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
     dir.to_string_lossy().into_owned()
 }
 
-/// What is at `path`.
+/// Returns the status of `path`, following symlinks. The name is left empty.
 pub(super) async fn status(path: &str) -> io::Result<FileStatus> {
     let path = PathBuf::from(path);
     blocking(move || {
@@ -32,7 +32,7 @@ pub(super) async fn status(path: &str) -> io::Result<FileStatus> {
     .await
 }
 
-/// The entries of a directory, in the order of their names.
+/// Returns the entries of a directory, sorted by name.
 pub(super) async fn list(path: &str) -> io::Result<Vec<FileStatus>> {
     let path = PathBuf::from(path);
     blocking(move || {
@@ -40,7 +40,7 @@ pub(super) async fn list(path: &str) -> io::Result<Vec<FileStatus>> {
         for entry in std::fs::read_dir(&path)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            // A link that leads nowhere is shown as itself.
+            // For a dangling symlink, report the link itself.
             let meta = std::fs::metadata(entry.path()).or_else(|_| entry.metadata())?;
             entries.push(describe(name, &meta));
         }
@@ -50,7 +50,7 @@ pub(super) async fn list(path: &str) -> io::Result<Vec<FileStatus>> {
     .await
 }
 
-/// The bytes of a file from `offset`.
+/// Opens a file for reading at `offset`.
 pub(super) async fn read(path: &str, offset: u64) -> io::Result<fs::File> {
     let mut file = fs::File::open(path).await?;
     if file.metadata().await?.is_dir() {
@@ -62,8 +62,7 @@ pub(super) async fn read(path: &str, offset: u64) -> io::Result<fs::File> {
     Ok(file)
 }
 
-/// Makes a file of everything that `source` gives. Until it is whole it has another name; a device or a pipe takes
-/// the bytes as they come.
+/// Writes `source` to a temporary file, then renames it to `path`. Devices and pipes are written directly.
 pub(super) async fn write(path: &Path, mut source: Source, overwrite: bool) -> io::Result<()> {
     let found = match fs::metadata(path).await {
         Ok(found) => Some(found),
@@ -88,7 +87,7 @@ pub(super) async fn write(path: &Path, mut source: Source, overwrite: bool) -> i
         Err(error) => Err(error),
     };
     if done.is_err() {
-        // What went wrong first is what the user has to know.
+        // Best effort: report the original error.
         let _ = fs::remove_file(&part).await;
     }
     done
@@ -100,7 +99,7 @@ async fn fill(part: &Path, mut source: Source) -> io::Result<()> {
     file.flush().await
 }
 
-/// Removes a file or an empty directory; with `recursive`, whatever is in a directory too.
+/// Removes a file or directory. A directory must be empty unless `recursive` is set.
 pub(super) async fn delete(path: &str, recursive: bool) -> io::Result<()> {
     let found = fs::symlink_metadata(path).await?;
     match found.is_dir() {
@@ -110,33 +109,42 @@ pub(super) async fn delete(path: &str, recursive: bool) -> io::Result<()> {
     }
 }
 
-/// Sets permission bits.
+/// Whether `root`, or a directory between `root` and `path`, is a symlink. `path` itself does not count.
+pub(super) async fn is_behind_symlink(path: &str, root: &str) -> io::Result<bool> {
+    let parents = Path::new(path).ancestors().skip(1);
+    for parent in parents.take_while(|parent| parent.starts_with(root)) {
+        if fs::symlink_metadata(parent).await?.is_symlink() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 pub(super) async fn set_permission(path: &str, mode: u32) -> io::Result<()> {
     use std::os::unix::fs::PermissionsExt;
     fs::set_permissions(path, std::fs::Permissions::from_mode(mode & 0o7777)).await
 }
 
-/// Sets the owner and the group.
 pub(super) async fn set_owner(
     path: &str,
     owner: Option<String>,
     group: Option<String>,
-) -> Result<(), Trouble> {
+) -> Result<(), BackendError> {
     let path = PathBuf::from(path);
     let change = move || {
-        let uid = known("user", owner, user_id)?;
-        let gid = known("group", group, group_id)?;
+        let uid = resolve_id("user", owner, user_id)?;
+        let gid = resolve_id("group", group, group_id)?;
         Ok(std::os::unix::fs::chown(&path, uid, gid)?)
     };
     let joined = tokio::task::spawn_blocking(change).await;
     joined.unwrap_or_else(|error| Err(io::Error::other(error).into()))
 }
 
-fn known(
+fn resolve_id(
     kind: &'static str,
     name: Option<String>,
     look_up: fn(&str) -> Option<u32>,
-) -> Result<Option<u32>, Trouble> {
+) -> Result<Option<u32>, BackendError> {
     let Some(name) = name else { return Ok(None) };
     match look_up(&name) {
         Some(id) => Ok(Some(id)),
@@ -144,7 +152,6 @@ fn known(
     }
 }
 
-/// Sets times.
 pub(super) async fn set_times(path: &str, times: Times) -> io::Result<()> {
     let path = PathBuf::from(path);
     blocking(move || {

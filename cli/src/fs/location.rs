@@ -1,18 +1,18 @@
-//! Where a path leads: `scheme://authority/path`, of which the first two may be missing.
+//! Parses and normalizes `scheme://authority/path`. The scheme and authority are optional.
 
 /// A path as a user writes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Location {
     /// `ofs`, `o3fs` or `file`.
     pub scheme: Option<String>,
-    /// Which of them.
     pub authority: Option<String>,
-    /// The rest, as it was written.
+    /// Not normalized.
     pub path: String,
 }
 
 impl Location {
-    /// Takes a path apart. Only a colon before the first slash ends a scheme; nothing else is special.
+    /// Splits a path into its parts. Only a colon before the first slash ends a scheme; `?`, `#` and `%` are ordinary
+    /// characters.
     pub(super) fn parse(text: &str) -> Self {
         let (scheme, rest) = match text.split_once(':') {
             Some((scheme, rest)) if !scheme.is_empty() && !scheme.contains('/') => {
@@ -34,12 +34,11 @@ impl Location {
         }
     }
 
-    /// Whether it starts at the root of its filesystem.
     pub(super) fn is_absolute(&self) -> bool {
         self.path.starts_with('/') || (self.scheme.is_some() && self.path.is_empty())
     }
 
-    /// Everything before the path.
+    /// Returns the scheme and authority in URI notation.
     pub(super) fn prefix(&self) -> String {
         match (&self.scheme, &self.authority) {
             (Some(scheme), Some(authority)) => format!("{scheme}://{authority}"),
@@ -50,9 +49,9 @@ impl Location {
     }
 }
 
-/// The path with one slash between names, none at the end, and `.` and `..` resolved. A path that is not absolute
-/// starts in `home`.
-pub(super) fn normal(path: &str, home: &str) -> String {
+/// Returns an absolute path without `.`, `..`, repeated slashes or a trailing slash. A relative path is resolved
+/// against `home`.
+pub(super) fn normalize(path: &str, home: &str) -> String {
     let from = if path.starts_with('/') { "" } else { home };
     let mut names: Vec<&str> = Vec::new();
     for name in from.split('/').chain(path.split('/')) {
@@ -65,12 +64,12 @@ pub(super) fn normal(path: &str, home: &str) -> String {
     format!("/{}", names.join("/"))
 }
 
-/// The last name of a normal path; empty for the root.
+/// Returns the last component of a normalized path; empty for the root.
 pub(super) fn name_of(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
-/// What a normal path is in; none for the root.
+/// Returns the parent of a normalized path; `None` for the root.
 pub(super) fn parent_of(path: &str) -> Option<&str> {
     match path.rsplit_once('/')? {
         ("", "") => None,
@@ -79,8 +78,9 @@ pub(super) fn parent_of(path: &str) -> Option<&str> {
     }
 }
 
-/// A name in a normal path.
+/// Appends a component to a normalized path.
 pub(super) fn join(path: &str, name: &str) -> String {
+    debug_assert!(path.starts_with('/'), "{path:?} is not absolute");
     match path {
         "/" => format!("/{name}"),
         path => format!("{path}/{name}"),
@@ -122,11 +122,11 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_brought_into_one_form() {
-        assert_eq!(normal("//a//b/./c/../d/", ""), "/a/b/d");
-        assert_eq!(normal("x/../y", "/user/me"), "/user/me/y");
-        assert_eq!(normal(".", "/user/me"), "/user/me");
-        assert_eq!(normal("..", "/"), "/");
+    fn paths_are_normalized() {
+        assert_eq!(normalize("//a//b/./c/../d/", ""), "/a/b/d");
+        assert_eq!(normalize("x/../y", "/user/me"), "/user/me/y");
+        assert_eq!(normalize(".", "/user/me"), "/user/me");
+        assert_eq!(normalize("..", "/"), "/");
         assert_eq!((name_of("/a/b"), name_of("/")), ("b", ""));
         assert_eq!(parent_of("/a/b"), Some("/a"));
         assert_eq!(parent_of("/a"), Some("/"));

@@ -1,58 +1,58 @@
-//! `-appendToFile`, `-getmerge`: several files become one.
+//! `-appendToFile`, `-getmerge`: file concatenation.
 
 use bytes::BytesMut;
 use futures::StreamExt;
 use ozone_client::ofs::{Kind, OfsError};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
-use super::error::{FsError, Result, Trouble};
+use super::error::{BackendError, FsError, Result};
+use super::filesystem::{FileSystem, Source};
 use super::item::Item;
-use super::options::{ANY, Format};
+use super::options::{ANY, CommandFormat};
 use super::run::{Run, Step, Walk};
-use super::system::{Source, System};
 
-const APPEND: Format = Format::new(&["n"], (1, ANY));
-const GETMERGE: Format = Format::new(&["nl", "skip-empty-file"], (2, ANY));
-/// Bytes read at a time.
-const BUFFER: usize = 1 << 20;
+const APPEND: CommandFormat = CommandFormat::new(&["n"], (1, ANY));
+const GETMERGE: CommandFormat = CommandFormat::new(&["nl", "skip-empty-file"], (2, ANY));
+/// Bytes per read.
+const BUFFER_SIZE: usize = 1 << 20;
 
-/// Adds local files, or standard input, to the end of a file, which is made if it is missing.
+/// Appends local files or standard input to a file, creating it if it is missing.
 pub(super) async fn append(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let mut given = APPEND.parse(words)?;
-    let to = match given.arguments.pop() {
-        Some(to) if !given.arguments.is_empty() => to,
+    let mut args = APPEND.parse(words)?;
+    let to = match args.arguments.pop() {
+        Some(to) if !args.arguments.is_empty() => to,
         _ => return Err(FsError::Other("missing destination argument".to_owned())),
     };
-    let to = run.systems.destination(&to).await?;
+    let to = run.resolver.destination(&to).await?;
     let mut sources: Vec<(String, Source)> = Vec::new();
-    for text in &given.arguments {
-        if text == "-" && given.arguments.len() > 1 {
+    for text in &args.arguments {
+        if text == "-" && args.arguments.len() > 1 {
             let text = "stdin (-) must be the sole input argument when present";
             return Err(FsError::Other(text.to_owned()));
         }
         let source: Source = match text.as_str() {
             "-" => Box::pin(tokio::io::stdin()),
             text => {
-                let from = run.systems.local(text).await?;
+                let from = run.resolver.local(text).await?;
                 from.status()?;
                 let source = from.system.read(&from.path, 0).await;
-                source.map_err(|trouble| trouble.at(text))?
+                source.map_err(|error| error.at(text))?
             }
         };
         sources.push((text.clone(), source));
     }
     if !to.exists() {
         if !to.parent_exists().await? {
-            return Err(to.missing_in_full());
+            return Err(to.missing_with_uri());
         }
-        let made = to
+        let created = to
             .system
             .write(&to.path, Box::pin(tokio::io::empty()), false);
-        made.await.map_err(|trouble| trouble.at(&to.text))?;
+        created.await.map_err(|error| error.at(&to.text))?;
     }
     match &*to.system {
-        System::Cluster(cluster) => {
-            let failed = |error: OfsError| Trouble::from(error).at(&to.text);
+        FileSystem::Cluster(cluster) => {
+            let failed = |error: OfsError| BackendError::from(error).at(&to.text);
             let path = cluster.path(&to.path).map_err(failed)?;
             let mut file = cluster.ofs.append(&path).await.map_err(failed)?;
             for (text, mut source) in sources {
@@ -62,19 +62,19 @@ pub(super) async fn append(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
             }
             file.close().await.map_err(failed)
         }
-        System::Local => append_local(&to, sources).await,
+        FileSystem::Local => append_local(&to, sources).await,
     }
 }
 
 async fn next(text: &str, source: &mut Source) -> Result<Option<BytesMut>> {
-    let mut data = BytesMut::with_capacity(BUFFER);
+    let mut data = BytesMut::with_capacity(BUFFER_SIZE);
     let got = source.read_buf(&mut data).await;
     let got = got.map_err(|error| FsError::path(text, error.to_string()))?;
     Ok(Some(data).filter(|_| got > 0))
 }
 
 async fn append_local(to: &Item, sources: Vec<(String, Source)>) -> Result<()> {
-    let failed = |error: std::io::Error| Trouble::from(error).at(&to.text);
+    let failed = |error: std::io::Error| BackendError::from(error).at(&to.text);
     let mut file = tokio::fs::OpenOptions::new()
         .write(true)
         .open(&to.path)
@@ -89,13 +89,13 @@ async fn append_local(to: &Item, sources: Vec<(String, Source)>) -> Result<()> {
     file.flush().await.map_err(failed)
 }
 
-/// Fetches files into one local file, those of a directory in the order of their names.
+/// Concatenates files into one local file. The files of a directory are taken in name order.
 pub(super) async fn getmerge(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let mut given = GETMERGE.parse(words)?;
-    let to = given.arguments.pop().unwrap_or_default();
-    let to = run.systems.local(&to).await?;
+    let mut args = GETMERGE.parse(words)?;
+    let to = args.arguments.pop().unwrap_or_default();
+    let to = run.resolver.local(&to).await?;
     let mut files: Vec<Item> = Vec::new();
-    run.each(&given.arguments, async |_, item| {
+    run.each(&args.arguments, async |_, item| {
         let mut found = files_of(item).await?;
         files.append(&mut found);
         Ok(())
@@ -104,17 +104,17 @@ pub(super) async fn getmerge(run: &mut Run<'_>, words: Vec<String>) -> Result<()
     if run.failed() {
         return Ok(());
     }
-    if given.has("skip-empty-file") {
+    if args.has("skip-empty-file") {
         files.retain(|file| file.status.as_ref().is_some_and(|status| status.length > 0));
     }
-    let newline = given.has("nl");
+    let newline = args.has("nl");
     let parts = futures::stream::iter(files).then(move |file| part(file, newline));
     let whole = tokio_util::io::StreamReader::new(Box::pin(parts.flat_map(|part| part)));
     let written = to.system.write(&to.path, Box::pin(whole), true).await;
-    written.map_err(|trouble| trouble.at(&to.text))
+    written.map_err(|error| error.at(&to.text))
 }
 
-/// The file, or the files in the directory.
+/// Returns the regular files in a directory, or the item itself if it is not a directory.
 async fn files_of(item: Item) -> Result<Vec<Item>> {
     if !item.is_directory() {
         return Ok(vec![item]);
@@ -133,16 +133,16 @@ async fn files_of(item: Item) -> Result<Vec<Item>> {
 
 type Part = futures::stream::BoxStream<'static, std::io::Result<bytes::Bytes>>;
 
-/// The bytes of a file, and a line break behind them.
+/// Streams a file's content, optionally followed by a newline.
 async fn part(file: Item, newline: bool) -> Part {
     let source = match file.system.read(&file.path, 0).await {
         Ok(source) => source,
-        Err(trouble) => {
-            let error = std::io::Error::other(trouble.at(&file.text).to_string());
+        Err(error) => {
+            let error = std::io::Error::other(error.at(&file.text).to_string());
             return futures::stream::once(async { Err(error) }).boxed();
         }
     };
-    let bytes = tokio_util::io::ReaderStream::with_capacity(source, BUFFER);
+    let bytes = tokio_util::io::ReaderStream::with_capacity(source, BUFFER_SIZE);
     let end = newline.then(|| Ok(bytes::Bytes::from_static(b"\n")));
     bytes.chain(futures::stream::iter(end)).boxed()
 }

@@ -1,15 +1,20 @@
-//! `ozone fs`: the namespace as Hadoop's shell shows it, on `ofs://`, `o3fs://` and `file://` paths.
+//! `ozone fs`: a Hadoop-compatible filesystem shell for `ofs://`, `o3fs://` and `file://` paths.
 //!
-//! Scripts written for `hadoop fs` and `ozone fs` run unchanged: the same commands, options, output,
-//! error lines and exit codes. A command that makes no sense ends with 255 and the usage, one of which
-//! some part failed with 1, after it has done the rest. The commands are described in [`commands`], and
-//! each group of them has a file. Bytes stream through; directories are read in pieces.
+//! Scripts written for `hadoop fs` and `ozone fs` run unchanged: commands, options, output, error lines and exit codes
+//! are the same. An invalid command line prints the usage and exits with 255. If one argument fails, the command
+//! processes the others and exits with 1.
+//!
+//! [`commands`] lists the commands; each group of commands has its own module. File content is streamed, and
+//! directories are read page by page.
 
-mod ask;
 mod attributes;
 mod commands;
 mod copy;
+mod create;
+mod disk_usage;
+mod display;
 mod error;
+mod filesystem;
 mod find;
 mod glob;
 mod help;
@@ -17,18 +22,15 @@ mod item;
 mod list;
 mod local;
 mod location;
-mod make;
 mod merge;
 mod options;
 mod remove;
+mod resolver;
 mod run;
 mod show;
 mod snapshots;
-mod sums;
-mod system;
-mod systems;
+mod stat;
 mod text;
-mod words;
 
 use std::process::ExitCode;
 
@@ -36,17 +38,17 @@ use futures::future::LocalBoxFuture;
 use ozone_common::config::Config;
 use ozone_common::request;
 
-use crate::sh::complain;
+use crate::sh::print_stderr;
 use error::{FsError, Result};
+use resolver::Resolver;
 use run::Run;
-use systems::Systems;
 
-/// Exit code of a command line that makes no sense.
-const SENSELESS: u8 = 255;
-/// Exit code when a part of a command failed.
-const FAILED: u8 = 1;
+/// Exit code for an invalid command line.
+const EXIT_USAGE: u8 = 255;
+/// Exit code if any part of a command failed.
+const EXIT_FAILURE: u8 = 1;
 
-/// What stands after `ozone fs`.
+/// The arguments of `ozone fs`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct FsArgs {
     /// [-conf FILE] [-D KEY=VALUE] [-fs URI] -COMMAND [OPTIONS] [ARGUMENTS]
@@ -58,18 +60,18 @@ pub struct FsArgs {
     words: Vec<String>,
 }
 
-/// Options before the command, which change the configuration.
+/// Hadoop's generic options, which precede the command and change the configuration.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Generic {
     /// Configuration file.
     pub conf: Option<String>,
-    /// Configuration keys, `key=value` each.
+    /// Configuration overrides, each as `key=value`.
     pub sets: Vec<String>,
 }
 
 impl FsArgs {
-    /// Takes away the options that stand before the command. An option without its value stays, and is
-    /// refused as a command.
+    /// Removes and returns the generic options. An option without a value is left in place, and is later rejected as an
+    /// unknown command.
     pub fn take_generic(&mut self) -> Generic {
         let mut generic = Generic::default();
         while self.words.len() >= 2 {
@@ -85,47 +87,47 @@ impl FsArgs {
     }
 }
 
-/// Runs a command: its output goes to stdout, what went wrong to stderr.
+/// Runs a command. Prints its output to stdout and errors to stderr.
 pub fn run_fs(args: FsArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
     Box::pin(async move {
         let mut words = args.words.into_iter();
         let Some(word) = words.next() else {
-            complain(&help::all());
-            return ExitCode::from(SENSELESS);
+            print_stderr(&help::all());
+            return ExitCode::from(EXIT_USAGE);
         };
         let outcome = request::begin("fs", run(&word, words.collect(), config)).await;
         match outcome {
             Ok(code) => ExitCode::from(code),
             Err(error @ FsError::Output(_)) => {
-                complain(&format!("{}: {error}", word.trim_start_matches('-')));
-                ExitCode::from(FAILED)
+                print_stderr(&format!("{}: {error}", word.trim_start_matches('-')));
+                ExitCode::from(EXIT_FAILURE)
             }
             Err(error) => {
-                complain(&help::senseless(&word, &error));
-                ExitCode::from(SENSELESS)
+                print_stderr(&help::usage_error(&word, &error));
+                ExitCode::from(EXIT_USAGE)
             }
         }
     })
 }
 
-/// Runs a command to its end; its exit code, or why it ended at once.
+/// Runs a command and returns its exit code, or the error that aborted it.
 async fn run(word: &str, words: Vec<String>, config: &Config) -> Result<u8> {
     let command = word.strip_prefix('-').and_then(commands::find);
     let Some(command) = command else {
         return Err(FsError::Argument("Unknown command".to_owned()));
     };
-    let mut run = Run::new(command.name, Systems::new(config)?);
+    let mut run = Run::new(command.name, Resolver::new(config)?);
     let done = commands::run(command, &mut run, words).await;
-    let told = match done {
-        Err(error) => run.tell(error).await,
+    let reported = match done {
+        Err(error) => run.report_error(error).await,
         Ok(()) => Ok(()),
     };
     let flushed = run.flush().await;
-    run.systems.close().await;
-    told?;
+    run.resolver.close().await;
+    reported?;
     flushed?;
     Ok(match run.failed() {
-        true => FAILED,
+        true => EXIT_FAILURE,
         false => run.code,
     })
 }
@@ -142,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn generic_options_stand_before_the_command() {
+    fn generic_options_precede_the_command() {
         let mut words = args("-D a=b -fs ofs://om -conf f.xml -ls -D x");
         let expected = Generic {
             conf: Some("f.xml".to_owned()),
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_line_that_makes_no_sense_is_refused_before_a_cluster_is_asked() {
+    async fn an_invalid_command_line_is_rejected_before_connecting() {
         let config = Config::default();
         for (line, expected) in [
             ("-nothing", "Unknown command"),
@@ -171,6 +173,43 @@ mod tests {
             let word = words.next().unwrap();
             let error = run(&word, words.collect(), &config).await.unwrap_err();
             assert!(error.to_string().starts_with(expected), "{line}: {error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn moving_or_removing_a_symlink_preserves_its_target() {
+        for (line, removed, copied) in [
+            (
+                "-moveFromLocal @/tree @/to",
+                "tree",
+                Some("to/link/sub/file"),
+            ),
+            (
+                "-moveFromLocal @/tree/link/ @/to",
+                "tree/link",
+                Some("to/sub/file"),
+            ),
+            ("-rm -r @/tree", "tree", None),
+            ("-rm -r @/tree/link/", "tree/link", None),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = |name| dir.path().join(name);
+            for name in ["outside/sub", "tree/sub"] {
+                std::fs::create_dir_all(path(name)).unwrap();
+                std::fs::write(path(name).join("file"), "data").unwrap();
+            }
+            std::os::unix::fs::symlink(path("outside"), path("tree/link")).unwrap();
+
+            let uri = format!("file://{}", dir.path().display());
+            let mut words = line.split(' ').map(|word| word.replace('@', &uri));
+            let command = words.next().unwrap();
+            let code = run(&command, words.collect(), &Config::default()).await;
+
+            assert_eq!(code.unwrap(), 0, "{line}");
+            assert!(path(removed).symlink_metadata().is_err(), "{line}");
+            for name in copied.into_iter().chain(["outside/sub/file"]) {
+                assert_eq!(std::fs::read(path(name)).unwrap(), b"data", "{line}");
+            }
         }
     }
 }

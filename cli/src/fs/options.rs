@@ -1,32 +1,31 @@
-//! Options as Hadoop's shell has them: words with one dash, before the first argument.
+//! Hadoop-style option parsing: options have a single dash and precede the first argument.
 
 use super::error::{FsError, Result};
 
-/// What a command takes.
+/// The options and arguments that a command accepts.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Format {
+pub(super) struct CommandFormat {
     /// Options without a value.
     pub flags: &'static [&'static str],
     /// Options with a value.
     pub values: &'static [&'static str],
-    /// Fewest and most arguments.
+    /// Minimum and maximum number of positional arguments.
     pub arguments: (usize, usize),
 }
 
-/// What a command was given.
 #[derive(Debug, Default)]
-pub(super) struct Given {
+pub(super) struct ParsedArgs {
     flags: Vec<&'static str>,
     values: Vec<(&'static str, String)>,
-    /// What is no option.
+    /// The positional arguments.
     pub arguments: Vec<String>,
 }
 
-/// As many arguments as there are.
+/// No upper limit on the number of arguments.
 pub(super) const ANY: usize = usize::MAX;
 
-impl Format {
-    /// A command with these flags, and as many arguments as said.
+impl CommandFormat {
+    /// Creates a format whose options are all flags.
     pub(super) const fn new(flags: &'static [&'static str], arguments: (usize, usize)) -> Self {
         Self {
             flags,
@@ -35,9 +34,9 @@ impl Format {
         }
     }
 
-    /// Sorts out the words after the command.
-    pub(super) fn parse(&self, words: Vec<String>) -> Result<Given> {
-        let mut given = Given::default();
+    /// Parses the words after the command name. Fails on an unknown option or a wrong argument count.
+    pub(super) fn parse(&self, words: Vec<String>) -> Result<ParsedArgs> {
+        let mut args = ParsedArgs::default();
         let mut words = words.into_iter().peekable();
         while let Some(word) = words.next_if(|word| word.starts_with('-') && word != "-") {
             if word == "--" {
@@ -45,36 +44,35 @@ impl Format {
             }
             let option = &word[1..];
             if let Some(flag) = self.flags.iter().find(|flag| **flag == option) {
-                given.flags.push(flag);
+                args.flags.push(flag);
             } else if let Some(name) = self.values.iter().find(|name| **name == option) {
                 let value = words.next_if(|word| !word.starts_with('-') || word == "-");
-                given.values.push((name, value.unwrap_or_default()));
+                args.values.push((name, value.unwrap_or_default()));
             } else {
                 return Err(FsError::Argument(format!("Illegal option {word}")));
             }
         }
-        given.arguments = words.collect();
-        let (least, most) = self.arguments;
-        let count = given.arguments.len();
-        if count < least {
-            let text = format!("Not enough arguments: expected {least} but got {count}");
+        args.arguments = words.collect();
+        let (min, max) = self.arguments;
+        let count = args.arguments.len();
+        if count < min {
+            let text = format!("Not enough arguments: expected {min} but got {count}");
             return Err(FsError::Argument(text));
         }
-        if count > most {
-            let text = format!("Too many arguments: expected {most} but got {count}");
+        if count > max {
+            let text = format!("Too many arguments: expected {max} but got {count}");
             return Err(FsError::Argument(text));
         }
-        Ok(given)
+        Ok(args)
     }
 }
 
-impl Given {
-    /// Whether a flag was given.
+impl ParsedArgs {
     pub(super) fn has(&self, flag: &str) -> bool {
         self.flags.contains(&flag)
     }
 
-    /// The flags that were given, each once.
+    /// Returns the flags, sorted and without duplicates.
     pub(super) fn flags(&self) -> Vec<&'static str> {
         let mut flags = self.flags.clone();
         flags.sort_unstable();
@@ -82,9 +80,9 @@ impl Given {
         flags
     }
 
-    /// The value that was given last.
+    /// Returns the value of an option. The last occurrence wins.
     pub(super) fn value(&self, name: &str) -> Option<&str> {
-        let found = self.values.iter().rev().find(|(given, _)| *given == name);
+        let found = self.values.iter().rev().find(|(args, _)| *args == name);
         found.map(|(_, value)| value.as_str())
     }
 }
@@ -94,30 +92,30 @@ impl Given {
 mod tests {
     use super::*;
 
-    const FORMAT: Format = Format {
+    const FORMAT: CommandFormat = CommandFormat {
         flags: &["R", "skipTrash"],
         values: &["t"],
         arguments: (1, 2),
     };
 
-    fn parse(line: &str) -> Result<Given> {
+    fn parse(line: &str) -> Result<ParsedArgs> {
         FORMAT.parse(line.split_whitespace().map(str::to_owned).collect())
     }
 
     #[test]
-    fn options_stand_before_arguments() {
-        let given = parse("-R -t 5 -skipTrash a -R").unwrap();
-        assert!(given.has("R") && given.has("skipTrash"));
-        assert_eq!(given.value("t"), Some("5"));
-        assert_eq!(given.arguments, ["a", "-R"]);
-        let given = parse("-- -R").unwrap();
-        assert_eq!(given.arguments, ["-R"]);
-        assert!(!given.has("R"));
+    fn options_precede_arguments() {
+        let args = parse("-R -t 5 -skipTrash a -R").unwrap();
+        assert!(args.has("R") && args.has("skipTrash"));
+        assert_eq!(args.value("t"), Some("5"));
+        assert_eq!(args.arguments, ["a", "-R"]);
+        let args = parse("-- -R").unwrap();
+        assert_eq!(args.arguments, ["-R"]);
+        assert!(!args.has("R"));
         assert_eq!(parse("- x").unwrap().arguments, ["-", "x"]);
     }
 
     #[test]
-    fn what_is_wrong_is_said_as_hadoop_says_it() {
+    fn usage_errors_match_hadoop() {
         for (line, expected) in [
             ("-x a", "Illegal option -x"),
             ("-rR a", "Illegal option -rR"),

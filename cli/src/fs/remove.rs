@@ -1,59 +1,61 @@
-//! `-rm`, `-rmdir`, `-expunge`: away with it, or into the trash.
+//! `-rm`, `-rmdir`, `-expunge`: deletion and the trash.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_client::ofs::{Level, Moved, OfsError, OfsPath, Trash};
+use ozone_client::ofs::{Level, OfsError, OfsPath, Trash, TrashOutcome};
 use ozone_common::trash;
 
-use super::error::{FsError, Result, Trouble};
+use super::error::{BackendError, FsError, Result};
+use super::filesystem::{Cluster, FileSystem};
 use super::item::Item;
-use super::options::{ANY, Format};
+use super::options::{ANY, CommandFormat};
 use super::run::Run;
-use super::system::{Cluster, System};
 use crate::error::CliError;
 
-const RM: Format = Format::new(&["f", "r", "R", "skipTrash", "safely"], (1, ANY));
-const RMDIR: Format = Format::new(&["-ignore-fail-on-non-empty"], (1, ANY));
-const EXPUNGE: Format = Format {
+const RM: CommandFormat = CommandFormat::new(&["f", "r", "R", "skipTrash", "safely"], (1, ANY));
+const RMDIR: CommandFormat = CommandFormat::new(&["-ignore-fail-on-non-empty"], (1, ANY));
+const EXPUNGE: CommandFormat = CommandFormat {
     flags: &["immediate"],
     values: &["fs"],
     arguments: (0, 0),
 };
 
-/// Removes files, and with `-r` directories.
+/// Deletes files or moves them to the trash. Directories require `-r`.
 pub(super) async fn rm(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = RM.parse(words)?;
-    let (recursive, forced) = (given.has("r") || given.has("R"), given.has("f"));
-    let keep = trash::keep(run.systems.config()).map_err(CliError::from)?;
-    let trash = keep.filter(|_| !given.has("skipTrash"));
+    let args = RM.parse(words)?;
+    let (recursive, forced) = (args.has("r") || args.has("R"), args.has("f"));
+    let retention = trash::retention(run.resolver.config()).map_err(CliError::from)?;
+    let trash = retention.filter(|_| !args.has("skipTrash"));
     let mut items = Vec::new();
-    for text in &given.arguments {
-        match run.systems.expand(text).await {
-            Ok(found) if found.is_empty() && !forced => run.tell(FsError::missing(text)).await?,
+    for text in &args.arguments {
+        match run.resolver.expand(text).await {
+            Ok(found) if found.is_empty() && !forced => {
+                run.report_error(FsError::missing(text)).await?
+            }
             Ok(mut found) => items.append(&mut found),
-            Err(error) => run.tell(error).await?,
+            Err(error) => run.report_error(error).await?,
         }
     }
     for item in items {
         if !item.exists() && forced {
             continue;
         }
-        let skip_trash = given.has("skipTrash");
-        let removed = match refuse_whole(&item, skip_trash) {
+        let skip_trash = args.has("skipTrash");
+        let removed = match protect_volumes_and_buckets(&item, skip_trash) {
             Ok(()) => remove(run, &item, recursive, trash).await,
             Err(error) => Err(error),
         };
         if let Err(error) = removed {
-            run.tell(error).await?;
+            run.report_error(error).await?;
         }
     }
     Ok(())
 }
 
-/// Volumes and buckets do not go by mistake.
-fn refuse_whole(item: &Item, skip_trash: bool) -> Result<()> {
-    let System::Cluster(cluster) = &*item.system else {
+/// Requires `-skipTrash` for a volume or bucket, to prevent accidental deletion.
+fn protect_volumes_and_buckets(item: &Item, skip_trash: bool) -> Result<()> {
+    let FileSystem::Cluster(cluster) = &*item.system else {
         return Ok(());
     };
     if skip_trash || !item.is_directory() {
@@ -75,7 +77,7 @@ fn contains_trash(item: &Item) -> FsError {
 
 fn path_of(cluster: &Cluster, item: &Item) -> Result<OfsPath> {
     let path = cluster.path(&item.path);
-    path.map_err(|error| Trouble::from(error).at(&item.text))
+    path.map_err(|error| BackendError::from(error).at(&item.text))
 }
 
 async fn remove(
@@ -86,34 +88,41 @@ async fn remove(
 ) -> Result<()> {
     item.status()?;
     if !recursive {
-        item.check_no_directory()?;
+        item.check_not_directory()?;
     }
-    if let (Some(keep), System::Cluster(cluster)) = (trash, &*item.system)
-        && let Some(moved) = throw_away(cluster, item, keep).await?
+    if let (Some(retention), FileSystem::Cluster(cluster)) = (trash, &*item.system)
+        && let Some(moved) = move_to_trash(cluster, item, retention).await?
     {
         let to = cluster.address(&moved);
         return run
-            .say(&format!("Moved: '{}' to trash at: {to}", item.full()))
+            .notify(&format!(
+                "TrashOutcome: '{}' to trash at: {to}",
+                item.full()
+            ))
             .await;
     }
     let removed = item.system.delete(&item.path, recursive).await;
-    removed.map_err(|trouble| trouble.at(&item.text))?;
+    removed.map_err(|error| error.at(&item.text))?;
     run.line(&format!("Deleted {}", item.text)).await
 }
 
-/// Moves something into the trash; where it is then, unless it was there before.
-async fn throw_away(cluster: &Cluster, item: &Item, keep: Duration) -> Result<Option<OfsPath>> {
+/// Moves an item to the trash and returns its new path, or `None` if it is already in the trash.
+async fn move_to_trash(
+    cluster: &Cluster,
+    item: &Item,
+    retention: Duration,
+) -> Result<Option<OfsPath>> {
     let path = path_of(cluster, item)?;
-    match Trash::of_caller(&cluster.ofs, keep)
-        .take(&cluster.ofs, &path)
+    match Trash::of_caller(&cluster.ofs, retention)
+        .move_to_trash(&cluster.ofs, &path)
         .await
     {
-        Ok(Moved::To(path)) => Ok(Some(path)),
-        Ok(Moved::InTrash) => Ok(None),
-        Ok(Moved::ContainsTrash) => Err(contains_trash(item)),
-        Err(error @ OfsError::NotFound) => Err(Trouble::from(error).at(&item.text)),
+        Ok(TrashOutcome::To(path)) => Ok(Some(path)),
+        Ok(TrashOutcome::InTrash) => Ok(None),
+        Ok(TrashOutcome::ContainsTrash) => Err(contains_trash(item)),
+        Err(error @ OfsError::NotFound) => Err(BackendError::from(error).at(&item.text)),
         Err(error) => {
-            let text = Trouble::from(error).at(&item.text);
+            let text = BackendError::from(error).at(&item.text);
             let text = format!("{text}. Consider using -skipTrash option");
             Err(FsError::Other(text))
         }
@@ -122,76 +131,76 @@ async fn throw_away(cluster: &Cluster, item: &Item, keep: Duration) -> Result<Op
 
 /// Removes empty directories.
 pub(super) async fn rmdir(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = RMDIR.parse(words)?;
-    let lenient = given.has("-ignore-fail-on-non-empty");
+    let args = RMDIR.parse(words)?;
+    let lenient = args.has("-ignore-fail-on-non-empty");
     let work = async |_: &mut Run<'_>, item: Item| {
         item.check_directory()?;
         match item.system.delete(&item.path, false).await {
-            Err(trouble) if trouble.is_full() && lenient => Ok(()),
-            done => done.map_err(|trouble| trouble.at(&item.text)),
+            Err(error) if error.is_not_empty() && lenient => Ok(()),
+            done => done.map_err(|error| error.at(&item.text)),
         }
     };
-    run.each(&given.arguments, work).await
+    run.each(&args.arguments, work).await
 }
 
-/// Gives the trash of this user the time as its name, in every bucket, and removes what was named so long
-/// enough ago; with `-immediate`, all of it.
+/// In every bucket, deletes the user's expired trash checkpoints and creates a new checkpoint. `-immediate` empties the
+/// whole trash.
 pub(super) async fn expunge(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = EXPUNGE.parse(words)?;
-    let all = given.has("immediate");
-    let keep = trash::keep(run.systems.config()).map_err(CliError::from)?;
-    let keep = keep.unwrap_or_default();
-    let root = match given.value("fs") {
-        Some(text) => run.systems.item(text).await?,
-        None => run.systems.item("/").await?,
+    let args = EXPUNGE.parse(words)?;
+    let all = args.has("immediate");
+    let retention = trash::retention(run.resolver.config()).map_err(CliError::from)?;
+    let retention = retention.unwrap_or_default();
+    let root = match args.value("fs") {
+        Some(text) => run.resolver.item(text).await?,
+        None => run.resolver.item("/").await?,
     };
-    let System::Cluster(cluster) = &*root.system else {
+    let FileSystem::Cluster(cluster) = &*root.system else {
         return Ok(());
     };
-    let trash = Trash::of_caller(&cluster.ofs, keep);
+    let trash = Trash::of_caller(&cluster.ofs, retention);
     for bucket in buckets(&root.system, &path_of(cluster, &root)?).await? {
-        match empty(run, cluster, &trash, &bucket, all).await {
-            // Object stores have no trash.
+        match expunge_bucket(run, cluster, &trash, &bucket, all).await {
+            // Object-store buckets have no trash.
             Ok(()) | Err(FsError::Layout(_)) => {}
-            Err(trouble) => run.tell(trouble).await?,
+            Err(error) => run.report_error(error).await?,
         }
     }
     Ok(())
 }
 
-async fn empty(
+async fn expunge_bucket(
     run: &mut Run<'_>,
     cluster: &Cluster,
     trash: &Trash,
     bucket: &OfsPath,
     all: bool,
 ) -> Result<()> {
-    let failed = |error: OfsError| Trouble::from(error).at(&cluster.address(bucket));
+    let failed = |error: OfsError| BackendError::from(error).at(&cluster.address(bucket));
     let removed = trash.expunge(&cluster.ofs, bucket, all).await;
     for path in removed.map_err(failed)? {
         let path = cluster.address(&path);
-        run.say(&format!("Deleted trash checkpoint: {path}"))
+        run.notify(&format!("Deleted trash checkpoint: {path}"))
             .await?;
     }
-    let made = trash.checkpoint(&cluster.ofs, bucket).await;
-    if let Some(path) = made.map_err(failed)? {
+    let created = trash.checkpoint(&cluster.ofs, bucket).await;
+    if let Some(path) = created.map_err(failed)? {
         let path = cluster.address(&path);
-        run.say(&format!("Created trash checkpoint: {path}"))
+        run.notify(&format!("Created trash checkpoint: {path}"))
             .await?;
     }
     Ok(())
 }
 
-/// The buckets that there are from `path` down, or the one that it is in.
-async fn buckets(system: &Arc<System>, path: &OfsPath) -> Result<Vec<OfsPath>> {
-    let System::Cluster(cluster) = &**system else {
+/// Returns the buckets under `path`, or the bucket that contains it.
+async fn buckets(system: &Arc<FileSystem>, path: &OfsPath) -> Result<Vec<OfsPath>> {
+    let FileSystem::Cluster(cluster) = &**system else {
         return Ok(Vec::new());
     };
     let mut level = vec![path.clone()];
     while level.first().is_some_and(is_above_buckets) {
         let mut next = Vec::new();
         for dir in level {
-            let failed = |error: OfsError| Trouble::from(error).at(&cluster.address(&dir));
+            let failed = |error: OfsError| BackendError::from(error).at(&cluster.address(&dir));
             let mut listing = cluster.ofs.list(&dir).await.map_err(failed)?;
             loop {
                 let page = listing.next_page().await.map_err(failed)?;

@@ -1,68 +1,64 @@
-//! A command at work: its filesystems, its output, and what went wrong so far.
+//! The state of a running command, and directory traversal.
 
 use std::collections::VecDeque;
 
 use ozone_client::ofs::FileStatus;
 
 use super::error::{FsError, Result};
+use super::filesystem::Entries;
 use super::item::Item;
-use super::system::Entries;
-use super::systems::Systems;
+use super::resolver::Resolver;
 use crate::output::print;
-use crate::sh::complain;
+use crate::sh::print_stderr;
 
-/// Output that is held back at most, in bytes.
-const BUFFER: usize = 64 << 10;
-/// Entries of a directory that are handled at a time.
-pub(super) const GROUP: usize = 100;
+/// Output is flushed once this many bytes are buffered.
+const BUFFER_SIZE: usize = 64 << 10;
+/// Directory entries per batch of a recursive listing.
+pub(super) const BATCH_SIZE: usize = 100;
 
-/// A command at work.
+/// A running command's filesystems, buffered output and error state.
 pub(super) struct Run<'a> {
     name: &'static str,
-    /// Where paths lead to.
-    pub systems: Systems<'a>,
-    /// The exit code when nothing went wrong.
+    pub resolver: Resolver<'a>,
+    /// The exit code if no error was reported.
     pub code: u8,
     failed: bool,
     out: Vec<u8>,
 }
 
 impl<'a> Run<'a> {
-    pub(super) fn new(name: &'static str, systems: Systems<'a>) -> Self {
+    pub(super) fn new(name: &'static str, resolver: Resolver<'a>) -> Self {
         Self {
             name,
-            systems,
+            resolver,
             code: 0,
             failed: false,
             out: Vec::new(),
         }
     }
 
-    /// Whether something went wrong.
     pub(super) fn failed(&self) -> bool {
         self.failed
     }
 
-    /// Prints a line.
     pub(super) async fn line(&mut self, line: &str) -> Result<()> {
         self.out.extend_from_slice(line.as_bytes());
         self.out.push(b'\n');
-        self.flush_at(BUFFER).await
+        self.flush_at(BUFFER_SIZE).await
     }
 
-    /// Prints bytes as they are.
     pub(super) async fn bytes(&mut self, bytes: &[u8]) -> Result<()> {
         self.out.extend_from_slice(bytes);
-        self.flush_at(BUFFER).await
+        self.flush_at(BUFFER_SIZE).await
     }
 
-    /// Prints what was held back.
+    /// Writes the buffered output to stdout.
     pub(super) async fn flush(&mut self) -> Result<()> {
         self.flush_at(1).await
     }
 
-    async fn flush_at(&mut self, least: usize) -> Result<()> {
-        if self.out.len() < least {
+    async fn flush_at(&mut self, min: usize) -> Result<()> {
+        if self.out.len() < min {
             return Ok(());
         }
         let printed = print(&self.out).await;
@@ -70,38 +66,38 @@ impl<'a> Run<'a> {
         Ok(printed?)
     }
 
-    /// Says what happened, on stderr.
-    pub(super) async fn say(&mut self, text: &str) -> Result<()> {
+    /// Prints a message to stderr. Flushes stdout first to keep the two in order.
+    pub(super) async fn notify(&mut self, text: &str) -> Result<()> {
         self.flush().await?;
-        complain(text);
+        print_stderr(text);
         Ok(())
     }
 
-    /// Says what went wrong, and goes on unless nothing more can be done.
-    pub(super) async fn tell(&mut self, error: FsError) -> Result<()> {
-        if error.ends() {
+    /// Prints an error and marks the command as failed. A fatal error is returned instead.
+    pub(super) async fn report_error(&mut self, error: FsError) -> Result<()> {
+        if error.is_fatal() {
             return Err(error);
         }
         self.failed = true;
         let text = error.to_string();
         let line = text.lines().next().unwrap_or_default();
-        self.say(&format!("{}: {line}", self.name)).await
+        self.notify(&format!("{}: {line}", self.name)).await
     }
 
-    /// What the arguments stand for. Patterns that match nothing are told.
+    /// Expands globs in the arguments. Reports an error for each pattern without a match.
     pub(super) async fn expand(&mut self, arguments: &[String]) -> Result<Vec<Item>> {
         let mut items = Vec::new();
         for text in arguments {
-            match self.systems.expand(text).await {
-                Ok(found) if found.is_empty() => self.tell(FsError::missing(text)).await?,
+            match self.resolver.expand(text).await {
+                Ok(found) if found.is_empty() => self.report_error(FsError::missing(text)).await?,
                 Ok(mut found) => items.append(&mut found),
-                Err(error) => self.tell(error).await?,
+                Err(error) => self.report_error(error).await?,
             }
         }
         Ok(items)
     }
 
-    /// Does something with all that the arguments stand for. What is not there is told.
+    /// Calls `work` for each expanded argument. Reports missing paths and non-fatal errors, and continues.
     pub(super) async fn each(
         &mut self,
         arguments: &[String],
@@ -113,9 +109,9 @@ impl<'a> Run<'a> {
                 false => Err(item.missing()),
             };
             match done {
-                // Asked for by name, it makes no sense; met on the way, it is one thing among others.
+                // An object-store bucket is a usage error as an argument, but an ordinary error during a traversal.
                 Err(FsError::Layout(text)) => return Err(FsError::Argument(text)),
-                Err(error) => self.tell(error).await?,
+                Err(error) => self.report_error(error).await?,
                 Ok(()) => {}
             }
         }
@@ -123,7 +119,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Directories that are walked through, the innermost last, a group of entries in memory for each.
+/// A depth-first traversal: a stack of open directories, each with one page of entries in memory.
 #[derive(Default)]
 pub(super) struct Walk {
     open: Vec<Frame>,
@@ -135,34 +131,39 @@ struct Frame {
     page: VecDeque<FileStatus>,
 }
 
-/// Where a walk has come to.
+/// An event of a [`Walk`].
 pub(super) enum Step {
-    /// Something in the innermost directory.
+    /// An entry of the innermost directory.
     Entry(Item),
-    /// All of this directory was seen.
+    /// All entries of this directory have been visited.
     Leave(Item),
 }
 
 impl Walk {
-    /// Goes into a directory.
+    /// Returns the number of open directories.
+    pub(super) fn depth(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Descends into a directory.
     pub(super) async fn enter(&mut self, dir: Item) -> Result<()> {
         let entries = dir.system.list(&dir.path).await;
         self.open.push(Frame {
-            entries: entries.map_err(|trouble| trouble.at(&dir.text))?,
+            entries: entries.map_err(|error| error.at(&dir.text))?,
             dir,
             page: VecDeque::new(),
         });
         Ok(())
     }
 
-    /// The next step; none at the end. After an error the walk goes on behind the directory.
+    /// Returns the next step, or `None` at the end. After an error, the rest of the failed directory is skipped.
     pub(super) async fn next(&mut self) -> Result<Option<Step>> {
         let Some(frame) = self.open.last_mut() else {
             return Ok(None);
         };
         if frame.page.is_empty() {
             let page = frame.entries.next_page().await;
-            match page.map_err(|trouble| trouble.at(&frame.dir.text)) {
+            match page.map_err(|error| error.at(&frame.dir.text)) {
                 Ok(page) => frame.page.extend(page),
                 Err(error) => {
                     self.open.pop();

@@ -2,79 +2,76 @@
 
 use ozone_client::ofs::{OfsError, OfsPath, SNAPSHOTS};
 
-use super::error::{FsError, Result, Trouble};
+use super::error::{BackendError, FsError, Result};
+use super::filesystem::{Cluster, FileSystem};
 use super::item::Item;
-use super::options::{ANY, Format};
+use super::options::{ANY, CommandFormat};
 use super::run::Run;
-use super::system::{Cluster, System};
 
-const FORMAT: Format = Format::new(&[], (0, ANY));
+const FORMAT: CommandFormat = CommandFormat::new(&[], (0, ANY));
 
-/// Takes a snapshot of a bucket.
 pub(super) async fn create(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = FORMAT.parse(words)?.arguments;
-    let (dir, name) = match given.as_slice() {
-        [] => return Err(wrong("<snapshotDir> is missing.")),
+    let args = FORMAT.parse(words)?.arguments;
+    let (dir, name) = match args.as_slice() {
+        [] => return Err(usage_error("<snapshotDir> is missing.")),
         [dir] => (dir, ""),
         [dir, name] => (dir, name.as_str()),
-        _ => return Err(wrong("Too many arguments.")),
+        _ => return Err(usage_error("Too many arguments.")),
     };
     let bucket = directory(run, dir).await?;
-    let (cluster, path) = place(&bucket)?;
-    let made = cluster.ofs.create_snapshot(&path, name).await;
-    let made = cluster.address(&made.map_err(|error| failed(error, &bucket, name))?);
-    run.line(&format!("Created snapshot {made}")).await
+    let (cluster, path) = cluster_path(&bucket)?;
+    let created = cluster.ofs.create_snapshot(&path, name).await;
+    let created = cluster.address(&created.map_err(|error| failed(error, &bucket, name))?);
+    run.line(&format!("Created snapshot {created}")).await
 }
 
-/// Removes a snapshot of a bucket.
 pub(super) async fn delete(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = FORMAT.parse(words)?.arguments;
-    let [dir, name] = given.as_slice() else {
-        return Err(wrong("Incorrect number of arguments."));
+    let args = FORMAT.parse(words)?.arguments;
+    let [dir, name] = args.as_slice() else {
+        return Err(usage_error("Incorrect number of arguments."));
     };
     let bucket = directory(run, dir).await?;
-    let (cluster, path) = place(&bucket)?;
+    let (cluster, path) = cluster_path(&bucket)?;
     let deleted = cluster.ofs.delete_snapshot(&path, name).await;
     deleted.map_err(|error| failed(error, &bucket, name))
 }
 
-/// Gives a snapshot of a bucket another name.
 pub(super) async fn rename(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = FORMAT.parse(words)?.arguments;
-    let [dir, old, new] = given.as_slice() else {
-        return Err(wrong("Incorrect number of arguments."));
+    let args = FORMAT.parse(words)?.arguments;
+    let [dir, old, new] = args.as_slice() else {
+        return Err(usage_error("Incorrect number of arguments."));
     };
     let bucket = directory(run, dir).await?;
-    let (cluster, path) = place(&bucket)?;
+    let (cluster, path) = cluster_path(&bucket)?;
     let renamed = cluster.ofs.rename_snapshot(&path, old, new).await;
     renamed.map_err(|error| failed(error, &bucket, old))
 }
 
-fn wrong(text: &str) -> FsError {
+fn usage_error(text: &str) -> FsError {
     FsError::Argument(text.to_owned())
 }
 
 async fn directory(run: &Run<'_>, text: &str) -> Result<Item> {
-    let item = run.systems.destination(text).await?;
+    let item = run.resolver.destination(text).await?;
     item.status()?;
     item.check_directory()?;
     Ok(item)
 }
 
-fn place(item: &Item) -> Result<(&Cluster, OfsPath)> {
-    let System::Cluster(cluster) = &*item.system else {
-        let text = "Snapshots are taken of buckets".to_owned();
+fn cluster_path(item: &Item) -> Result<(&Cluster, OfsPath)> {
+    let FileSystem::Cluster(cluster) = &*item.system else {
+        let text = "Snapshots are supported only on buckets".to_owned();
         return Err(FsError::Other(text));
     };
     let path = cluster.path(&item.path);
     Ok((
         cluster,
-        path.map_err(|error| Trouble::from(error).at(&item.text))?,
+        path.map_err(|error| BackendError::from(error).at(&item.text))?,
     ))
 }
 
-/// What went wrong with the snapshot of that name.
+/// Converts `error` into an error about the snapshot's path.
 fn failed(error: OfsError, bucket: &Item, name: &str) -> FsError {
     let text = format!("{}/{SNAPSHOTS}/{name}", bucket.text);
-    Trouble::from(error).at(&text)
+    BackendError::from(error).at(&text)
 }

@@ -1,61 +1,64 @@
-//! `-text`: what is in a file, decompressed where it is compressed.
+//! `-text`: prints a file, decompressing it if necessary.
 
 use async_compression::tokio::bufread::{BzDecoder, GzipDecoder, ZlibDecoder};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::error::{FsError, Result};
+use super::filesystem::Source;
 use super::item::Item;
 use super::run::Run;
 use super::show::{CAT, print, read};
-use super::system::Source;
 
-/// Bytes that are read at a time of what is decompressed.
-const BUFFER: usize = 1 << 16;
-/// How files begin that Hadoop's tools turn into text.
+/// Size of the input buffer, in bytes.
+const BUFFER_SIZE: usize = 1 << 16;
+/// Magic numbers of the formats that Hadoop's `-text` decodes.
 const GZIP: &[u8] = &[0x1f, 0x8b];
 const SEQUENCE: &[u8] = b"SEQ";
 const AVRO: &[u8] = b"Obj";
 
 /// Prints files as text.
 pub(super) async fn text(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let given = CAT.parse(words)?;
+    let args = CAT.parse(words)?;
     let work = async |run: &mut Run<'_>, item: Item| {
-        item.check_no_directory()?;
+        item.check_not_directory()?;
         let source = decoded(read(&item, 0).await?, &item).await?;
         print(run, source, &item).await
     };
-    run.each(&given.arguments, work).await
+    run.each(&args.arguments, work).await
 }
 
-/// As Hadoop decides: by the first bytes, and where these say nothing by the end of the name.
+/// Selects a decoder as Hadoop does: by magic number first, then by file extension.
 async fn decoded(source: Source, item: &Item) -> Result<Source> {
-    let mut source = BufReader::with_capacity(BUFFER, source);
-    let begin = source.fill_buf().await;
-    let begin = begin.map_err(|error| FsError::path(&item.text, error.to_string()))?;
-    let refused = |what: &str| {
-        let why = format!("{what} are not turned into text here; -cat prints their bytes");
-        Err(FsError::path(&item.text, why))
+    let mut source = BufReader::with_capacity(BUFFER_SIZE, source);
+    let magic = source.fill_buf().await;
+    let magic = magic.map_err(|error| FsError::path(&item.text, error.to_string()))?;
+    let refused = |kind: &str| {
+        let reason = format!("cannot decode {kind}; use -cat to print the raw bytes");
+        Err(FsError::path(&item.text, reason))
     };
-    if begin.starts_with(GZIP) {
+    if magic.starts_with(GZIP) {
         let mut decoder = GzipDecoder::new(source);
         decoder.multiple_members(true);
         return Ok(Box::pin(decoder));
     }
-    if begin.starts_with(SEQUENCE) {
+    if magic.starts_with(SEQUENCE) {
         return refused("sequence files");
     }
-    if begin.starts_with(AVRO) {
+    if magic.starts_with(AVRO) {
         return refused("Avro files");
     }
-    let ending = item.text.rsplit_once('.').map_or("", |(_, ending)| ending);
-    match ending {
+    let extension = item
+        .text
+        .rsplit_once('.')
+        .map_or("", |(_, extension)| extension);
+    match extension {
         "bz2" => {
             let mut decoder = BzDecoder::new(source);
             decoder.multiple_members(true);
             Ok(Box::pin(decoder))
         }
         "deflate" => Ok(Box::pin(ZlibDecoder::new(source))),
-        "zst" | "lz4" | "snappy" => refused("files of this compression"),
+        "zst" | "lz4" | "snappy" => refused("this compression format"),
         _ => Ok(Box::pin(source)),
     }
 }

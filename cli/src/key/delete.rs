@@ -1,9 +1,9 @@
-//! `ozone sh key delete`: for good, or into the trash where that is on.
+//! `ozone sh key delete`: moves a key to the trash if that is enabled, and otherwise deletes it permanently.
 
 use std::time::Duration;
 
 use ozone_client::objects::KeyName;
-use ozone_client::ofs::{Moved, Ofs, OfsError, OfsPath, Trash};
+use ozone_client::ofs::{Ofs, OfsError, OfsPath, Trash, TrashOutcome};
 use ozone_common::trash;
 
 use super::Target;
@@ -16,19 +16,19 @@ pub(super) async fn run(target: Target, shell: &Shell<'_>) -> Result<()> {
     let address = Address::parse(&target.uri)?;
     let key = address.key()?;
     let client = shell.client(&address).await?;
-    if let Some(keep) = trash::keep(shell.config())? {
+    if let Some(retention) = trash::retention(shell.config())? {
         let ofs = Ofs::new(client.clone(), false);
-        if let Some(path) = file_of(&ofs, key).await? {
-            let moved = throw_away(&ofs, &path, keep).await?;
+        if let Some(path) = trashable_path(&ofs, key).await? {
+            let moved = move_to_trash(&ofs, &path, retention).await?;
             return print_line(&format!("Key moved inside Trash: /{}", moved.key())).await;
         }
     }
     Ok(client.objects().delete_key(key).await?)
 }
 
-/// The path of a key that the trash is for: a file in a bucket that is a tree.
-async fn file_of(ofs: &Ofs, key: KeyName<'_>) -> Result<Option<OfsPath>> {
-    // No key has such names: whoever deletes keys refuses them.
+/// Returns the key's path if the trash applies to it, that is, if it is a file in a filesystem bucket.
+async fn trashable_path(ofs: &Ofs, key: KeyName<'_>) -> Result<Option<OfsPath>> {
+    // `.` and `..` must not be resolved to another file. The plain delete rejects such keys.
     let relative = key.key.split('/').any(|name| matches!(name, "." | ".."));
     let path = OfsPath::in_bucket(key.volume, key.bucket, key.key);
     let Some(path) = path.ok().filter(|_| !relative) else {
@@ -37,26 +37,29 @@ async fn file_of(ofs: &Ofs, key: KeyName<'_>) -> Result<Option<OfsPath>> {
     match ofs.status(&path).await {
         Ok(found) => Ok((!found.is_directory()).then_some(path)),
         Err(OfsError::NotFound | OfsError::NotADirectory | OfsError::Layout { .. }) => Ok(None),
-        // Not to know is no reason to delete for good.
+        // A failed lookup must not fall back to permanent deletion.
         Err(OfsError::Client(error)) => Err(error.into()),
-        Err(error) => Err(CliError::NotInTrash {
+        Err(error) => Err(CliError::MoveToTrash {
             key: path.key(),
             reason: error.to_string(),
         }),
     }
 }
 
-async fn throw_away(ofs: &Ofs, path: &OfsPath, keep: Duration) -> Result<OfsPath> {
-    let kept = |reason: String| CliError::NotInTrash {
+async fn move_to_trash(ofs: &Ofs, path: &OfsPath, retention: Duration) -> Result<OfsPath> {
+    let trash_error = |reason: String| CliError::MoveToTrash {
         key: path.key(),
         reason,
     };
-    match Trash::of_caller(ofs, keep).take(ofs, path).await {
-        Ok(Moved::To(moved)) => Ok(moved),
-        Ok(Moved::InTrash | Moved::ContainsTrash) => {
-            Err(kept("Use fs command to delete key from Trash".to_owned()))
-        }
+    match Trash::of_caller(ofs, retention)
+        .move_to_trash(ofs, path)
+        .await
+    {
+        Ok(TrashOutcome::To(moved)) => Ok(moved),
+        Ok(TrashOutcome::InTrash | TrashOutcome::ContainsTrash) => Err(trash_error(
+            "Use fs command to delete key from Trash".to_owned(),
+        )),
         Err(OfsError::Client(error)) => Err(error.into()),
-        Err(error) => Err(kept(error.to_string())),
+        Err(error) => Err(trash_error(error.to_string())),
     }
 }

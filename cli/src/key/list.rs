@@ -7,8 +7,8 @@ use super::view::KeyView;
 use crate::address::Address;
 use crate::error::Result;
 use crate::output::Listing;
-use crate::page::{ListOptions, PAGE, Pages};
-use crate::sh::complain;
+use crate::page::{ListOptions, PAGE_SIZE, Pages};
+use crate::sh::print_stderr;
 use crate::shell::Shell;
 
 /// List the keys of a bucket or of a whole volume.
@@ -25,11 +25,11 @@ pub(crate) struct List {
 struct Walk<'a> {
     objects: &'a Objects,
     options: &'a ListOptions,
-    /// What all keys begin with: a snapshot.
-    within: String,
-    /// Keys that may still be printed.
+    /// The key prefix of the listed snapshot; empty for live keys.
+    snapshot_prefix: String,
+    /// The number of keys that may still be printed.
     left: u64,
-    /// Whether there are keys beyond them.
+    /// Whether more keys exist beyond the limit.
     truncated: bool,
     listing: Listing,
 }
@@ -37,12 +37,12 @@ struct Walk<'a> {
 impl List {
     pub(crate) async fn run(self, shell: &Shell<'_>) -> Result<()> {
         let address = Address::parse(&self.uri)?;
-        let (volume, bucket, within) = address.listable()?;
+        let (volume, bucket, snapshot_prefix) = address.listable()?;
         let limit = self.options.limit()?;
         let mut walk = Walk {
             objects: shell.client(&address).await?.objects(),
             options: &self.options,
-            within,
+            snapshot_prefix,
             left: limit,
             truncated: false,
             listing: Listing::default(),
@@ -53,7 +53,7 @@ impl List {
         }
         walk.listing.end().await?;
         if walk.truncated {
-            complain(&format!(
+            print_stderr(&format!(
                 "Listing first {limit} entries of the result. Use --length (-l) to override max \
                  returned keys."
             ));
@@ -67,7 +67,7 @@ impl Walk<'_> {
         let mut pages = Pages::all();
         while let Some(page) = pages.next() {
             let buckets = self.objects.list_buckets(volume, &page).await?;
-            pages.took(
+            pages.advance(
                 buckets.len(),
                 buckets.last().map(|b| b.bucket_name.as_str()),
             );
@@ -81,17 +81,17 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// With nothing left to print, only looks whether there is a key.
+    /// Lists one bucket. If the limit is already reached, only checks whether the bucket has a matching key.
     async fn bucket(&mut self, volume: &str, bucket: &str) -> Result<()> {
         let mut start = match self.options.start.as_str() {
             "" => String::new(),
-            start => format!("{}{start}", self.within),
+            start => format!("{}{start}", self.snapshot_prefix),
         };
         loop {
             let page = Page {
-                prefix: format!("{}{}", self.within, self.options.prefix),
+                prefix: format!("{}{}", self.snapshot_prefix, self.options.prefix),
                 start,
-                limit: self.left.clamp(1, PAGE) as u32,
+                limit: self.left.clamp(1, PAGE_SIZE) as u32,
             };
             let (keys, more) = self.objects.list_keys(volume, bucket, &page).await?;
             let Some(last) = keys.last() else {

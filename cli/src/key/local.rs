@@ -1,4 +1,4 @@
-//! The local end of a download: a file appears whole or not at all.
+//! Writes a download to a local file atomically.
 
 use std::fs::Metadata;
 use std::io;
@@ -9,25 +9,25 @@ use uuid::Uuid;
 
 use crate::error::{CliError, Result};
 
-/// Where a download goes.
+/// The destination of a download.
 #[derive(Debug)]
 pub(super) struct LocalTarget {
     path: PathBuf,
-    /// What is there now.
-    found: Option<Metadata>,
+    /// The metadata of the existing file, if any.
+    existing: Option<Metadata>,
 }
 
 impl LocalTarget {
-    /// `path`, or in the directory `path` the last part of the key's name. Something that is there
-    /// already is refused unless `force`.
+    /// Resolves the destination: `path`, or the key's last component inside `path` if that is a directory. Rejects an
+    /// existing file unless `force` is set.
     pub(super) async fn find(path: PathBuf, key: &str, force: bool) -> Result<Self> {
-        let mut target = Self::look(path).await?;
-        if target.found.as_ref().is_some_and(Metadata::is_dir) {
+        let mut target = Self::stat(path).await?;
+        if target.existing.as_ref().is_some_and(Metadata::is_dir) {
             let name = key.trim_end_matches('/').rsplit('/').next();
-            target = Self::look(target.path.join(name.unwrap_or(key))).await?;
+            target = Self::stat(target.path.join(name.unwrap_or(key))).await?;
         }
-        match &target.found {
-            Some(found) if found.is_dir() => {
+        match &target.existing {
+            Some(existing) if existing.is_dir() => {
                 let error = io::Error::from(io::ErrorKind::IsADirectory);
                 Err(CliError::local(&target.path)(error))
             }
@@ -36,61 +36,65 @@ impl LocalTarget {
         }
     }
 
-    async fn look(path: PathBuf) -> Result<Self> {
-        let found = match fs::metadata(&path).await {
-            Ok(found) => Some(found),
+    async fn stat(path: PathBuf) -> Result<Self> {
+        let existing = match fs::metadata(&path).await {
+            Ok(existing) => Some(existing),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(CliError::local(&path)(error)),
         };
-        Ok(Self { path, found })
+        Ok(Self { path, existing })
     }
 
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Has `write` write the file. When it fails, what was there stays as it was; only a device or
-    /// a pipe takes the bytes as they come.
+    /// Calls `write` on a temporary file and renames it into place, so a failure leaves an existing file intact.
+    /// Devices and pipes are written directly.
     pub(super) async fn fill(
         &self,
         write: impl AsyncFnOnce(&mut File) -> Result<()>,
     ) -> Result<()> {
-        if self.found.as_ref().is_some_and(|found| !found.is_file()) {
+        if self
+            .existing
+            .as_ref()
+            .is_some_and(|existing| !existing.is_file())
+        {
             let mut options = OpenOptions::new();
             let opened = options.write(true).open(&self.path).await;
             return write(&mut opened.map_err(|e| self.failed(e))?).await;
         }
-        let whole = self.whole().await.map_err(|e| self.failed(e))?;
-        // The key's name may be as long as a name can be.
-        let part = whole.with_file_name(format!(".ozone-{}.part", Uuid::new_v4()));
+        let final_path = self.final_path().await.map_err(|e| self.failed(e))?;
+        // The target name may already have the maximum length, so a suffix cannot be added to it.
+        let part = final_path.with_file_name(format!(".ozone-{}.part", Uuid::new_v4()));
         let created = File::create_new(&part).await;
         let mut file = created.map_err(|e| self.failed(e))?;
         let written = match write(&mut file).await {
-            Ok(()) => self.complete(&file, &part, &whole).await,
+            Ok(()) => self.complete(&file, &part, &final_path).await,
             Err(error) => Err(error),
         };
         if written.is_err() {
-            // What went wrong first is what the user has to know.
+            // Best effort: report the original error.
             let _ = fs::remove_file(&part).await;
         }
         written
     }
 
-    /// The file that gets the content: where links lead, if the target is one.
-    async fn whole(&self) -> io::Result<PathBuf> {
-        match self.found {
+    /// Returns the target path with symlinks resolved.
+    async fn final_path(&self) -> io::Result<PathBuf> {
+        match self.existing {
             Some(_) => fs::canonicalize(&self.path).await,
             None => Ok(self.path.clone()),
         }
     }
 
-    /// Gives a complete file its name, with the permissions of the one that it replaces.
-    async fn complete(&self, file: &File, part: &Path, whole: &Path) -> Result<()> {
-        if let Some(found) = &self.found {
-            let kept = file.set_permissions(found.permissions()).await;
-            kept.map_err(|e| self.failed(e))?;
+    /// Renames the finished file into place, with the permissions of the file that it replaces.
+    async fn complete(&self, file: &File, part: &Path, final_path: &Path) -> Result<()> {
+        if let Some(existing) = &self.existing {
+            let preserved = file.set_permissions(existing.permissions()).await;
+            preserved.map_err(|e| self.failed(e))?;
         }
-        let renamed = fs::rename(part, whole).await;
+        let renamed = fs::rename(part, final_path).await;
         renamed.map_err(|e| self.failed(e))
     }
 
@@ -130,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_directory_gets_a_file_of_the_keys_last_name() {
+    async fn a_download_into_a_directory_uses_the_keys_basename() {
         let dir = TempDir::new().unwrap();
         download(dir.path(), false, false).await.unwrap();
         assert_eq!(std::fs::read(dir.path().join("key1")).unwrap(), b"new");
@@ -154,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failed_download_leaves_no_file_and_spoils_none() {
+    async fn a_failed_download_leaves_the_directory_unchanged() {
         let dir = TempDir::new().unwrap();
         let path = dir.path().join("file");
         download(&path, false, true).await.unwrap_err();
@@ -180,14 +184,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_device_takes_the_bytes_itself() {
+    async fn a_device_is_written_directly() {
         download(Path::new("/dev/null"), true, false).await.unwrap();
-        let found = std::fs::metadata("/dev/null").unwrap();
-        assert!(!found.is_file());
+        let existing = std::fs::metadata("/dev/null").unwrap();
+        assert!(!existing.is_file());
     }
 
     #[tokio::test]
-    async fn a_missing_directory_is_said_with_the_path_that_was_given() {
+    async fn a_missing_directory_error_shows_the_given_path() {
         let path = Path::new("/no/such/dir/file");
         let error = download(path, false, false).await.unwrap_err();
         assert_eq!(

@@ -17,12 +17,12 @@ use crate::replication::ReplicationOptions;
 use crate::shell::Shell;
 use view::KeyDetails;
 
-/// What there is to do with keys.
+/// Key commands.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum KeyCommand {
-    /// Store a local file as a key
+    /// Upload a local file as a key
     Put(Put),
-    /// Fetch a key into a local file
+    /// Download a key to a local file
     Get(Get),
     /// Print a key's content
     Cat(Target),
@@ -31,13 +31,12 @@ pub(crate) enum KeyCommand {
     /// List the keys of a bucket, or of all buckets of a volume, as JSON
     #[command(visible_alias = "ls")]
     List(list::List),
-    /// Delete a key, or move it into the trash where that is on
+    /// Delete a key, or move it to the trash if the trash is enabled
     Delete(Target),
-    /// Give a key another name in its bucket
+    /// Rename a key within its bucket
     Rename(Rename),
 }
 
-/// A key.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Target {
     /// [o3://HOST[:PORT]/]VOLUME/BUCKET/KEY
@@ -49,7 +48,7 @@ pub(crate) struct Target {
 pub(crate) struct Put {
     #[command(flatten)]
     target: Target,
-    /// The file to store
+    /// The file to upload
     file: PathBuf,
     #[command(flatten)]
     replication: ReplicationOptions,
@@ -59,9 +58,9 @@ pub(crate) struct Put {
 pub(crate) struct Get {
     #[command(flatten)]
     target: Target,
-    /// Where to store it: a file, or a directory to put a file of the key's name into
+    /// Destination file or directory
     file: PathBuf,
-    /// Overwrite the file if there is one
+    /// Overwrite an existing file
     #[arg(short, long)]
     force: bool,
 }
@@ -71,9 +70,9 @@ pub(crate) struct Rename {
     /// [o3://HOST[:PORT]/]VOLUME/BUCKET
     #[arg(value_name = "URI")]
     uri: String,
-    /// The name it has
+    /// Current key name
     from: String,
-    /// The name it is to have
+    /// New key name
     to: String,
 }
 

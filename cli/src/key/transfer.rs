@@ -1,4 +1,4 @@
-//! The bytes of keys: `put`, `get` and `cat`, a few buffers in memory at a time.
+//! `ozone sh key put`, `get` and `cat`. Content is streamed with bounded memory.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +14,6 @@ use crate::content::Content;
 use crate::error::{CliError, Result};
 use crate::shell::Shell;
 
-/// Stores a file as a key.
 pub(super) async fn put(put: Put, shell: &Shell<'_>) -> Result<()> {
     let address = Address::parse(&put.target.uri)?;
     let key = address.key()?;
@@ -29,7 +28,6 @@ pub(super) async fn put(put: Put, shell: &Shell<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Fetches a key into a file.
 pub(super) async fn get(get: Get, shell: &Shell<'_>) -> Result<()> {
     let address = Address::parse(&get.target.uri)?;
     let key = address.key()?;
@@ -40,7 +38,6 @@ pub(super) async fn get(get: Get, shell: &Shell<'_>) -> Result<()> {
     target.fill(write).await
 }
 
-/// Prints a key.
 pub(super) async fn cat(target: &Target, shell: &Shell<'_>) -> Result<()> {
     let address = Address::parse(&target.uri)?;
     let content = open_key(target, &address, shell).await?;
@@ -61,7 +58,7 @@ async fn open_key(target: &Target, address: &Address, shell: &Shell<'_>) -> Resu
     Content::open(client, name, target.uri.clone()).await
 }
 
-/// Writes everything to `out`; `failed` says what `out` is when it fails.
+/// Streams `content` to `out`. `failed` converts write errors.
 async fn copy(
     mut content: Content,
     out: &mut (impl AsyncWrite + Unpin),

@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::json::{Instant, Pairs, pairs};
 use crate::replication::ReplicationView;
 
-/// Metadata that is nobody's business.
+/// Metadata entries that must not be printed.
 const SECRET: [&str; 2] = ["secret", "algorithm"];
 
 /// A key in a listing.
@@ -27,7 +27,7 @@ pub(super) struct KeyView {
     file: bool,
 }
 
-/// A key by itself, with the places of its data.
+/// The output of `key info`, which adds block locations.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct KeyDetails {
@@ -80,7 +80,7 @@ impl From<KeyInfo> for KeyDetails {
     }
 }
 
-/// The blocks of a key, one after the other.
+/// Converts a key's blocks and computes the offset of each within the key.
 fn locations(blocks: &[KeyLocation]) -> Vec<LocationView> {
     let mut key_offset = 0;
     let view = |block: &KeyLocation| {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_by_itself_shows_its_blocks_and_generation_too() {
+    fn key_details_include_blocks_and_generation() {
         let text = String::from_utf8(pretty(&KeyDetails::from(key())).unwrap()).unwrap();
         let blocks = r#",
   "ozoneKeyLocations" : [ {

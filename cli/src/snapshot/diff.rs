@@ -5,21 +5,20 @@ use std::time::Duration;
 use clap::ValueEnum;
 use ozone_client::Objects;
 use ozone_client::objects::{DiffPage, SnapshotPair};
-use ozone_client::wire::om::SnapshotDiffResponse;
 use ozone_client::wire::om::snapshot_diff_response::JobStatusProto;
+use ozone_client::wire::om::{SnapshotDiffJobProto, SnapshotDiffResponse};
 
 use super::view::{DiffView, JobView, line};
 use super::{Target, bucket_of};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::output::{Listing, print_json, print_line};
 use crate::page::ListOptions;
 use crate::shell::Shell;
 
-/// How often a report that is being made is asked for before the command ends without it.
-const LOOKS: u32 = 80;
-/// Between two looks.
-const PAUSE: Duration = Duration::from_millis(250);
-const UNKNOWN: &str = "No snapshot diff job found. Job may not have been submitted or was removed during \
+/// How many times a running job is polled before the command prints its status instead of the report.
+const MAX_POLLS: u32 = 80;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const JOB_NOT_FOUND: &str = "No snapshot diff job found. Job may not have been submitted or was removed during \
                        cleanup.";
 
 #[derive(Debug, Clone, clap::Args)]
@@ -32,16 +31,16 @@ pub(crate) struct Diff {
     /// The newer snapshot
     #[arg(value_name = "TO")]
     to: String,
-    /// The token with which the page before ended
+    /// Continuation token from the previous page
     #[arg(short, long, default_value = "", hide_default_value = true)]
     token: String,
-    /// Entries in one page at most
+    /// Maximum number of entries per page
     #[arg(short, long, default_value_t = 5000)]
     page_size: u32,
-    /// Give up the computation
+    /// Cancel the diff job
     #[arg(short, long)]
     cancel: bool,
-    /// Show the report, instead of having it made
+    /// Print the report instead of submitting a job
     #[arg(short = 'r', long)]
     get_report: bool,
     /// Print JSON
@@ -57,10 +56,10 @@ pub(crate) struct Diff {
 pub(crate) struct ListDiff {
     #[command(flatten)]
     target: Target,
-    /// Only jobs in this state
+    /// List only jobs in this state
     #[arg(long, ignore_case = true, default_value = "in_progress")]
-    job_status: Wanted,
-    /// Jobs in any state
+    job_status: JobStatus,
+    /// List jobs in any state
     #[arg(long)]
     all_status: bool,
     #[command(flatten)]
@@ -69,7 +68,7 @@ pub(crate) struct ListDiff {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 #[value(rename_all = "snake_case")]
-enum Wanted {
+enum JobStatus {
     Queued,
     InProgress,
     Done,
@@ -77,7 +76,7 @@ enum Wanted {
     Rejected,
 }
 
-impl Wanted {
+impl JobStatus {
     fn name(self) -> &'static str {
         match self {
             Self::Queued => "queued",
@@ -108,36 +107,37 @@ impl Diff {
             token: self.token.clone(),
             size: self.page_size,
         };
-        let answer = finished(objects, pair, &page).await?;
+        let response = wait_for_job(objects, pair, &page).await?;
         match self.json {
-            true => print_json(&DiffView::from(answer)).await,
-            false => print_report(answer, pair).await,
+            true => print_json(&DiffView::from(response)).await,
+            false => print_report(response, pair).await,
         }
     }
 }
 
-/// The answer, waited for a little: mostly it is there before a person could ask again.
-async fn finished(
+/// Polls until the job is no longer in progress, at most [`MAX_POLLS`] times. Most jobs finish quickly, so the user rarely
+/// has to repeat the command.
+async fn wait_for_job(
     objects: &Objects,
     pair: SnapshotPair<'_>,
     page: &DiffPage,
 ) -> Result<SnapshotDiffResponse> {
-    let mut looks = 1;
+    let mut polls = 1;
     loop {
-        let answer = objects.snapshot_diff(pair, page).await?;
-        if answer.job_status() != JobStatusProto::InProgress || looks == LOOKS {
-            return Ok(answer);
+        let response = objects.snapshot_diff(pair, page).await?;
+        if response.job_status() != JobStatusProto::InProgress || polls == MAX_POLLS {
+            return Ok(response);
         }
-        looks += 1;
-        tokio::time::sleep(PAUSE).await;
+        polls += 1;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn print_report(answer: SnapshotDiffResponse, pair: SnapshotPair<'_>) -> Result<()> {
-    let status = answer.job_status();
-    let Some(report) = answer.snapshot_diff_report else {
-        let text = match (status, answer.reason) {
-            (JobStatusProto::NotFound, _) => UNKNOWN.to_owned(),
+async fn print_report(response: SnapshotDiffResponse, pair: SnapshotPair<'_>) -> Result<()> {
+    let status = response.job_status();
+    let Some(report) = response.snapshot_diff_report else {
+        let text = match (status, response.reason) {
+            (JobStatusProto::NotFound, _) => JOB_NOT_FOUND.to_owned(),
             (status, Some(reason)) => {
                 format!("Snapshot diff job is {}: {reason}", status.as_str_name())
             }
@@ -159,19 +159,63 @@ async fn print_report(answer: SnapshotDiffResponse, pair: SnapshotPair<'_>) -> R
     print_line(&text).await
 }
 
+/// Applies `--start` and `--prefix` to job ids. Jobs are in creation order, so an unknown `start` has no position and
+/// is an error.
+fn select_jobs(
+    mut jobs: Vec<SnapshotDiffJobProto>,
+    start: &str,
+    prefix: &str,
+) -> Result<Vec<SnapshotDiffJobProto>> {
+    if !start.is_empty() {
+        let Some(index) = jobs.iter().position(|job| job.job_id() == start) else {
+            return Err(CliError::Argument(format!(
+                "--start: no listed job has the id {start}; use --all-status if its status has changed"
+            )));
+        };
+        jobs.drain(..=index);
+    }
+    jobs.retain(|job| job.job_id().starts_with(prefix));
+    Ok(jobs)
+}
+
 impl ListDiff {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
         let address = self.target.address()?;
-        let of = bucket_of(&address)?;
+        let bucket = bucket_of(&address)?;
         let limit = usize::try_from(self.options.limit()?).unwrap_or(usize::MAX);
         let objects = shell.client(&address).await?.objects();
         let jobs = objects
-            .list_snapshot_diffs(of, self.job_status.name(), self.all_status)
+            .list_snapshot_diffs(bucket, self.job_status.name(), self.all_status)
             .await?;
+        let jobs = select_jobs(jobs, &self.options.start, &self.options.prefix)?;
         let mut listing = Listing::default();
         listing
             .print(jobs.into_iter().take(limit).map(JobView::from))
             .await?;
         listing.end().await
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_and_prefix_select_jobs_by_id() {
+        let jobs = ["b1", "a1", "b2"].map(|id| SnapshotDiffJobProto {
+            job_id: Some(id.to_owned()),
+            ..Default::default()
+        });
+        let ids = |start, prefix| -> Vec<String> {
+            let selected = select_jobs(jobs.to_vec(), start, prefix).unwrap();
+            selected.into_iter().filter_map(|job| job.job_id).collect()
+        };
+        assert_eq!(ids("", ""), ["b1", "a1", "b2"]);
+        assert_eq!(ids("b1", ""), ["a1", "b2"]);
+        assert_eq!(ids("", "b"), ["b1", "b2"]);
+        assert_eq!(ids("a1", "b"), ["b2"]);
+        assert!(ids("b2", "").is_empty());
+        assert!(select_jobs(jobs.to_vec(), "unknown", "").is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Snapshots and their differences as JSON.
+//! Output formats of snapshots and snapshot diffs.
 
 use ozone_client::wire::hdds::Uuid;
 use ozone_client::wire::om::diff_report_entry_proto::DiffTypeProto;
@@ -8,7 +8,7 @@ use ozone_client::wire::om::{
 };
 use serde::Serialize;
 
-/// A snapshot; times are milliseconds since the epoch, sizes bytes.
+/// A snapshot. Times are in milliseconds since the epoch, and sizes are in bytes.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SnapshotView {
@@ -53,7 +53,7 @@ fn id(id: Uuid) -> String {
     uuid::Uuid::from_u64_pair(high, low).to_string()
 }
 
-/// One line of a difference, as text.
+/// Formats one entry of a snapshot diff as text.
 pub(super) fn line(entry: &DiffReportEntryProto) -> String {
     let (source, target) = (entry.source_path(), entry.target_path());
     match entry.diff_type() {
@@ -64,7 +64,7 @@ pub(super) fn line(entry: &DiffReportEntryProto) -> String {
     }
 }
 
-/// An answer about a difference.
+/// The status of a snapshot diff job and a page of its report.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct DiffView {
@@ -98,12 +98,12 @@ struct EntryView {
 }
 
 impl From<SnapshotDiffResponse> for DiffView {
-    fn from(answer: SnapshotDiffResponse) -> Self {
+    fn from(response: SnapshotDiffResponse) -> Self {
         Self {
-            job_status: answer.job_status().as_str_name(),
-            wait_time_in_ms: answer.wait_time_in_ms(),
-            snapshot_diff_report: answer.snapshot_diff_report.map(ReportView::from),
-            reason: answer.reason,
+            job_status: response.job_status().as_str_name(),
+            wait_time_in_ms: response.wait_time_in_ms(),
+            snapshot_diff_report: response.snapshot_diff_report.map(ReportView::from),
+            reason: response.reason,
         }
     }
 }
@@ -126,7 +126,7 @@ impl From<SnapshotDiffReportProto> for ReportView {
     }
 }
 
-/// A difference that was asked for.
+/// A snapshot diff job.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct JobView {

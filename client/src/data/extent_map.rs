@@ -1,4 +1,4 @@
-//! The piece of a file's extent map that a reader knows.
+//! A reader's cache of one contiguous range of a file's extent map.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -8,122 +8,127 @@ use bytes::Bytes;
 use ozone_common::checksum::crc32c;
 use ozone_proto::namespace::{Extent, GetExtentsResponse, extent::Source};
 
+use super::block_location::LocatedBlock;
 use super::overlay::{end_of, part};
-use super::place::Place;
 use crate::{ClientError, Result};
 
-/// Extents kept at most when the known piece grows.
+/// Above this many extents, the next page replaces the cache, unless the current read needs both.
 const MAX_EXTENTS: usize = 16 << 10;
 
-/// What a reader has to do for a run of bytes.
+/// The source of a range of file bytes.
 #[derive(Debug, Clone)]
 pub(super) enum Piece {
-    /// Give zeros.
+    /// This many zeros.
     Hole(u64),
-    /// Give these.
     Inline(Bytes),
-    /// Fetch them.
     Block(BlockRange),
 }
 
-/// Bytes of a block.
+/// A byte range of a block.
 #[derive(Debug, Clone)]
 pub(super) struct BlockRange {
-    pub(super) place: Arc<Place>,
+    pub(super) location: Arc<LocatedBlock>,
     pub(super) offset: u64,
     pub(super) length: u64,
-    /// A replica that is behind this may not answer.
+    /// Minimum block commit sequence id that a replica needs to serve the read.
     pub(super) bcsid: u64,
 }
 
-/// Extents of one data version, complete within `known`.
+/// Extents of one data version, complete within `cached`.
 #[derive(Debug)]
 pub(super) struct ExtentMap {
-    known: Range<u64>,
+    cached: Range<u64>,
     extents: Vec<Extent>,
-    places: HashMap<(u64, u64), Arc<Place>>,
+    locations: HashMap<(u64, u64), Arc<LocatedBlock>>,
 }
 
 impl Default for ExtentMap {
     fn default() -> Self {
         Self {
-            known: 0..0,
+            cached: 0..0,
             extents: Vec::new(),
-            places: HashMap::new(),
+            locations: HashMap::new(),
         }
     }
 }
 
 impl ExtentMap {
     pub(super) fn is_empty(&self) -> bool {
-        self.known.is_empty()
+        self.cached.is_empty()
     }
 
-    pub(super) fn knows(&self, range: &Range<u64>) -> bool {
-        self.known.start <= range.start && range.end <= self.known.end
+    pub(super) fn covers(&self, range: &Range<u64>) -> bool {
+        self.cached.start <= range.start && range.end <= self.cached.end
     }
 
-    /// Where to ask on, to get to know the bytes from `wanted`.
-    pub(super) fn unknown_from(&self, wanted: u64) -> u64 {
-        match self.known.contains(&wanted) {
-            true => self.known.end,
+    /// Returns the first uncached offset at or after `wanted`.
+    pub(super) fn first_uncached(&self, wanted: u64) -> u64 {
+        match self.cached.contains(&wanted) {
+            true => self.cached.end,
             false => wanted,
         }
     }
 
-    /// Adds what the OM answered when asked for `asked`, to get to know bytes from `wanted` on.
-    pub(super) fn learn(
+    /// Adds the OM's response for the range `requested`, which was requested for a read at offset `wanted`.
+    pub(super) fn add_page(
         &mut self,
         wanted: u64,
-        asked: Range<u64>,
-        answer: GetExtentsResponse,
+        requested: Range<u64>,
+        response: GetExtentsResponse,
     ) -> Result<()> {
-        let end = match (answer.more, answer.extents.last()) {
-            (false, _) => asked.end,
-            (true, Some(last)) => end_of(last).min(asked.end),
+        let end = match (response.more, response.extents.last()) {
+            (false, _) => requested.end,
+            (true, Some(last)) => end_of(last).min(requested.end),
             (true, None) => {
-                return Err(ClientError::protocol("OM", "more extents, but none given"));
+                return Err(ClientError::protocol(
+                    "OM",
+                    "empty page of extents is marked as incomplete",
+                ));
             }
         };
-        if answer.extents.iter().any(is_damaged) {
+        if response.extents.iter().any(is_corrupt) {
             return Err(ClientError::protocol(
                 "OM",
-                "bytes that were damaged on their way",
+                "checksum mismatch in inline data",
             ));
         }
-        if end <= asked.start {
+        if end <= requested.start {
             return Err(ClientError::protocol(
                 "OM",
-                "extents before the offset asked for",
+                "extents end before the requested offset",
             ));
         }
-        let fits = self.known.contains(&wanted) || self.extents.len() < MAX_EXTENTS;
-        let goes_on = self.known.end == asked.start && fits;
-        if !goes_on {
+        let fits = self.cached.contains(&wanted) || self.extents.len() < MAX_EXTENTS;
+        let contiguous = self.cached.end == requested.start && fits;
+        if !contiguous {
             *self = Self::default();
-            self.known.start = asked.start;
+            self.cached.start = requested.start;
         }
-        // What is known of an extent across the border is known already.
-        let border = asked.start;
+        // Clip extents that cross the border: the part before it is cached already or not needed.
+        let border = requested.start;
         self.extents
-            .extend(answer.extents.iter().filter_map(|e| part(e, border, end)));
-        self.known.end = end;
-        for location in &answer.locations {
+            .extend(response.extents.iter().filter_map(|e| part(e, border, end)));
+        self.cached.end = end;
+        for location in &response.locations {
             let block = (location.container, location.local);
-            match Place::new(location) {
-                Ok(place) => drop(self.places.insert(block, Arc::new(place))),
-                // Who reads this very block is told; the rest of the file can be read.
+            match LocatedBlock::new(location) {
+                Ok(located) => drop(self.locations.insert(block, Arc::new(located))),
+                // Only reads of this block fail. The rest of the file stays readable.
                 Err(error) => {
-                    tracing::warn!(%error, "a block cannot be reached");
-                    self.places.remove(&block);
+                    tracing::warn!(%error, "block has no usable location: reads of it will fail");
+                    self.locations.remove(&block);
                 }
             }
         }
         Ok(())
     }
 
-    /// What the bytes of a known range are, in order.
+    /// Returns the pieces of a cached range, in file order.
     pub(super) fn pieces(&self, range: Range<u64>) -> Result<Vec<Piece>> {
+        debug_assert!(
+            range.is_empty() || self.covers(&range),
+            "the uncached range {range:?} would read as a hole"
+        );
         let mut pieces = Vec::new();
         let mut at = range.start;
         let first = self
@@ -153,22 +158,22 @@ impl ExtentMap {
             }
             Some(Source::Block(block)) => {
                 let name = || format!("block {}:{}", block.container, block.local);
-                let place = self.places.get(&(block.container, block.local));
+                let location = self.locations.get(&(block.container, block.local));
                 let missing = || ClientError::unavailable(name(), "no replica is known");
                 Ok(Piece::Block(BlockRange {
-                    place: place.ok_or_else(missing)?.clone(),
+                    location: location.ok_or_else(missing)?.clone(),
                     offset: block.offset,
                     length,
                     bcsid: block.bcsid,
                 }))
             }
-            _ => Err(ClientError::protocol("OM", "an extent without its source")),
+            _ => Err(ClientError::protocol("OM", "extent has no valid source")),
         }
     }
 }
 
-/// Whether an extent carries other bytes than were sent.
-fn is_damaged(extent: &Extent) -> bool {
+/// Whether the extent's inline data fails its checksum.
+fn is_corrupt(extent: &Extent) -> bool {
     match &extent.source {
         Some(Source::Inline(inline)) => {
             inline.crc32c.is_some_and(|crc| crc != crc32c(&inline.data))
@@ -208,58 +213,58 @@ mod tests {
     }
 
     #[test]
-    fn what_no_extent_covers_is_a_hole() {
+    fn gaps_between_extents_are_holes() {
         let mut map = ExtentMap::default();
         let extents = vec![inline(2, b"abcd"), inline(8, b"ef")];
-        let answer = GetExtentsResponse {
+        let response = GetExtentsResponse {
             extents,
             ..Default::default()
         };
-        map.learn(0, 0..12, answer).unwrap();
+        map.add_page(0, 0..12, response).unwrap();
         assert_eq!(text(&map.pieces(0..12).unwrap()), "..abcd..ef..");
         assert_eq!(text(&map.pieces(3..9).unwrap()), "bcd..e");
-        assert!(!map.knows(&(0..13)));
+        assert!(!map.covers(&(0..13)));
     }
 
     #[test]
-    fn a_map_that_comes_in_pages_is_known_as_far_as_it_came() {
+    fn each_page_extends_the_cached_range() {
         let mut map = ExtentMap::default();
         let page = |extents, more| GetExtentsResponse {
             extents,
             more,
             ..Default::default()
         };
-        map.learn(0, 0..12, page(vec![inline(0, b"abcd")], true))
+        map.add_page(0, 0..12, page(vec![inline(0, b"abcd")], true))
             .unwrap();
-        assert!(map.knows(&(0..4)) && !map.knows(&(0..5)));
-        map.learn(4, 4..12, page(vec![inline(8, b"ef")], false))
+        assert!(map.covers(&(0..4)) && !map.covers(&(0..5)));
+        map.add_page(4, 4..12, page(vec![inline(8, b"ef")], false))
             .unwrap();
         assert_eq!(text(&map.pieces(0..12).unwrap()), "abcd....ef..");
     }
 
     #[test]
-    fn inline_bytes_that_are_missing_are_an_error_and_never_zeros() {
+    fn truncated_inline_data_is_an_error() {
         let mut map = ExtentMap::default();
         let mut short = inline(0, b"abcd");
         short.length = 8;
-        let answer = GetExtentsResponse {
+        let response = GetExtentsResponse {
             extents: vec![short],
             ..Default::default()
         };
-        map.learn(0, 0..8, answer).unwrap();
+        map.add_page(0, 0..8, response).unwrap();
         assert!(map.pieces(0..8).is_err());
     }
 
     #[test]
-    fn inline_bytes_that_were_damaged_on_their_way_are_not_read() {
+    fn corrupt_inline_data_is_rejected() {
         let mut damaged = inline(0, b"sent");
         if let Some(Source::Inline(source)) = &mut damaged.source {
             source.data = Bytes::from_static(b"tens");
         }
-        let answer = GetExtentsResponse {
+        let response = GetExtentsResponse {
             extents: vec![damaged],
             ..Default::default()
         };
-        assert!(ExtentMap::default().learn(0, 0..4, answer).is_err());
+        assert!(ExtentMap::default().add_page(0, 0..4, response).is_err());
     }
 }

@@ -1,21 +1,20 @@
-//! Block data: writing to pipelines and reading from replicas.
+//! The data path: writes to pipelines and reads from replicas.
 //!
-//! What reaches a datanode here is proved end to end: checksums are made once, when a chunk is cut,
-//! and every byte that is read is checked against them.
+//! Integrity is checked end to end. The client computes checksums once, when it builds a chunk, and verifies every byte
+//! that it reads against them.
 
-mod ahead;
-mod avoid;
 mod block;
+mod block_location;
+mod chunk_builder;
+mod exclude_list;
 mod extent_map;
-mod gather;
-mod lent;
 mod node;
 mod overlay;
-mod own_replica;
-mod place;
 mod pool;
+mod read_ahead;
 mod reader;
 mod replica;
+mod short_circuit;
 mod verified;
 mod writer;
 
@@ -29,59 +28,61 @@ use crate::Result;
 use crate::config::ClientConfig;
 use crate::namespace::Namespace;
 use crate::session::Session;
-use avoid::Avoid;
-use lent::Doors;
+use block_location::Member;
+use exclude_list::ExcludeList;
 use node::Datanodes;
-use place::Member;
-use verified::Verified;
+use short_circuit::LocalDatanodes;
+use verified::VerifiedRanges;
 
-pub use lent::{LENT_FROM, Lending, LentFile};
 pub use reader::FileReader;
+pub use short_circuit::passthrough::{MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile};
 pub use writer::FileWriter;
 
-pub(crate) use gather::inline_extents;
+pub(crate) use chunk_builder::inline_extents;
 pub(crate) use pool::{BlockPool, PoolKey};
 
-/// Bytes that all readers of a client together fetch ahead, in KiB.
+/// Prefetch budget of all readers of a client, in KiB.
 const READ_AHEAD_KIB: usize = 256 << 10;
 
-/// Files of blocks on this machine that all readers of a client together have open.
+/// Maximum block files that a client has open for short-circuit reads.
 const OPEN_FILES: usize = 128;
 
-/// What all readers and writers of a client share.
+/// State shared by all readers and writers of a client.
 #[derive(Debug)]
 pub(crate) struct DataEnv {
     config: ClientConfig,
     nodes: Datanodes,
-    doors: Doors,
-    verified: Verified,
-    avoid: Avoid,
-    ahead_budget: Arc<Semaphore>,
-    /// Files of blocks that may be open to read from.
+    local_datanodes: LocalDatanodes,
+    verified: VerifiedRanges,
+    exclude_list: ExcludeList,
+    read_ahead_budget: Arc<Semaphore>,
+    /// One permit per block file that is open for short-circuit reads.
     files: Arc<Semaphore>,
 }
 
 impl DataEnv {
-    /// A datanode is late with an answer: it is avoided if it stands still, and as long as it does.
+    /// Probes a datanode whose reply is late, and excludes it while it is stalled.
     fn suspect_datanode(&self, member: &Member) {
         if let Some(liveness) = self.nodes.liveness(member) {
             liveness.check();
-            self.avoid.datanode_if_silent(&member.uuid, liveness);
+            self.exclude_list
+                .add_datanode_while_stalled(&member.uuid, liveness);
         }
     }
 
-    /// A datanode has failed: it is avoided for a while, or as long as it stands still.
-    fn avoid_datanode(self: &Arc<Self>, member: &Member) {
-        self.avoid.datanode(&member.uuid);
+    /// Excludes a failed datanode: until it resumes if it is stalled, otherwise for the configured time.
+    fn exclude_datanode(self: &Arc<Self>, member: &Member) {
+        self.exclude_list.add_datanode(&member.uuid);
         let Some(liveness) = self.nodes.liveness(member) else {
             return;
         };
         let (env, uuid) = (self.clone(), member.uuid.clone());
-        env.avoid.datanode_if_silent(&uuid, liveness.clone());
+        env.exclude_list
+            .add_datanode_while_stalled(&uuid, liveness.clone());
         tokio::spawn(async move {
-            // One that is gone stays avoided for the whole time: nothing tells when it is back.
-            if !liveness.answers().await && liveness.is_silent() {
-                env.avoid.datanode_works(&uuid);
+            // An unreachable datanode stays excluded for the full time, because no probe reports its return.
+            if !liveness.responds().await && liveness.is_unresponsive() {
+                env.exclude_list.remove_datanode(&uuid);
             }
         });
     }
@@ -98,30 +99,30 @@ impl Data {
     pub(crate) fn new(namespace: Namespace, config: ClientConfig, channels: Arc<Channels>) -> Self {
         let env = DataEnv {
             nodes: Datanodes::new(channels),
-            doors: Doors::default(),
-            verified: Verified::default(),
+            local_datanodes: LocalDatanodes::default(),
+            verified: VerifiedRanges::default(),
             files: Arc::new(Semaphore::new(OPEN_FILES)),
-            avoid: Avoid::new(config.avoid_failed_for),
-            ahead_budget: Arc::new(Semaphore::new(READ_AHEAD_KIB)),
+            exclude_list: ExcludeList::new(config.exclude_ttl),
+            read_ahead_budget: Arc::new(Semaphore::new(READ_AHEAD_KIB)),
             config,
         };
         let env = Arc::new(env);
         Self { namespace, env }
     }
 
-    /// The same connections for another caller.
-    pub(crate) fn with(&self, namespace: Namespace) -> Self {
+    /// Returns a handle for another caller that shares the connections.
+    #[must_use]
+    pub fn with(&self, namespace: Namespace) -> Self {
         let env = self.env.clone();
         Self { namespace, env }
     }
 
-    /// A writer of one file's new bytes, with the replication of its bucket. `bucket`: any
-    /// directory of it.
+    /// Creates a writer for one file, with the bucket's replication. `bucket` may be any directory in the bucket.
     pub fn writer(&self, bucket: DirRef, session: &Arc<Session>) -> FileWriter {
         self.writer_with(bucket, session, None)
     }
 
-    /// A writer with a replication of its own.
+    /// Like [`writer`](Self::writer), but `replication` overrides the bucket's.
     pub fn writer_with(
         &self,
         bucket: DirRef,
@@ -136,18 +137,18 @@ impl Data {
         )
     }
 
-    /// A reader of one file of which the beginning of the map is known.
-    pub(crate) fn reader_knowing(
+    /// Creates a reader that starts with the first page of the extent map.
+    pub(crate) fn reader_with_map(
         &self,
         inode: Inode,
         map: GetExtentsResponse,
     ) -> Result<FileReader> {
         let reader = self.reader(inode);
-        reader.learn(map)?;
+        reader.add_page(map)?;
         Ok(reader)
     }
 
-    /// A reader of one file.
+    /// Creates a reader for one file.
     pub fn reader(&self, inode: Inode) -> FileReader {
         FileReader::new(self.env.clone(), self.namespace.clone(), inode)
     }

@@ -1,8 +1,7 @@
-//! Streams to datanodes: many requests in flight on each, answers matched by call id.
+//! Multiplexed streams to datanodes. Responses are matched to requests by call id.
 //!
-//! A datanode has one connection and on it one stream for each kind of traffic, so that neither an
-//! fsync nor a long read holds up chunks on their way. Starting a request never waits; memory is
-//! bounded by the windows of those who start them.
+//! Each datanode has one connection, with one stream per kind of traffic, so that an fsync or a long read does not
+//! delay chunks. Starting a request never waits: the callers' windows bound the memory.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use ozone_proto::hdds::datanode::{
 };
 use ozone_rpc::MAX_MESSAGE;
 use ozone_rpc::channel::{ChannelError, Channels};
-use ozone_rpc::liveness::{Liveness, QUIET};
+use ozone_rpc::liveness::{Liveness, PROBE_AFTER};
 use ozone_rpc::trust::describe;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -28,27 +27,27 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 
-use super::place::Member;
+use super::block_location::Member;
 use crate::{ClientError, Result};
 
-/// Pause between two looks for a majority that answers.
-const MAJORITY_PAUSE: Duration = Duration::from_millis(500);
+/// Interval between probes for a live quorum.
+const QUORUM_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 type Stub = XceiverClientProtocolServiceClient<Channel>;
-type Answers = UnboundedSender<Result<Response, String>>;
+type ResponseSender = UnboundedSender<Result<Response, String>>;
 
-/// What a stream carries.
+/// The kind of traffic on a stream.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Lane {
-    /// Chunks to store.
+    /// `WriteChunk`.
     Write = 0,
     /// Commands without data.
     Commit = 1,
-    /// Data to fetch.
+    /// `ReadBlock`.
     Read = 2,
 }
 
-/// All datanodes that were ever talked to.
+/// Connections to all datanodes that this client has used.
 #[derive(Debug)]
 pub(super) struct Datanodes {
     nodes: DashMap<Arc<str>, Arc<Node>>,
@@ -64,27 +63,27 @@ struct Node {
     streams: [Mutex<Option<Stream>>; 3],
 }
 
-/// The sending half of a stream. When it is dropped, the stream ends.
+/// The sending half of a stream. Dropping it ends the stream.
 #[derive(Debug, Clone)]
 struct Stream {
     requests: UnboundedSender<Request>,
-    waiting: Arc<Waiting>,
+    waiting: Arc<PendingCalls>,
 }
 
-/// Who waits for answers on a stream; none when it is broken.
+/// The pending calls of a stream, by call id. `None` once the stream has failed.
 #[derive(Debug)]
-struct Waiting(Mutex<Option<HashMap<u64, Answers>>>);
+struct PendingCalls(Mutex<Option<HashMap<u64, ResponseSender>>>);
 
-/// A request that was sent, until it is dropped.
+/// An in-flight request. Dropping it discards further responses.
 #[derive(Debug)]
-pub(super) struct Pending {
-    answers: UnboundedReceiver<Result<Response, String>>,
-    waiting: Option<(Arc<Waiting>, u64)>,
-    /// None where there is no connection.
+pub(super) struct PendingCall {
+    responses: UnboundedReceiver<Result<Response, String>>,
+    waiting: Option<(Arc<PendingCalls>, u64)>,
+    /// `None` if there is no connection.
     liveness: Option<Arc<Liveness>>,
     address: Arc<str>,
     deadline: Instant,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Datanodes {
@@ -97,27 +96,27 @@ impl Datanodes {
         }
     }
 
-    /// Sends a request. Failures, those of the connection included, come out of the answer.
+    /// Sends a request. The returned handle reports all errors, including those of the connection.
     pub(super) fn start(
         &self,
         to: &Member,
         lane: Lane,
         mut request: Request,
-        patience: Duration,
-    ) -> Pending {
+        timeout: Duration,
+    ) -> PendingCall {
         let call = self.last_call.fetch_add(1, Ordering::Relaxed) + 1;
         request.call_id = Some(call);
         request.trace_id = current_id();
         request.client_id = Some(self.client_id.clone());
         request.datanode_uuid.clone_from(&to.uuid);
-        let (sender, answers) = unbounded_channel();
-        let mut pending = Pending {
-            answers,
+        let (sender, responses) = unbounded_channel();
+        let mut pending = PendingCall {
+            responses,
             waiting: None,
             liveness: None,
             address: to.address.clone(),
-            deadline: Instant::now() + patience,
-            patience,
+            deadline: Instant::now() + timeout,
+            timeout,
         };
         match self.node(&to.address) {
             Ok(node) => {
@@ -130,7 +129,7 @@ impl Datanodes {
         pending
     }
 
-    /// Tells whether a datanode stands still. None where its address is none.
+    /// Returns the datanode's liveness probe, or `None` if its address is invalid.
     pub(super) fn liveness(&self, member: &Member) -> Option<Arc<Liveness>> {
         let node = self.node(&member.address).ok()?;
         Some(node.liveness.clone())
@@ -157,19 +156,25 @@ impl Datanodes {
 }
 
 impl Node {
-    fn send(&self, lane: Lane, call: u64, request: Request, answers: Answers) -> Arc<Waiting> {
+    fn send(
+        &self,
+        lane: Lane,
+        call: u64,
+        request: Request,
+        responses: ResponseSender,
+    ) -> Arc<PendingCalls> {
         let mut slot = self.streams[lane as usize].lock();
         let stream = match slot.take().filter(|stream| stream.waiting.is_open()) {
             Some(stream) => stream,
             None => self.open(),
         };
-        // Registered before it is sent, so that no answer finds nobody waiting. A stream that breaks
-        // in between answers everyone who waits.
-        stream.waiting.add(call, answers);
+        // Register the call first, so that its response cannot be missed. If the stream breaks in between, it fails all
+        // registered calls.
+        stream.waiting.add(call, responses);
         if stream.requests.send(request).is_err() {
             stream
                 .waiting
-                .answer(call, Err("the stream is closed".into()));
+                .deliver(call, Err("the stream is closed".into()));
         }
         let waiting = stream.waiting.clone();
         *slot = Some(stream);
@@ -178,21 +183,21 @@ impl Node {
 
     fn open(&self) -> Stream {
         let (requests, queue) = unbounded_channel();
-        let waiting = Arc::new(Waiting(Mutex::new(Some(HashMap::new()))));
+        let waiting = Arc::new(PendingCalls(Mutex::new(Some(HashMap::new()))));
         tokio::spawn(run(self.stub.clone(), queue, waiting.clone()));
         Stream { requests, waiting }
     }
 }
 
-/// Carries a stream until it ends, then fails who still waits.
-async fn run(mut stub: Stub, queue: UnboundedReceiver<Request>, waiting: Arc<Waiting>) {
+/// Dispatches responses until the stream ends, then fails the pending calls.
+async fn run(mut stub: Stub, queue: UnboundedReceiver<Request>, waiting: Arc<PendingCalls>) {
     let reason = match stub.send(UnboundedReceiverStream::new(queue)).await {
         Err(status) => describe(&status),
-        Ok(answers) => {
-            let mut answers = answers.into_inner();
+        Ok(responses) => {
+            let mut responses = responses.into_inner();
             loop {
-                match answers.message().await {
-                    Ok(Some(answer)) => waiting.answer(answer.call_id(), Ok(answer)),
+                match responses.message().await {
+                    Ok(Some(response)) => waiting.deliver(response.call_id(), Ok(response)),
                     Ok(None) => break "the stream was closed".to_owned(),
                     Err(status) => break status.to_string(),
                 }
@@ -202,92 +207,95 @@ async fn run(mut stub: Stub, queue: UnboundedReceiver<Request>, waiting: Arc<Wai
     waiting.fail(&reason);
 }
 
-async fn count_answering(nodes: &[Arc<Liveness>]) -> usize {
-    let answers = join_all(nodes.iter().map(|node| node.answers())).await;
-    answers.into_iter().filter(|answers| *answers).count()
+async fn count_responsive(nodes: &[Arc<Liveness>]) -> usize {
+    let responses = join_all(nodes.iter().map(|node| node.responds())).await;
+    responses.into_iter().filter(|live| *live).count()
 }
 
-impl Waiting {
+impl PendingCalls {
     fn is_open(&self) -> bool {
         self.0.lock().is_some()
     }
 
-    fn add(&self, call: u64, answers: Answers) {
+    fn add(&self, call: u64, responses: ResponseSender) {
         match &mut *self.0.lock() {
-            Some(waiting) => drop(waiting.insert(call, answers)),
-            None => drop(answers.send(Err("the stream was closed".into()))),
+            Some(waiting) => drop(waiting.insert(call, responses)),
+            None => drop(responses.send(Err("the stream was closed".into()))),
         }
     }
 
-    fn answer(&self, call: u64, answer: Result<Response, String>) {
-        if let Some(answers) = self.0.lock().as_ref().and_then(|w| w.get(&call)) {
-            // Nobody may be waiting any more.
-            let _ = answers.send(answer);
+    fn deliver(&self, call: u64, response: Result<Response, String>) {
+        if let Some(responses) = self.0.lock().as_ref().and_then(|w| w.get(&call)) {
+            // The caller may have dropped the receiver.
+            let _ = responses.send(response);
         }
     }
 
     fn fail(&self, reason: &str) {
-        for answers in self.0.lock().take().unwrap_or_default().into_values() {
-            let _ = answers.send(Err(reason.to_owned()));
+        for responses in self.0.lock().take().unwrap_or_default().into_values() {
+            let _ = responses.send(Err(reason.to_owned()));
         }
     }
 }
 
-impl Pending {
-    /// The next answer, whatever it says. May be dropped and called again.
+impl PendingCall {
+    /// Returns the next response without checking its result code. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Response> {
-        match tokio::time::timeout_at(self.deadline, self.answers.recv()).await {
-            Ok(Some(Ok(answer))) => Ok(answer),
+        match tokio::time::timeout_at(self.deadline, self.responses.recv()).await {
+            Ok(Some(Ok(response))) => Ok(response),
             Ok(Some(Err(reason))) => Err(self.broken(reason)),
             Ok(None) => Err(self.broken("the stream was closed".into())),
             Err(_) => Err(ClientError::Timeout {
                 what: format!("datanode {}", self.address),
-                after_ms: u64::try_from(self.patience.as_millis()).unwrap_or(u64::MAX),
-                reason: "no answer".into(),
+                after_ms: u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX),
+                reason: "no response".into(),
             }),
         }
     }
 
-    /// The next answer, whatever it says; an error as soon as the datanode stands still while a majority of `members`
-    /// answers. May be dropped and called again.
-    pub(super) async fn next_or_silence(&mut self, members: &[Arc<Liveness>]) -> Result<Response> {
-        let (liveness, asked) = (self.liveness.clone(), self.deadline - self.patience);
-        let majority = members.len() / 2 + 1;
+    /// Like [`next`](Self::next), but fails early if the datanode is stalled while a quorum of `members` is live.
+    /// Cancel safe.
+    pub(super) async fn next_unless_stalled(
+        &mut self,
+        members: &[Arc<Liveness>],
+    ) -> Result<Response> {
+        let (liveness, sent_at) = (self.liveness.clone(), self.deadline - self.timeout);
+        let quorum = members.len() / 2 + 1;
         let replaceable = async {
-            let Some(liveness) = liveness.filter(|_| members.len() > majority) else {
-                // It cannot be spared.
+            let Some(liveness) = liveness.filter(|_| members.len() > quorum) else {
+                // There is no quorum without this datanode.
                 return std::future::pending().await;
             };
-            if !liveness.is_silent() {
-                // All of them, as the next one to ask may be another that stands still.
-                tokio::time::sleep_until(asked + QUIET).await;
+            if !liveness.is_unresponsive() {
+                // Probe all members, because the next one to be tried may be stalled too.
+                tokio::time::sleep_until(sent_at + PROBE_AFTER).await;
                 members.iter().for_each(|member| member.check());
-                liveness.silence(asked).await;
+                liveness.wait_unresponsive(sent_at).await;
             }
-            while count_answering(members).await < majority {
-                tokio::time::sleep(MAJORITY_PAUSE).await;
+            while count_responsive(members).await < quorum {
+                tokio::time::sleep(QUORUM_PROBE_INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
-            answer = self.next() => answer,
-            () = replaceable => Err(self.broken("it stands still".into())),
+            response = self.next() => response,
+            () = replaceable => Err(self.broken("stalled (no response to liveness probes)".into())),
         }
     }
 
-    /// The next answer, if it is one of success.
-    pub(super) async fn next_good(&mut self) -> Result<Response> {
-        let answer = self.next().await?;
-        self.good(answer)
+    /// Returns the next response, and fails unless its result code is `SUCCESS`.
+    pub(super) async fn next_ok(&mut self) -> Result<Response> {
+        let response = self.next().await?;
+        self.check_result(response)
     }
 
-    /// Tells success from refusal.
-    pub(super) fn good(&self, answer: Response) -> Result<Response> {
-        match answer.result() {
-            Code::Success => Ok(answer),
+    /// Converts a result code other than `SUCCESS` to an error.
+    pub(super) fn check_result(&self, response: Response) -> Result<Response> {
+        match response.result() {
+            Code::Success => Ok(response),
             result => Err(ClientError::Datanode {
                 result,
-                message: answer.message.unwrap_or_default(),
+                message: response.message.unwrap_or_default(),
                 node: self.address.to_string(),
             }),
         }
@@ -302,7 +310,7 @@ impl Pending {
     }
 }
 
-impl Drop for Pending {
+impl Drop for PendingCall {
     fn drop(&mut self) {
         let Some((waiting, call)) = self.waiting.take() else {
             return;

@@ -1,17 +1,17 @@
-//! Extents laid over one another: the later one wins, and what is adjacent becomes one.
+//! Merges extents: later ones overwrite earlier ones, and contiguous ones are coalesced.
 
 use std::collections::BTreeMap;
 
 use ozone_proto::namespace::{Extent, extent::Source};
 
-/// Extents that never overlap.
+/// Disjoint extents by file offset.
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
     extents: BTreeMap<u64, Extent>,
 }
 
 impl Overlay {
-    /// Lays an extent over those that are there.
+    /// Inserts an extent, replacing the ranges that it overlaps.
     pub(super) fn put(&mut self, extent: Extent) {
         if extent.length == 0 {
             return;
@@ -32,8 +32,14 @@ impl Overlay {
         }
     }
 
-    /// All of them, in the order of the file.
+    /// Returns the extents in file order.
     pub(super) fn into_extents(self) -> Vec<Extent> {
+        debug_assert!(
+            self.extents
+                .values()
+                .is_sorted_by(|a, b| end_of(a) <= b.file_offset),
+            "extents overlap or are out of order"
+        );
         self.extents.into_values().collect()
     }
 
@@ -59,7 +65,7 @@ pub(super) fn end_of(extent: &Extent) -> u64 {
     extent.file_offset.saturating_add(extent.length)
 }
 
-/// The part of an extent that is within `from..to` of the file.
+/// Clips an extent to the file range `from..to`.
 pub(super) fn part(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
     let start = extent.file_offset.max(from);
     let end = end_of(extent).min(to);
@@ -75,7 +81,7 @@ pub(super) fn part(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
             let held = inline.data.len();
             inline.data = inline.data.slice(from.min(held)..to.min(held));
             inline.offset += skip as u32;
-            // It was that of all the bytes.
+            // The checksum covered the unclipped data.
             inline.crc32c = None;
         }
         None => {}
@@ -87,7 +93,7 @@ pub(super) fn part(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
     })
 }
 
-/// Whether `next` goes on, in file and block, where `extent` ends.
+/// Whether `next` directly follows `extent` in both the file and the block.
 fn continues(extent: &Extent, next: &Extent) -> bool {
     let (Some(Source::Block(a)), Some(Source::Block(b))) = (&extent.source, &next.source) else {
         return false;
@@ -125,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_later_extent_wins_and_the_rest_of_the_earlier_stays() {
+    fn an_overwrite_splits_the_earlier_extent() {
         let mut overlay = Overlay::default();
         overlay.put(block(0, 100, 1, 0));
         overlay.put(block(40, 20, 2, 0));
@@ -138,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_on_in_file_and_block_is_one_extent() {
+    fn contiguous_extents_are_coalesced() {
         let mut overlay = Overlay::default();
         overlay.put(block(0, 10, 1, 0));
         overlay.put(block(10, 10, 1, 10));
@@ -150,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn any_sequence_of_writes_reads_as_the_last_ones_said() {
+    fn random_overwrites_match_a_flat_model() {
         let mut model = [0_u64; 64];
         let mut overlay = Overlay::default();
         let mut random = 12345_u64;

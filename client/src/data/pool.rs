@@ -1,7 +1,7 @@
-//! Blocks allocated ahead, so that a small file does not cost a call for its block.
+//! Preallocated blocks, so that a small file needs no allocation call of its own.
 //!
-//! One pool serves all writers of a session with the same bucket and replication. Each allocation
-//! asks for more than the last one, up to a bound, and the next one starts before the pool is dry.
+//! One pool serves all writers of a session with the same bucket and replication. The batch size doubles up to a limit,
+//! and the next allocation starts before the pool is empty.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,20 +15,19 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::DataEnv;
-use super::place::Place;
+use super::block_location::LocatedBlock;
 use crate::namespace::Namespace;
 use crate::{ClientError, Result};
 
 /// Blocks in the first and in the largest allocation.
-const BATCH: (u32, u32) = (4, 16);
-/// A block that waited longer is given back: its pipeline may be gone.
+const BATCH_SIZE: (u32, u32) = (4, 16);
+/// Older unused blocks are released, because their pipeline may have closed.
 const MAX_AGE: Duration = Duration::from_secs(600);
-/// How long is not asked again for blocks that avoid datanodes, once the OM had none.
-const NO_BETTER: Duration = Duration::from_secs(5);
-/// Blocks that are given back in one call.
+/// Time for which degraded pipelines are accepted after the OM has offered no healthy one.
+const DEGRADED_PERIOD: Duration = Duration::from_secs(5);
+/// Maximum blocks per `ReleaseBlocks` call.
 const RELEASE_BATCH: usize = 1000;
 
-/// What the blocks of a pool are for.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct PoolKey {
     bucket: DirRef,
@@ -36,7 +35,7 @@ pub(crate) struct PoolKey {
 }
 
 impl PoolKey {
-    /// Blocks for files below any directory of a bucket.
+    /// `dir` may be any directory in the bucket.
     pub(crate) fn new(dir: DirRef, replication: Option<Replication>) -> Self {
         let parent_id = dir.bucket_id;
         let bucket = DirRef { parent_id, ..dir };
@@ -47,18 +46,17 @@ impl PoolKey {
     }
 }
 
-/// Blocks that wait to be written to.
 #[derive(Debug)]
 pub(crate) struct BlockPool {
     key: PoolKey,
     session: u64,
     namespace: Namespace,
     env: Arc<DataEnv>,
-    ready: Mutex<VecDeque<(Instant, Arc<Place>)>>,
+    ready: Mutex<VecDeque<(Instant, Arc<LocatedBlock>)>>,
     done: Mutex<Vec<BlockSource>>,
-    /// Until then every block is on some datanode to avoid.
-    no_better: Mutex<Option<Instant>>,
-    /// Size of the next allocation; held by who allocates.
+    /// Until this time, every pipeline is assumed to have an excluded member.
+    degraded_until: Mutex<Option<Instant>>,
+    /// Size of the next allocation. The lock is held during an allocation.
     batch: tokio::sync::Mutex<u32>,
 }
 
@@ -76,8 +74,8 @@ impl BlockPool {
             env,
             ready: Mutex::default(),
             done: Mutex::default(),
-            no_better: Mutex::default(),
-            batch: tokio::sync::Mutex::new(BATCH.0),
+            degraded_until: Mutex::default(),
+            batch: tokio::sync::Mutex::new(BATCH_SIZE.0),
         })
     }
 
@@ -85,59 +83,61 @@ impl BlockPool {
         &self.key
     }
 
-    /// A block to write to. It may be at a place to avoid, if the OM knows no better.
-    pub(super) async fn take(self: &Arc<Self>) -> Result<Arc<Place>> {
-        if let Some(place) = self.pop() {
-            self.refill_ahead();
-            return Ok(place);
+    /// Returns a block to write to. Its pipeline may be excluded if the OM has no other.
+    pub(super) async fn take(self: &Arc<Self>) -> Result<Arc<LocatedBlock>> {
+        if let Some(location) = self.pop() {
+            self.refill_in_background();
+            return Ok(location);
         }
         let mut batch = self.batch.lock().await;
-        if let Some(place) = self.pop() {
-            return Ok(place);
+        if let Some(location) = self.pop() {
+            return Ok(location);
         }
-        let mut places = self.allocate(&mut batch).await?;
-        let clean = places.iter().position(|place| !self.env.avoid.has(place));
-        let first = places.remove(clean.unwrap_or(0));
-        self.keep(places);
+        let mut locations = self.allocate(&mut batch).await?;
+        let healthy = locations
+            .iter()
+            .position(|location| !self.env.exclude_list.has(location));
+        let first = locations.remove(healthy.unwrap_or(0));
+        self.keep(locations);
         Ok(first)
     }
 
-    /// A block at a place that is not to be avoided, if there is one.
-    pub(super) async fn take_clean(self: &Arc<Self>) -> Option<Arc<Place>> {
-        if self.knows_no_better() {
+    /// Returns a block that the exclude list does not affect, if one is available.
+    pub(super) async fn take_healthy(self: &Arc<Self>) -> Option<Arc<LocatedBlock>> {
+        if self.accepts_degraded() {
             return None;
         }
-        let place = self.take().await.ok()?;
-        if !self.env.avoid.has(&place) {
-            return Some(place);
+        let location = self.take().await.ok()?;
+        if !self.env.exclude_list.has(&location) {
+            return Some(location);
         }
-        self.put_back(place);
+        self.put_back(location);
         None
     }
 
-    fn knows_no_better(&self) -> bool {
-        self.no_better
+    fn accepts_degraded(&self) -> bool {
+        self.degraded_until
             .lock()
             .is_some_and(|until| Instant::now() < until)
     }
 
-    /// Whether a block is worth writing to: a majority of its datanodes does where there is nothing better.
-    fn is_good(&self, place: &Place) -> bool {
-        !self.env.avoid.has(place)
-            || (self.knows_no_better() && !self.env.avoid.has_pipeline(place))
+    /// Whether to write to the block. A degraded pipeline is acceptable when no healthy one exists.
+    fn is_usable(&self, location: &LocatedBlock) -> bool {
+        !self.env.exclude_list.has(location)
+            || (self.accepts_degraded() && !self.env.exclude_list.has_pipeline(location))
     }
 
-    /// Takes back a block that was not written to.
-    pub(super) fn put_back(&self, place: Arc<Place>) {
-        self.ready.lock().push_front((Instant::now(), place));
+    /// Returns an unused block to the pool.
+    pub(super) fn put_back(&self, location: Arc<LocatedBlock>) {
+        self.ready.lock().push_front((Instant::now(), location));
     }
 
-    /// Blocks that nobody writes to any more; the session gives them back to the OM soon.
+    /// Queues blocks that receive no more writes. The session releases them with its next keepalive.
     pub(super) fn finished(&self, mut blocks: Vec<BlockSource>) {
         self.done.lock().append(&mut blocks);
     }
 
-    /// Gives back to the OM what is finished.
+    /// Releases the finished blocks at the OM.
     pub(crate) async fn release(&self) {
         loop {
             let blocks = self.take_finished();
@@ -146,7 +146,7 @@ impl BlockPool {
             }
             let released = self.namespace.release_blocks(self.session, blocks.clone());
             if let Err(error) = released.await {
-                tracing::debug!(%error, "blocks not released, they will be");
+                tracing::debug!(%error, "cannot release blocks: will retry");
                 return self.finished(blocks);
             }
         }
@@ -158,16 +158,16 @@ impl BlockPool {
         done.split_off(rest)
     }
 
-    fn pop(&self) -> Option<Arc<Place>> {
+    fn pop(&self) -> Option<Arc<LocatedBlock>> {
         let mut bad = Vec::new();
         let mut found = None;
         let mut ready = self.ready.lock();
-        while let Some((since, place)) = ready.pop_front() {
-            if since.elapsed() < MAX_AGE && self.is_good(&place) {
-                found = Some(place);
+        while let Some((since, location)) = ready.pop_front() {
+            if since.elapsed() < MAX_AGE && self.is_usable(&location) {
+                found = Some(location);
                 break;
             }
-            bad.push(place.source());
+            bad.push(location.source());
         }
         drop(ready);
         if !bad.is_empty() {
@@ -176,15 +176,15 @@ impl BlockPool {
         found
     }
 
-    fn keep(&self, places: Vec<Arc<Place>>) {
+    fn keep(&self, locations: Vec<Arc<LocatedBlock>>) {
         let now = Instant::now();
         self.ready
             .lock()
-            .extend(places.into_iter().map(|place| (now, place)));
+            .extend(locations.into_iter().map(|location| (now, location)));
     }
 
     /// Starts an allocation in the background when few blocks are left.
-    fn refill_ahead(self: &Arc<Self>) {
+    fn refill_in_background(self: &Arc<Self>) {
         if self.ready.lock().len() >= 2 {
             return;
         }
@@ -194,35 +194,37 @@ impl BlockPool {
                 return;
             };
             match pool.allocate(&mut batch).await {
-                Ok(places) => pool.keep(places),
-                Err(error) => tracing::debug!(%error, "no blocks allocated ahead"),
+                Ok(locations) => pool.keep(locations),
+                Err(error) => tracing::debug!(%error, "block preallocation failed"),
             }
         }));
     }
 
-    async fn allocate(&self, batch: &mut u32) -> Result<Vec<Arc<Place>>> {
+    async fn allocate(&self, batch: &mut u32) -> Result<Vec<Arc<LocatedBlock>>> {
         let mut request = AllocateBlocksRequest {
             bucket: Some(self.key.bucket),
             session: self.session,
             count: *batch,
             size: self.env.config.block_size,
-            longest: self.env.config.longest_block,
-            exclude: self.env.avoid.list(),
+            max_size: self.env.config.max_block_size,
+            exclude: self.env.exclude_list.list(),
             replication: self.key.replication,
             allocated: Vec::new(),
         };
-        let mut answer = self.namespace.allocate_blocks(request.clone()).await;
-        if matches!(answer, Err(ClientError::Om { .. })) && request.exclude.take().is_some() {
-            answer = self.namespace.allocate_blocks(request).await;
+        let mut response = self.namespace.allocate_blocks(request.clone()).await;
+        if matches!(response, Err(ClientError::Om { .. })) && request.exclude.take().is_some() {
+            response = self.namespace.allocate_blocks(request).await;
         }
-        let places = answer?.iter().map(place).collect::<Result<Vec<_>>>()?;
-        let clean = places.iter().any(|place| !self.env.avoid.has(place));
-        *self.no_better.lock() = (!clean).then(|| Instant::now() + NO_BETTER);
-        *batch = (*batch * 2).min(BATCH.1);
-        Ok(places)
+        let locations = response?.iter().map(locate).collect::<Result<Vec<_>>>()?;
+        let healthy = locations
+            .iter()
+            .any(|location| !self.env.exclude_list.has(location));
+        *self.degraded_until.lock() = (!healthy).then(|| Instant::now() + DEGRADED_PERIOD);
+        *batch = (*batch * 2).min(BATCH_SIZE.1);
+        Ok(locations)
     }
 }
 
-fn place(location: &BlockLocation) -> Result<Arc<Place>> {
-    Place::new(location).map(Arc::new)
+fn locate(location: &BlockLocation) -> Result<Arc<LocatedBlock>> {
+    LocatedBlock::new(location).map(Arc::new)
 }

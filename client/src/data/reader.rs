@@ -1,7 +1,6 @@
-//! Reading a file: its map from the OM, its bytes from the datanodes.
+//! Reads a file: the extent map from the OM, the data from the datanodes.
 //!
-//! Holes read as zeros, and nothing else does: bytes that cannot be had are an error, and a read is
-//! shorter than asked for only at the end of the file.
+//! Only holes read as zeros. Unavailable data is an error, and a read is short only at the end of the file.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,32 +14,31 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::DataEnv;
-use super::ahead::{self, Ahead, Part};
+use super::chunk_builder::join;
 use super::extent_map::{BlockRange, ExtentMap, Piece};
-use super::gather::join;
-use super::own_replica::OwnReplica;
+use super::read_ahead::{self, Part, ReadAhead};
 use super::replica;
-use crate::namespace::{Namespace, place_of};
+use super::short_circuit::read::LocalFileCache;
+use crate::namespace::{Namespace, location_of};
 use crate::{ClientError, Result};
 
-/// Bytes of a file whose map is asked for at once, and the most extents in one answer.
+/// Maximum file range in bytes, and maximum number of extents, per `GetExtents` call.
 const MAP_WINDOW: u64 = 1 << 30;
 const MAP_LIMIT: u32 = 2048;
-/// The map of a file of at most this size is asked for from its start, wherever it is read.
-const MAP_WHOLE: u64 = 64 << 20;
-/// Pieces of one read that are fetched at the same time.
-const CONCURRENT: usize = 16;
-/// Times that a map is asked for again because the file changed meanwhile.
+/// Up to this file size, the first `GetExtents` call starts at offset 0 regardless of the read's offset.
+const WHOLE_MAP_MAX_SIZE: u64 = 64 << 20;
+/// Maximum concurrent fetches for one read.
+const MAX_CONCURRENT_FETCHES: usize = 16;
+/// Maximum attempts to fetch the map of a file that keeps changing.
 const MAX_CHANGES: u32 = 10;
-/// How long replicas have to learn what was committed, and how long those have that say that they are learning it from
-/// their log; how often they are asked.
-const CATCH_UP: Duration = Duration::from_secs(10);
-const REPLAY: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long a read waits for lagging replicas, and for replicas that report a log replay; and its retry interval.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
-/// A reader of one file. Reads may run at the same time.
+/// A reader of one file. Reads may run concurrently.
 #[derive(Debug, Clone)]
 pub struct FileReader {
     shared: Arc<Shared>,
@@ -51,57 +49,57 @@ struct Shared {
     env: Arc<DataEnv>,
     namespace: Namespace,
     state: Mutex<State>,
-    ahead: Mutex<Ahead>,
-    own: OwnReplica,
-    /// Held by who asks for the map, so that reads at the same time do not all ask.
-    asking: tokio::sync::Mutex<()>,
+    read_ahead: Mutex<ReadAhead>,
+    local_files: LocalFileCache,
+    /// Prevents concurrent reads from fetching the same part of the map.
+    fetch_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
 struct State {
     inode: Inode,
     map: ExtentMap,
-    /// Grows when the map is dropped; an answer from before is not believed.
+    /// Incremented when the map is invalidated. Responses to earlier requests are discarded.
     generation: u64,
-    /// Blocks were not where the map said: the OM is to find out anew.
-    doubted: bool,
+    /// A read failed at the cached block locations, so the OM must refresh its own.
+    stale_locations: bool,
 }
 
-/// What to ask the OM, for the sake of the byte at `wanted`.
-struct Question {
-    place: InodeRef,
+/// A `GetExtents` request for a read at offset `wanted`.
+struct MapQuery {
+    location: InodeRef,
     wanted: u64,
-    asked: Range<u64>,
+    requested: Range<u64>,
     generation: u64,
     fresh: bool,
 }
 
-enum Known {
-    /// With the generation of the map.
-    Pieces(Vec<Piece>, u64),
-    Ask(Question),
+enum MapLookup {
+    /// The pieces and the generation of the map.
+    Hit(Vec<Piece>, u64),
+    Miss(MapQuery),
 }
 
-impl Question {
+impl MapQuery {
     fn new(state: &State, wanted: u64, size: u64) -> Result<Self> {
-        let start = match state.map.is_empty() && size <= MAP_WHOLE {
+        let start = match state.map.is_empty() && size <= WHOLE_MAP_MAX_SIZE {
             true => 0,
-            false => state.map.unknown_from(wanted),
+            false => state.map.first_uncached(wanted),
         };
         Ok(Self {
-            place: place_of(&state.inode)?.clone(),
+            location: location_of(&state.inode)?.clone(),
             wanted,
-            asked: start..size.min(start.saturating_add(MAP_WINDOW)),
+            requested: start..size.min(start.saturating_add(MAP_WINDOW)),
             generation: state.generation,
-            fresh: state.doubted,
+            fresh: state.stale_locations,
         })
     }
 
     fn request(&self) -> GetExtentsRequest {
         GetExtentsRequest {
-            r#ref: Some(self.place.clone()),
-            offset: self.asked.start,
-            length: self.asked.end - self.asked.start,
+            r#ref: Some(self.location.clone()),
+            offset: self.requested.start,
+            length: self.requested.end - self.requested.start,
             limit: MAP_LIMIT,
             fresh_locations: self.fresh,
         }
@@ -110,57 +108,57 @@ impl Question {
 
 impl FileReader {
     pub(super) fn new(env: Arc<DataEnv>, namespace: Namespace, inode: Inode) -> Self {
-        let ahead = Ahead::new(env.config.read_ahead, env.ahead_budget.clone());
+        let read_ahead = ReadAhead::new(env.config.read_ahead, env.read_ahead_budget.clone());
         let state = State {
             inode,
             map: ExtentMap::default(),
             generation: 0,
-            doubted: false,
+            stale_locations: false,
         };
         let shared = Shared {
             env,
             namespace,
             state: Mutex::new(state),
-            ahead: Mutex::new(ahead),
-            own: OwnReplica::default(),
-            asking: tokio::sync::Mutex::default(),
+            read_ahead: Mutex::new(read_ahead),
+            local_files: LocalFileCache::default(),
+            fetch_lock: tokio::sync::Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
         }
     }
 
-    /// Takes in the beginning of the file's map, as it came with its inode.
-    pub(super) fn learn(&self, map: GetExtentsResponse) -> Result<()> {
+    /// Caches the first page of the extent map, which came with the inode.
+    pub(super) fn add_page(&self, map: GetExtentsResponse) -> Result<()> {
         let mut state = self.shared.state.lock();
         let size = state.size().unwrap_or(0);
         match size {
             0 => Ok(()),
-            _ => state.map.learn(0, 0..size, map),
+            _ => state.map.add_page(0, 0..size, map),
         }
     }
 
-    /// Up to `len` bytes from `offset`: fewer only where the file ends.
+    /// Reads `len` bytes at `offset`. The result is shorter only at the end of the file.
     pub async fn read(&self, offset: u64, len: usize) -> Result<Bytes> {
         let pieces = self.read_pieces(offset, len).await?;
         let length = pieces.iter().map(Bytes::len).sum();
         Ok(join(pieces, length))
     }
 
-    /// As `read`, in pieces as they came: nothing is copied.
+    /// Like [`read`](Self::read), but returns the received buffers without copying them.
     pub fn read_pieces(&self, offset: u64, len: usize) -> BoxFuture<'_, Result<Vec<Bytes>>> {
         Box::pin(async move {
-            let size = self.shared.known_size().await?;
+            let size = self.shared.file_size().await?;
             let end = offset.saturating_add(len as u64).min(size);
             if offset >= end {
                 return Ok(Vec::new());
             }
             let shared = &self.shared;
-            let start = |range| ahead::spawn(shared.clone().read_range(range));
-            let parts = shared.ahead.lock().plan(offset..end, size, start);
+            let start = |range| read_ahead::spawn(shared.clone().read_range(range));
+            let parts = shared.read_ahead.lock().plan(offset..end, size, start);
             let parts = parts.into_iter().map(|part| self.part(part));
             let mut pieces = Vec::new();
-            let mut parts = futures::stream::iter(parts).buffered(CONCURRENT);
+            let mut parts = futures::stream::iter(parts).buffered(MAX_CONCURRENT_FETCHES);
             while let Some(mut part) = parts.try_next().await? {
                 pieces.append(&mut part);
             }
@@ -168,24 +166,24 @@ impl FileReader {
         })
     }
 
-    /// The size of the file as last heard of, in bytes.
+    /// Returns the cached file size in bytes.
     pub fn size(&self) -> u64 {
         self.shared.state.lock().size().unwrap_or(0)
     }
 
-    /// Tells of a change of the file. What was read of other content is forgotten.
+    /// Updates the inode, and invalidates the caches if the content has changed.
     pub fn set_inode(&self, inode: Inode) {
         let mut state = self.shared.state.lock();
         let same = state.content() == content(&inode);
         state.inode = inode;
         if !same {
-            self.shared.forget(&mut state);
+            self.shared.invalidate(&mut state);
         }
     }
 
-    /// The block that is the whole file, if one is.
+    /// Returns the block range if the whole file is a single extent at the start of a block.
     pub(super) async fn whole_block(&self) -> Result<Option<BlockRange>> {
-        let size = self.shared.known_size().await?;
+        let size = self.shared.file_size().await?;
         let (mut pieces, _) = self.shared.pieces(0..size).await?;
         Ok(match (pieces.pop(), pieces.is_empty()) {
             (Some(Piece::Block(range)), true) if range.offset == 0 => Some(range),
@@ -200,11 +198,11 @@ impl FileReader {
     async fn part(&self, part: Part) -> Result<Vec<Bytes>> {
         match part {
             Part::Direct(range) => self.shared.clone().read_range(range).await,
-            Part::Ahead { fetch, start, want } => {
+            Part::Prefetched { fetch, start, want } => {
                 let data = fetch.await.ok();
-                match data.and_then(|data| ahead::cut(&data, start, &want)) {
+                match data.and_then(|data| read_ahead::slice(&data, start, &want)) {
                     Some(pieces) => Ok(pieces),
-                    // What failed ahead of time is tried again by who needs it.
+                    // A failed prefetch is retried by the read that needs the data.
                     None => self.shared.clone().read_range(want).await,
                 }
             }
@@ -213,36 +211,36 @@ impl FileReader {
 }
 
 impl Shared {
-    /// The bytes of a range; fewer only if the file became shorter.
+    /// Reads a range. The result is shorter only if the file was truncated.
     async fn read_range(self: Arc<Self>, range: Range<u64>) -> Result<Vec<Bytes>> {
         let began = Instant::now();
-        let mut asked_again = false;
+        let mut refreshed = false;
         loop {
             let mut generation = self.state.lock().generation;
             let error = match self.try_range(&range, &mut generation).await {
                 Ok(pieces) => return Ok(pieces),
                 Err(error) => error,
             };
-            if asked_again {
-                if began.elapsed() >= patience(&error) {
+            if refreshed {
+                if began.elapsed() >= retry_timeout(&error) {
                     return Err(error);
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            // The map may be out of date: blocks move, and are freed when they are replaced.
-            tracing::debug!(%error, "read failed, asking for a new map");
-            asked_again = true;
-            self.doubt(generation);
+            // The map may be stale: blocks move, and overwritten blocks are freed.
+            tracing::debug!(%error, "read failed: refreshing the extent map");
+            refreshed = true;
+            self.invalidate_locations(generation);
         }
     }
 
-    /// `generation` becomes that of the map by which the bytes were looked for.
+    /// Makes one attempt, and sets `generation` to that of the map that it used.
     async fn try_range(&self, range: &Range<u64>, generation: &mut u64) -> Result<Vec<Bytes>> {
         let (pieces, of) = self.pieces(range.clone()).await?;
         *generation = of;
         let fetches = pieces.into_iter().map(|piece| self.fetch(piece));
         let data: Vec<Vec<Bytes>> = futures::stream::iter(fetches)
-            .buffered(CONCURRENT)
+            .buffered(MAX_CONCURRENT_FETCHES)
             .try_collect()
             .await?;
         Ok(data.into_iter().flatten().collect())
@@ -252,74 +250,79 @@ impl Shared {
         match piece {
             Piece::Hole(length) => Ok(zeros(length)),
             Piece::Inline(data) => Ok(vec![data]),
-            Piece::Block(range) => replica::fetch(&self.env, &self.own, &range).await,
+            Piece::Block(range) => replica::fetch(&self.env, &self.local_files, &range).await,
         }
     }
 
-    /// What the bytes of the range are, asking the OM for what is not known; with the generation of the map.
+    /// Returns the pieces of a range and the generation of the map. Fetches missing extents from the OM.
     async fn pieces(&self, range: Range<u64>) -> Result<(Vec<Piece>, u64)> {
-        if let Known::Pieces(pieces, generation) = self.known(&range)? {
+        if let MapLookup::Hit(pieces, generation) = self.cached(&range)? {
             return Ok((pieces, generation));
         }
-        let _asking = self.asking.lock().await;
+        let _guard = self.fetch_lock.lock().await;
         let mut changes = 0;
         while changes < MAX_CHANGES {
-            let question = match self.known(&range)? {
-                Known::Pieces(pieces, generation) => return Ok((pieces, generation)),
-                Known::Ask(question) => question,
+            let query = match self.cached(&range)? {
+                MapLookup::Hit(pieces, generation) => return Ok((pieces, generation)),
+                MapLookup::Miss(query) => query,
             };
-            let answer = self.namespace.extents(question.request()).await?;
-            if !self.learn(question, answer)? {
+            let response = self.namespace.extents(query.request()).await?;
+            if !self.add_page(query, response)? {
                 changes += 1;
             }
         }
         Err(ClientError::unavailable(
-            "the file's map",
+            "extent map",
             "the file keeps changing",
         ))
     }
 
-    /// The range as far as the file goes, or what to ask to get to know it.
-    fn known(&self, range: &Range<u64>) -> Result<Known> {
+    /// Looks up the range, clipped to the file size, in the cached map.
+    fn cached(&self, range: &Range<u64>) -> Result<MapLookup> {
         let state = self.state.lock();
         let size = state.size().unwrap_or(0);
         let range = range.start.min(size)..range.end.min(size);
-        if range.is_empty() || state.map.knows(&range) {
+        if range.is_empty() || state.map.covers(&range) {
             let pieces = state.map.pieces(range)?;
-            return Ok(Known::Pieces(pieces, state.generation));
+            return Ok(MapLookup::Hit(pieces, state.generation));
         }
-        Question::new(&state, range.start, size).map(Known::Ask)
+        MapQuery::new(&state, range.start, size).map(MapLookup::Miss)
     }
 
-    /// Takes in a piece of map. False if the file changed since it was asked for.
-    fn learn(&self, question: Question, answer: GetExtentsResponse) -> Result<bool> {
+    /// Caches a page of the map. Returns false if the file has changed or the map was invalidated meanwhile.
+    fn add_page(&self, query: MapQuery, response: GetExtentsResponse) -> Result<bool> {
         let mut state = self.state.lock();
-        if state.generation != question.generation {
+        if state.generation != query.generation {
             return Ok(false);
         }
-        let Some(inode) = &answer.inode else {
-            return Err(ClientError::protocol("OM", "extents without their inode"));
+        let Some(inode) = &response.inode else {
+            return Err(ClientError::protocol(
+                "OM",
+                "GetExtents response has no inode",
+            ));
         };
         let changed = content(inode) != state.content();
         if changed {
             state.inode = inode.clone();
-            self.forget(&mut state);
+            self.invalidate(&mut state);
         }
-        state.map.learn(question.wanted, question.asked, answer)?;
-        state.doubted &= !question.fresh;
+        state
+            .map
+            .add_page(query.wanted, query.requested, response)?;
+        state.stale_locations &= !query.fresh;
         Ok(!changed)
     }
 
-    /// The size, asking the OM if it was never told.
-    async fn known_size(&self) -> Result<u64> {
-        let (known, place) = {
+    /// Returns the file size, from the OM if it is not cached.
+    async fn file_size(&self) -> Result<u64> {
+        let (cached, location) = {
             let state = self.state.lock();
-            (state.size(), place_of(&state.inode)?.clone())
+            (state.size(), location_of(&state.inode)?.clone())
         };
-        if let Some(size) = known {
+        if let Some(size) = cached {
             return Ok(size);
         }
-        let inode = self.namespace.get_attr(place).await?;
+        let inode = self.namespace.get_attr(location).await?;
         let mut state = self.state.lock();
         if state.size().is_none() {
             state.inode = inode;
@@ -327,28 +330,28 @@ impl Shared {
         Ok(state.size().unwrap_or(0))
     }
 
-    /// The map of this generation led nowhere. One that is newer is not given up for it.
-    fn doubt(&self, generation: u64) {
+    /// Invalidates the map after a failed read, unless it is newer than `generation`.
+    fn invalidate_locations(&self, generation: u64) {
         let mut state = self.state.lock();
         if state.generation == generation {
-            self.forget(&mut state);
-            state.doubted = true;
+            self.invalidate(&mut state);
+            state.stale_locations = true;
         }
     }
 
-    fn forget(&self, state: &mut State) {
+    fn invalidate(&self, state: &mut State) {
         state.map = ExtentMap::default();
         state.generation += 1;
-        self.ahead.lock().clear();
-        self.own.close();
+        self.read_ahead.lock().clear();
+        self.local_files.close();
     }
 }
 
-/// How long a read that failed so is repeated.
-fn patience(error: &ClientError) -> Duration {
+/// Returns how long to retry a read after this error.
+fn retry_timeout(error: &ClientError) -> Duration {
     match error {
-        ClientError::Behind { replaying, .. } if *replaying => REPLAY,
-        ClientError::Behind { .. } => CATCH_UP,
+        ClientError::ReplicasLagging { replaying, .. } if *replaying => REPLAY_TIMEOUT,
+        ClientError::ReplicasLagging { .. } => CATCH_UP_TIMEOUT,
         _ => Duration::ZERO,
     }
 }
@@ -363,7 +366,7 @@ impl State {
     }
 }
 
-/// What changes whenever the content does.
+/// Returns the data version and size, which identify the content.
 fn content(inode: &Inode) -> Option<(u64, u64)> {
     inode.row.as_ref().map(|row| (row.data_version, row.size))
 }

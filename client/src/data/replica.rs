@@ -1,9 +1,8 @@
-//! Reading a range of a block from whichever replica has it, verified.
+//! Reads a range of a block from any replica, and verifies it.
 //!
-//! Replicas are asked one after the other as each fails, and the next one early when the first is
-//! slow. What comes back is checked against the checksums made when it was written; a replica whose
-//! bytes do not match counts as failed. A replica on this machine is read from its file; its datanode tells the
-//! checksums.
+//! Replicas are tried in turn. If one is slow, the next is tried concurrently (a hedged read). A replica whose data
+//! does not match the writer's checksums counts as failed. A replica on this host is read from its block file, with
+//! checksums from its datanode.
 
 use std::sync::Arc;
 
@@ -12,69 +11,74 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use ozone_common::checksum::Checksums;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
-use ozone_proto::hdds::datanode::container_command_response_proto::Body as Answer;
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as ResponseBody;
 use ozone_proto::hdds::datanode::{
     ChecksumData, ChecksumType, ContainerCommandRequestProto as Request, ReadBlockRequestProto,
     ReadBlockResponseProto, Result as Code, Type,
 };
 
 use super::DataEnv;
+use super::block_location::Member;
 use super::extent_map::BlockRange;
-use super::node::{Lane, Pending};
-use super::own_replica::{OwnReplica, ReplicaFile};
-use super::place::Member;
+use super::node::{Lane, PendingCall};
+use super::short_circuit::read::{LocalFileCache, ReplicaFile};
 use crate::{ClientError, Result};
 
-/// Bytes in one message of an answer.
+/// Data bytes per response message.
 const MESSAGE_BYTES: u32 = 1 << 20;
 
-/// Longest piece that is read in place.
-const MOST_IN_PLACE: usize = 16 << 20;
+/// Maximum bytes that are read from a block file for one response message.
+const MAX_IN_PLACE_BYTES: usize = 16 << 20;
 
-/// Why one replica could not serve.
+/// The reason why a read from one replica failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    /// Its bytes are not those that were written.
+    /// The data failed verification.
     #[error("{0}")]
     Corrupt(String),
-    /// It refused or was not reached.
+    /// The datanode refused the request or was unreachable.
     #[error("{0}")]
     Error(ClientError),
 }
 
-/// The bytes of `range`, all of them, in pieces.
+/// Reads all of `range`.
 pub(super) async fn fetch(
     env: &Arc<DataEnv>,
-    own: &OwnReplica,
+    local_files: &LocalFileCache,
     range: &BlockRange,
 ) -> Result<Vec<Bytes>> {
-    let file = own.file(env, range).await;
+    let file = local_files.file(env, range).await;
     let mut order = order(env, range);
     if let Some(file) = &file {
-        // The nearest one first, unless it failed just now.
-        order.sort_by_key(|member| (env.avoid.has_datanode(&member.uuid), !file.is_of(member)));
+        // Prefer the local replica, unless it failed recently.
+        order.sort_by_key(|member| {
+            (
+                env.exclude_list.has_datanode(&member.uuid),
+                !file.belongs_to(member),
+            )
+        });
     }
     let file = file.as_ref();
-    let ask = |member| async move {
-        let file = file.filter(|file| file.is_of(member));
-        let answer = ask(env, range, member, file.map(|file| (file, own))).await;
-        (member, answer)
+    let read_replica = |member| async move {
+        let file = file.filter(|file| file.belongs_to(member));
+        let response = read_replica(env, range, member, file.map(|file| (file, local_files))).await;
+        (member, response)
     };
     let mut waiting = order.iter().copied();
     let mut running = FuturesUnordered::new();
-    running.extend(waiting.next().map(&ask));
+    running.extend(waiting.next().map(&read_replica));
     let mut failures = Vec::new();
     loop {
         let more = waiting.len() > 0;
         tokio::select! {
-            Some((member, answer)) = running.next() => match answer {
+            Some((member, response)) = running.next() => match response {
                 Ok(data) => {
-                    env.avoid.datanode_works(&member.uuid);
-                    env.verified.note(&member.uuid, range);
+                    env.exclude_list.remove_datanode(&member.uuid);
+                    env.verified.record(&member.uuid, range);
                     return Ok(data);
                 }
                 Err(failure) => {
-                    note(env, range, member, &failure);
+                    record_failure(env, range, member, &failure);
                     failures.push((member, failure));
                 }
             },
@@ -83,61 +87,65 @@ pub(super) async fn fetch(
             }
             else => return Err(all_failed(range, failures)),
         }
-        running.extend(waiting.next().map(&ask));
+        running.extend(waiting.next().map(&read_replica));
     }
 }
 
-/// Replicas in the order in which to ask them: spread over blocks, failed ones last.
+/// Returns the replicas in read order: rotated by block id to spread the load, with excluded ones last.
 pub(super) fn order<'a>(env: &DataEnv, range: &'a BlockRange) -> Vec<&'a Member> {
-    let members = &range.place.members;
-    let first = (range.place.local % members.len() as u64) as usize;
+    let members = &range.location.members;
+    let first = (range.location.local % members.len() as u64) as usize;
     let mut order: Vec<_> = members[first..].iter().chain(&members[..first]).collect();
-    order.sort_by_key(|member| env.avoid.has_datanode(&member.uuid));
+    order.sort_by_key(|member| env.exclude_list.has_datanode(&member.uuid));
     order
 }
 
-/// Asks one replica, which may be one of this machine.
-async fn ask(
+/// Reads from one replica, through `file` if given and over the network otherwise.
+async fn read_replica(
     env: &DataEnv,
     range: &BlockRange,
     member: &Member,
-    file: Option<(&Arc<ReplicaFile>, &OwnReplica)>,
+    file: Option<(&Arc<ReplicaFile>, &LocalFileCache)>,
 ) -> Result<Vec<Bytes>, Failure> {
-    if let Some((file, own)) = file {
+    if let Some((file, local_files)) = file {
         let pending = start(env, range, member, true);
         match collect(pending, (env, range), Some(file)).await {
             Ok(data) => return Ok(data),
             Err(Failure::Error(error)) => {
-                tracing::debug!(block = range.place.name(), %error, "not read in place");
-                own.leave(range);
+                tracing::debug!(block = range.location.name(), %error, "short-circuit read failed");
+                local_files.back_off(range);
                 if matches!(error, ClientError::Timeout { .. }) {
                     return Err(Failure::Error(error));
                 }
             }
-            // Its datanode finds out now.
+            // The network read below lets the datanode detect the corruption too.
             Err(Failure::Corrupt(reason)) => {
-                tracing::warn!(block = range.place.name(), reason, "damaged in place");
-                own.give_up(range);
+                tracing::warn!(
+                    block = range.location.name(),
+                    reason,
+                    "short-circuit read failed verification: retrying over the network"
+                );
+                local_files.disable(range);
             }
         }
     }
     collect(start(env, range, member, false), (env, range), None).await
 }
 
-fn start(env: &DataEnv, range: &BlockRange, member: &Member, in_place: bool) -> Pending {
-    let place = &range.place;
+fn start(env: &DataEnv, range: &BlockRange, member: &Member, in_place: bool) -> PendingCall {
+    let location = &range.location;
     let body = ReadBlockRequestProto {
-        in_place: in_place.then_some(true),
-        block_id: place.id(range.bcsid),
+        short_circuit: in_place.then_some(true),
+        block_id: location.id(range.bcsid),
         offset: range.offset,
         length: Some(range.length),
         response_data_size: Some(MESSAGE_BYTES),
     };
     let request = Request {
         cmd_type: Type::ReadBlock.into(),
-        container_id: place.container as i64,
-        pipeline_id: Some(place.pipeline.clone()),
-        encoded_token: Some(place.token.clone()),
+        container_id: location.container as i64,
+        pipeline_id: Some(location.pipeline.clone()),
+        encoded_token: Some(location.token.clone()),
         body: Some(Body::ReadBlock(body)),
         ..Default::default()
     };
@@ -145,9 +153,9 @@ fn start(env: &DataEnv, range: &BlockRange, member: &Member, in_place: bool) -> 
         .start(member, Lane::Read, request, env.config.read_timeout)
 }
 
-/// Takes in the messages of one answer until they cover the range. Pieces without data are in the file.
+/// Receives messages until they cover the range. For a message without data, reads the data from `file`.
 async fn collect(
-    mut pending: Pending,
+    mut pending: PendingCall,
     (env, range): (&DataEnv, &BlockRange),
     file: Option<&Arc<ReplicaFile>>,
 ) -> Result<Vec<Bytes>, Failure> {
@@ -155,28 +163,32 @@ async fn collect(
     let mut at = range.offset;
     let mut data = Vec::new();
     while at < end {
-        let answer = pending.next_good().await.map_err(Failure::Error)?;
-        let Some(Answer::ReadBlock(mut part)) = answer.body else {
-            return Err(broken(&pending, "no answer to ReadBlock"));
+        let response = pending.next_ok().await.map_err(Failure::Error)?;
+        let Some(ResponseBody::ReadBlock(mut part)) = response.body else {
+            return Err(protocol_failure(
+                &pending,
+                "missing response body for ReadBlock",
+            ));
         };
-        match (file, part.length_in_place) {
+        match (file, part.short_circuit_length) {
             (Some(file), Some(length)) => {
                 let read = read_in_place(file, part, length);
-                let patience = env.config.read_timeout;
-                part = tokio::time::timeout(patience, read)
-                    .await
-                    .map_err(|_| broken(&pending, "its disk does not answer"))??;
+                let timeout = env.config.read_timeout;
+                part = tokio::time::timeout(timeout, read).await.map_err(|_| {
+                    protocol_failure(&pending, "read of the local block file timed out")
+                })??;
             }
             _ => verify(&part)?,
         }
         let last = part.last();
-        let bytes = useful(&part, at, end).ok_or_else(|| broken(&pending, "a gap in the data"))?;
+        let bytes =
+            clip(&part, at, end).ok_or_else(|| protocol_failure(&pending, "a gap in the data"))?;
         at += bytes.len() as u64;
         if !bytes.is_empty() {
             data.push(bytes);
         }
         if last && at < end {
-            return Err(broken(
+            return Err(protocol_failure(
                 &pending,
                 &format!("the data ends at {at}, not {end}"),
             ));
@@ -185,7 +197,7 @@ async fn collect(
     Ok(data)
 }
 
-/// Reads what a message tells of, and verifies it.
+/// Reads the range of a message from the block file, and verifies it.
 async fn read_in_place(
     file: &Arc<ReplicaFile>,
     mut part: ReadBlockResponseProto,
@@ -195,20 +207,23 @@ async fn read_in_place(
     let read = tokio::task::spawn_blocking(move || {
         let length = usize::try_from(length)
             .unwrap_or(usize::MAX)
-            .min(MOST_IN_PLACE);
+            .min(MAX_IN_PLACE_BYTES);
         let read = file.read(part.offset, length);
         part.data = read.map_err(|error| Failure::Corrupt(error.to_string()))?;
         verify(&part)?;
         Ok(part)
     });
     let failed = |panic: tokio::task::JoinError| {
-        Failure::Error(ClientError::unavailable("this client", panic.to_string()))
+        Failure::Error(ClientError::unavailable(
+            "client worker thread",
+            panic.to_string(),
+        ))
     };
     read.await.map_err(failed)?
 }
 
-/// The part of a message that is within `at..end` of the block; none if it begins after `at`.
-fn useful(part: &ReadBlockResponseProto, at: u64, end: u64) -> Option<Bytes> {
+/// Clips a message to `at..end` of the block. Returns `None` if it begins after `at`.
+fn clip(part: &ReadBlockResponseProto, at: u64, end: u64) -> Option<Bytes> {
     let skip = usize::try_from(at.checked_sub(part.offset)?).ok()?;
     let length = part.data.len();
     let until = usize::try_from(end - part.offset).unwrap_or(usize::MAX);
@@ -216,10 +231,10 @@ fn useful(part: &ReadBlockResponseProto, at: u64, end: u64) -> Option<Bytes> {
 }
 
 fn verify(part: &ReadBlockResponseProto) -> Result<(), Failure> {
-    let sums = &part.checksum_data;
-    match sums.r#type() {
+    let checksum_data = &part.checksum_data;
+    match checksum_data.r#type() {
         ChecksumType::Crc32c => {}
-        // Data that a foreign client stored so.
+        // Another client implementation stored the data without checksums.
         ChecksumType::None => return Ok(()),
         other => {
             let what = format!(
@@ -229,40 +244,45 @@ fn verify(part: &ReadBlockResponseProto) -> Result<(), Failure> {
             return Err(Failure::Error(ClientError::protocol("datanode", what)));
         }
     }
-    let checksums = parse(sums).ok_or_else(|| Failure::Corrupt("malformed checksums".into()))?;
+    let checksums =
+        parse(checksum_data).ok_or_else(|| Failure::Corrupt("malformed checksums".into()))?;
     checksums
         .verify(&part.data)
         .map_err(|error| Failure::Corrupt(error.to_string()))
 }
 
-fn parse(sums: &ChecksumData) -> Option<Checksums> {
+fn parse(checksum_data: &ChecksumData) -> Option<Checksums> {
     let crc = |bytes: &Bytes| Some(u32::from_be_bytes(bytes.as_ref().try_into().ok()?));
     Some(Checksums {
-        bytes_per_checksum: sums.bytes_per_checksum,
-        crcs: sums.checksums.iter().map(crc).collect::<Option<_>>()?,
+        bytes_per_checksum: checksum_data.bytes_per_checksum,
+        crcs: checksum_data
+            .checksums
+            .iter()
+            .map(crc)
+            .collect::<Option<_>>()?,
     })
 }
 
-fn broken(pending: &Pending, what: &str) -> Failure {
+fn protocol_failure(pending: &PendingCall, what: &str) -> Failure {
     let from = format!("datanode {}", pending.address());
     Failure::Error(ClientError::protocol(from, what))
 }
 
-/// Remembers nodes that were not reached; tells of replicas that are corrupt.
-fn note(env: &Arc<DataEnv>, range: &BlockRange, member: &Member, failure: &Failure) {
-    let block = range.place.name();
+/// Logs a failure, excludes an unreachable datanode, and marks a corrupt replica as unverified.
+fn record_failure(env: &Arc<DataEnv>, range: &BlockRange, member: &Member, failure: &Failure) {
+    let block = range.location.name();
     match failure {
         Failure::Corrupt(reason) => {
             tracing::error!(block, node = %member.address, reason, "corrupt replica");
-            env.verified.doubt(&member.uuid, range);
+            env.verified.invalidate(&member.uuid, range);
         }
         Failure::Error(error) => {
-            tracing::debug!(block, node = %member.address, %error, "replica not read");
+            tracing::debug!(block, node = %member.address, %error, "replica read failed");
             if matches!(
                 error,
                 ClientError::Unavailable { .. } | ClientError::Timeout { .. }
             ) {
-                env.avoid_datanode(member);
+                env.exclude_datanode(member);
             }
         }
     }
@@ -279,15 +299,15 @@ fn all_failed(range: &BlockRange, failures: Vec<(&Member, Failure)>) -> ClientEr
     let silent = failures.iter().any(|(_, failure)| is_silent(failure));
     let refusals: Vec<Code> = failures.iter().filter_map(|(_, f)| refusal(f)).collect();
     let behind = refusals.iter().any(|code| is_behind(*code, silent));
-    let replaying = refusals.contains(&Code::LogNotRead);
-    let say = |(member, failure): &(&Member, Failure)| match failure {
+    let replaying = refusals.contains(&Code::LogNotReplayed);
+    let describe = |(member, failure): &(&Member, Failure)| match failure {
         Failure::Corrupt(reason) => format!("{}: {reason}", member.address),
         Failure::Error(error) => format!("{}: {error}", member.address),
     };
-    let replicas: Vec<String> = failures.iter().map(say).collect();
-    let block = range.place.name();
+    let replicas: Vec<String> = failures.iter().map(describe).collect();
+    let block = range.location.name();
     match (behind, corrupt) {
-        (true, _) => ClientError::Behind {
+        (true, _) => ClientError::ReplicasLagging {
             block,
             replicas,
             replaying,
@@ -304,11 +324,11 @@ fn refusal(failure: &Failure) -> Option<Code> {
     }
 }
 
-/// Whether the replica may have what was committed once it has caught up. After a start it says so itself, or does not
-/// know yet which tokens are good; when the leader may just have died, the others hear from the next one.
+/// Whether the replica may serve the read after catching up. A restarted datanode reports its log replay, or has no
+/// keys for block tokens yet. If the leader may just have died, followers get the last commits from its successor.
 fn is_behind(result: Code, no_leader: bool) -> bool {
     match result {
-        Code::LogNotRead | Code::BlockTokenVerificationFailed => true,
+        Code::LogNotReplayed | Code::BlockTokenVerificationFailed => true,
         Code::ContainerNotFound | Code::NoSuchBlock | Code::UnknownBcsid | Code::BcsidMismatch => {
             no_leader
         }

@@ -1,48 +1,47 @@
-//! What this client has verified of blocks, replica by replica: a datanode lends the file of a block to whoever has
-//! read and verified all of it.
+//! Tracks the ranges of each replica that this client has verified. A datanode shares a block file for passthrough once
+//! the client has verified all of it.
 
 use std::collections::HashMap;
 
 use ozone_common::coverage::Coverage;
 use parking_lot::Mutex;
 
+use super::block_location::LocatedBlock;
 use super::extent_map::BlockRange;
-use super::place::Place;
 
-/// Replicas that are remembered; with more, all are forgotten.
-const MOST: usize = 256;
+/// Maximum tracked replicas. One more evicts all entries.
+const MAX_REPLICAS: usize = 256;
 
-/// Datanode, container and number of a block.
+/// Datanode UUID, container id and local id.
 type Replica = (String, u64, u64);
 
-/// See the module.
 #[derive(Debug, Default)]
-pub(super) struct Verified(Mutex<HashMap<Replica, Coverage>>);
+pub(super) struct VerifiedRanges(Mutex<HashMap<Replica, Coverage>>);
 
-impl Verified {
-    /// These bytes of the replica on the datanode `uuid` were read and are what was written.
-    pub(super) fn note(&self, uuid: &str, range: &BlockRange) {
-        let (mut known, replica) = (self.0.lock(), replica(uuid, &range.place));
-        if known.len() >= MOST && !known.contains_key(&replica) {
-            known.clear();
+impl VerifiedRanges {
+    /// Records that a range from the datanode `uuid` matched its checksums.
+    pub(super) fn record(&self, uuid: &str, range: &BlockRange) {
+        let (mut replicas, replica) = (self.0.lock(), replica(uuid, &range.location));
+        if replicas.len() >= MAX_REPLICAS && !replicas.contains_key(&replica) {
+            replicas.clear();
         }
         let bytes = range.offset..range.offset + range.length;
-        known.entry(replica).or_default().add(bytes);
+        replicas.entry(replica).or_default().add(bytes);
     }
 
-    /// The replica has other bytes now.
-    pub(super) fn doubt(&self, uuid: &str, range: &BlockRange) {
-        self.0.lock().remove(&replica(uuid, &range.place));
+    /// Removes the entry of a corrupt replica.
+    pub(super) fn invalidate(&self, uuid: &str, range: &BlockRange) {
+        self.0.lock().remove(&replica(uuid, &range.location));
     }
 
     /// Whether all of a block was verified on that datanode.
     pub(super) fn has_all(&self, uuid: &str, block: &BlockRange) -> bool {
-        let known = self.0.lock();
-        let coverage = known.get(&replica(uuid, &block.place));
+        let replicas = self.0.lock();
+        let coverage = replicas.get(&replica(uuid, &block.location));
         coverage.is_some_and(|coverage| coverage.covers(block.length))
     }
 }
 
-fn replica(uuid: &str, place: &Place) -> Replica {
-    (uuid.to_owned(), place.container, place.local)
+fn replica(uuid: &str, location: &LocatedBlock) -> Replica {
+    (uuid.to_owned(), location.container, location.local)
 }

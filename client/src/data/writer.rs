@@ -1,8 +1,8 @@
-//! Writing a file's new bytes, log-structured: they go to blocks in the order in which they are
-//! written, wherever in the file they belong, and become durable with `flush`.
+//! Log-structured file writer: data is appended to blocks in write order, regardless of its file offset, and becomes
+//! durable with `flush`.
 //!
-//! Nothing that was taken is forgotten before it is proven durable: when a pipeline fails, its
-//! unproven bytes are written again to a new block.
+//! The writer keeps data in memory until its pipeline has committed it. When a pipeline fails, the uncommitted chunks
+//! are written to a new block.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,39 +15,39 @@ use ozone_proto::namespace::{BlockSource, Extent};
 use tokio::time::Instant;
 
 use super::DataEnv;
-use super::block::{OpenBlock, Progress, Proven};
-use super::gather::{Chunk, Gather};
+use super::block::{DurableExtent, OpenBlock, Progress};
+use super::chunk_builder::{Chunk, ChunkBuilder};
 use super::overlay::Overlay;
 use super::pool::BlockPool;
 use crate::session::Session;
 use crate::{ClientError, Result};
 
-/// Gathered bytes that are worth a chunk.
+/// Buffered bytes at which a chunk is built.
 const CHUNK_MIN: usize = 1 << 20;
-/// First and longest pause between attempts.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
-/// How long is waited for datanodes that stand still, in multiples of the time that a write may take.
+/// Initial and maximum retry backoff.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// Maximum wait for stalled datanodes, as a multiple of the write timeout.
 const STALL_LIMIT: u32 = 3;
 
-/// A writer of one file's new bytes. The bytes become part of the file when the extents that
-/// `flush` gives are committed to the OM.
+/// Writes new data for one file. The data becomes part of the file when the caller commits the extents from
+/// [`flush`](Self::flush) to the OM.
 #[derive(Debug)]
 pub struct FileWriter {
     env: Arc<DataEnv>,
     session: Arc<Session>,
     pool: Arc<BlockPool>,
-    gather: Gather,
+    builder: ChunkBuilder,
     /// Chunks to send, oldest first.
     queue: VecDeque<Chunk>,
-    /// Blocks with anything outstanding, oldest first; the last one takes chunks.
+    /// Open blocks, oldest first. New chunks go to the last one.
     blocks: VecDeque<OpenBlock>,
-    /// Blocks that were written to and are no more.
+    /// Full or failed blocks, which are released when the writer is dropped.
     used: Vec<BlockSource>,
-    proven: Vec<Proven>,
-    /// Bytes in chunks that are not proven.
-    unproven: usize,
+    durable: Vec<DurableExtent>,
+    /// Bytes in chunks that no pipeline has committed yet.
+    uncommitted: usize,
     last_seq: u64,
-    /// Failures since anything was last proven, and when the first one was.
+    /// Failures since the last successful `PutBlock`, and the time of the first.
     failures: u32,
     failing_since: Option<Instant>,
 }
@@ -58,32 +58,32 @@ impl FileWriter {
             env,
             session,
             pool,
-            gather: Gather::default(),
+            builder: ChunkBuilder::default(),
             queue: VecDeque::new(),
             blocks: VecDeque::new(),
             used: Vec::new(),
-            proven: Vec::new(),
-            unproven: 0,
+            durable: Vec::new(),
+            uncommitted: 0,
             last_seq: 0,
             failures: 0,
             failing_since: None,
         }
     }
 
-    /// Takes bytes for the file from `file_offset`. Waits while more than the window is on its way.
-    /// After an error everything that was taken before is still held; a later `flush` tries again.
+    /// Writes `data` at `file_offset`. Waits while the write window is full. After an error, earlier writes stay
+    /// buffered and the next `flush` retries them.
     pub fn write(&mut self, file_offset: u64, mut data: Bytes) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let mut at = file_offset;
             while !data.is_empty() {
                 self.session.check()?;
-                self.make_room().await?;
+                self.wait_for_window().await?;
                 let piece = data.split_to(self.piece(data.len()));
                 let length = piece.len();
-                self.gather.push(at, piece);
+                self.builder.push(at, piece);
                 at += length as u64;
-                if self.gather.len() >= self.chunk_min() {
-                    self.cut();
+                if self.builder.len() >= self.chunk_min() {
+                    self.seal_chunk();
                     self.advance(false).await?;
                 }
             }
@@ -91,85 +91,98 @@ impl FileWriter {
         })
     }
 
-    /// Makes everything that was taken durable on a majority of its datanodes. Gives the extents to
-    /// commit, none of which was given before; when few bytes were taken since the last flush, they
-    /// are inline. After an error the bytes are still held, and the next flush tries again.
+    /// Makes all written data durable on a quorum of datanodes, and returns the new extents to commit. A small flush
+    /// returns inline extents instead. After an error, the data stays buffered and the next flush retries it.
     pub fn flush(&mut self) -> BoxFuture<'_, Result<Vec<Extent>>> {
         Box::pin(async move {
             self.session.check()?;
-            let sent_before = self.unproven > 0 || !self.proven.is_empty();
-            if !sent_before && self.gather.len() <= self.env.config.inline_limit {
-                return Ok(self.gather.take_inline());
+            let sent_before = self.uncommitted > 0 || !self.durable.is_empty();
+            if !sent_before && self.builder.len() <= self.env.config.inline_limit {
+                return Ok(self.builder.take_inline());
             }
-            self.cut();
-            while self.unproven > 0 {
+            self.seal_chunk();
+            while self.uncommitted > 0 {
                 self.advance(true).await?;
                 self.wait().await?;
             }
-            Ok(self.take_proven())
+            Ok(self.take_durable())
         })
     }
 
-    /// Waits until the first of what was taken is durable, and gives the extents of what is without a gap, to commit as
-    /// [`flush`](Self::flush) does, while the rest goes on its way.
-    pub fn flushed(&mut self) -> BoxFuture<'_, Result<Vec<Extent>>> {
+    /// Waits until the oldest chunk is durable, and returns the extents of the durable prefix in write order. Unlike
+    /// [`flush`](Self::flush), it leaves later chunks in flight.
+    pub fn durable_prefix(&mut self) -> BoxFuture<'_, Result<Vec<Extent>>> {
         Box::pin(async move {
             self.session.check()?;
-            while self.unproven > 0 && !self.has_proven() {
+            while self.uncommitted > 0 && !self.has_durable() {
                 self.advance(false).await?;
                 self.wait().await?;
             }
-            // What comes next is asked for before anybody acts on this.
+            // Keep the pipeline busy while the caller commits these extents.
             self.advance(false).await?;
-            Ok(self.take_proven())
+            Ok(self.take_durable())
         })
     }
 
-    /// What was taken before this chunk is durable.
-    fn first_unproven(&self) -> u64 {
-        let sent = self.blocks.iter().filter_map(OpenBlock::first_unproven);
+    /// Returns the sequence number below which all chunks are durable.
+    fn first_uncommitted(&self) -> u64 {
+        let sent = self.blocks.iter().filter_map(OpenBlock::first_uncommitted);
         let waiting = self.queue.front().map(|chunk| chunk.seq);
         sent.chain(waiting).min().unwrap_or(u64::MAX)
     }
 
-    fn has_proven(&self) -> bool {
-        let first = self.first_unproven();
-        self.proven.iter().any(|proven| proven.seq < first)
+    fn has_durable(&self) -> bool {
+        let first = self.first_uncommitted();
+        self.durable.iter().any(|durable| durable.seq < first)
     }
 
-    fn take_proven(&mut self) -> Vec<Extent> {
-        let first = self.first_unproven();
-        self.proven.sort_by_key(|proven| proven.seq);
-        let count = self.proven.partition_point(|proven| proven.seq < first);
+    fn take_durable(&mut self) -> Vec<Extent> {
+        self.assert_invariants();
+        let first = self.first_uncommitted();
+        self.durable.sort_by_key(|durable| durable.seq);
+        let count = self.durable.partition_point(|durable| durable.seq < first);
         let mut overlay = Overlay::default();
-        self.proven
+        self.durable
             .drain(..count)
-            .for_each(|proven| overlay.put(proven.extent));
+            .for_each(|durable| overlay.put(durable.extent));
         overlay.into_extents()
     }
 
-    /// Bytes that were taken and not yet given out as extents by `flush`, at most.
+    /// Returns the number of written bytes that are not durable yet.
     pub fn pending(&self) -> usize {
-        self.gather.len() + self.unproven
+        self.builder.len() + self.uncommitted
     }
 
-    /// Where in its block the next byte will be that is taken, if the block has room. Streams that end with whole pages
-    /// there are written past the page cache.
-    pub fn placed(&self) -> u64 {
+    /// Returns the block offset of the next written byte, assuming that it fits in the current block. A stream that
+    /// keeps this offset page-aligned bypasses the page cache.
+    pub fn block_offset(&self) -> u64 {
         let queued: usize = self.queue.iter().map(|chunk| chunk.data.len()).sum();
         let block = self.blocks.back().map_or(0, OpenBlock::length);
-        block + (queued + self.gather.len()) as u64
+        block + (queued + self.builder.len()) as u64
     }
 
-    /// Gives back the blocks, as dropping the writer does. To be called when the extents were
-    /// committed, or are given up: blocks that no file refers to are freed. Bytes that were not
-    /// flushed are forgotten.
+    /// Releases the blocks and discards unflushed data, like dropping the writer. Call it only after committing or
+    /// abandoning the extents: the OM frees released blocks that no file refers to.
     pub async fn close(self) {
         drop(self);
     }
 
+    fn assert_invariants(&self) {
+        let queued = self.queue.iter().map(|chunk| chunk.data.len());
+        let sent = self.blocks.iter().map(OpenBlock::uncommitted_bytes);
+        debug_assert_eq!(
+            queued.chain(sent).sum::<usize>(),
+            self.uncommitted,
+            "every uncommitted chunk must be in the queue or in exactly one block"
+        );
+        debug_assert!(
+            self.queue.iter().is_sorted_by(|a, b| a.seq < b.seq),
+            "queued chunks are out of order"
+        );
+    }
+
     fn chunk_max(&self) -> usize {
-        let block = usize::try_from(self.env.config.longest_block).unwrap_or(usize::MAX);
+        let block = usize::try_from(self.env.config.max_block_size).unwrap_or(usize::MAX);
         self.env.config.chunk_size.min(block).max(1)
     }
 
@@ -177,49 +190,50 @@ impl FileWriter {
         CHUNK_MIN.min(self.chunk_max())
     }
 
-    /// How much of `length` bytes to gather at once: a large write is a chunk as it is.
+    /// Returns how many of `length` bytes go into the current chunk. A large write becomes a chunk without a copy.
     fn piece(&self, length: usize) -> usize {
-        let room = match self.gather.is_empty() {
+        let free = match self.builder.is_empty() {
             true if length >= self.chunk_min() => self.chunk_max(),
-            _ => self.chunk_min() - self.gather.len(),
+            _ => self.chunk_min() - self.builder.len(),
         };
-        length.min(room)
+        length.min(free)
     }
 
-    fn cut(&mut self) {
-        if self.gather.is_empty() {
+    fn seal_chunk(&mut self) {
+        if self.builder.is_empty() {
             return;
         }
-        self.unproven += self.gather.len();
+        self.uncommitted += self.builder.len();
         self.last_seq += 1;
         let chunk = self
-            .gather
-            .cut(self.last_seq, self.env.config.bytes_per_checksum);
+            .builder
+            .build(self.last_seq, self.env.config.bytes_per_checksum);
         self.queue.push_back(chunk);
+        self.assert_invariants();
     }
 
-    async fn make_room(&mut self) -> Result<()> {
-        while self.unproven >= self.env.config.write_window {
+    async fn wait_for_window(&mut self) -> Result<()> {
+        while self.uncommitted >= self.env.config.write_window {
             self.advance(false).await?;
             self.wait().await?;
         }
         Ok(())
     }
 
-    /// Does all that can be done now: takes in answers, sends chunks, asks for proof.
+    /// Handles available replies, sends the queued chunks, and starts each `PutBlock` that is due.
     async fn advance(&mut self, all: bool) -> Result<()> {
-        self.take_ready()?;
+        self.poll_blocks()?;
         while let Some(length) = self.queue.front().map(|chunk| chunk.data.len()) {
-            if self.blocks.back().is_some_and(OpenBlock::is_ending) {
+            if self.blocks.back().is_some_and(OpenBlock::is_closing_file) {
                 self.wait().await?;
                 continue;
             }
-            if self.is_trying() {
+            if self.is_probing() {
                 self.put(true);
                 self.wait().await?;
                 continue;
             }
-            self.need_block(length).await?;
+            self.ensure_block(length).await?;
             if let Some(block) = self.blocks.back_mut() {
                 block.prepare().await;
             }
@@ -227,13 +241,14 @@ impl FileWriter {
                 block.send(chunk);
             }
         }
+        self.assert_invariants();
         self.put(all);
         Ok(())
     }
 
-    /// After a failure a block is tried with one chunk, before it is sent all that waits.
-    fn is_trying(&self) -> bool {
-        self.failures > 0 && self.blocks.back().is_some_and(OpenBlock::owes_proof)
+    /// After a failure, the new block must commit one chunk before it receives the rest of the queue.
+    fn is_probing(&self) -> bool {
+        self.failures > 0 && self.blocks.back().is_some_and(OpenBlock::has_uncommitted)
     }
 
     fn put(&mut self, all: bool) {
@@ -242,11 +257,11 @@ impl FileWriter {
             .for_each(|block| block.put_if_due(all));
     }
 
-    fn take_ready(&mut self) -> Result<()> {
+    fn poll_blocks(&mut self) -> Result<()> {
         let mut index = 0;
         while index < self.blocks.len() {
             match self.blocks[index].progress().now_or_never() {
-                Some(progress) => self.take_in(index, progress)?,
+                Some(progress) => self.handle_progress(index, progress)?,
                 None => index += 1,
             }
         }
@@ -254,59 +269,60 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Waits for an answer from the oldest block that owes one.
+    /// Waits for a reply for the oldest block that has a request in flight.
     async fn wait(&mut self) -> Result<()> {
         let Some(index) = self.blocks.iter().position(OpenBlock::is_waiting) else {
-            // Nothing is on its way: all is stored, or to be sent.
+            // No request is in flight: every chunk is stored or still queued.
             self.put(true);
             return Ok(());
         };
         let progress = self.blocks[index].progress().await;
-        self.take_in(index, progress)?;
+        self.handle_progress(index, progress)?;
         self.retire();
         Ok(())
     }
 
-    fn take_in(&mut self, index: usize, progress: Progress) -> Result<()> {
+    fn handle_progress(&mut self, index: usize, progress: Progress) -> Result<()> {
         match progress {
             Progress::Stored => Ok(()),
-            Progress::Proven(proven) => {
-                let bytes: u64 = proven.iter().map(|proven| proven.extent.length).sum();
-                self.unproven -= bytes as usize;
-                self.proven.extend(proven);
+            Progress::Durable(durable) => {
+                let bytes: u64 = durable.iter().map(|durable| durable.extent.length).sum();
+                self.uncommitted -= bytes as usize;
+                self.durable.extend(durable);
                 (self.failures, self.failing_since) = (0, None);
                 Ok(())
             }
-            Progress::Lost(error) => self.lose(index, error),
+            Progress::Failed(error) => self.abandon_block(index, error),
         }
     }
 
-    /// Drops blocks that are used up.
+    /// Moves finished blocks to `used`.
     fn retire(&mut self) {
         let used = &mut self.used;
         self.blocks.retain(|block| {
             if block.is_finished() {
-                used.push(block.place().source());
+                used.push(block.location().source());
             }
             !block.is_finished()
         });
     }
 
-    /// Takes back what a lost block has not proven, to write it elsewhere.
-    fn lose(&mut self, index: usize, error: ClientError) -> Result<()> {
+    /// Abandons a failed block and requeues its uncommitted chunks.
+    fn abandon_block(&mut self, index: usize, error: ClientError) -> Result<()> {
         let mut stalled = false;
         if let Some(block) = self.blocks.remove(index) {
             stalled = block.is_stalled();
-            tracing::warn!(block = block.place().name(), %error, "block lost, writing elsewhere");
-            self.used.push(block.place().source());
-            self.queue.extend(block.into_unproven());
+            tracing::warn!(block = block.location().name(), %error, "block write failed: retrying on a new block");
+            self.used.push(block.location().source());
+            self.queue.extend(block.into_uncommitted());
             self.queue.make_contiguous().sort_by_key(|chunk| chunk.seq);
         }
-        self.failed(error, stalled)
+        self.record_failure(error, stalled)
     }
 
-    /// `stalled`: datanodes stand still, which are given more time than attempts take.
-    fn failed(&mut self, error: ClientError, stalled: bool) -> Result<()> {
+    /// Counts a failure, and returns `error` once the retries are exhausted. If the datanodes are `stalled`, retries
+    /// continue until [`STALL_LIMIT`].
+    fn record_failure(&mut self, error: ClientError, stalled: bool) -> Result<()> {
         self.failures += 1;
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let waits = stalled && since.elapsed() < self.env.config.write_timeout * STALL_LIMIT;
@@ -317,29 +333,29 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Makes sure that the last block takes a chunk of `length` bytes.
-    async fn need_block(&mut self, length: usize) -> Result<()> {
+    /// Ensures that the last block can accept a chunk of `length` bytes.
+    async fn ensure_block(&mut self, length: usize) -> Result<()> {
         if let Some(block) = self.blocks.back_mut()
-            && block.has_room(length)
+            && block.has_capacity(length)
         {
             if !block.take_degraded() {
                 return Ok(());
             }
-            // A whole pipeline is better, where there is one.
-            let Some(place) = self.pool.take_clean().await else {
+            // Switch to a healthy pipeline if one is available.
+            let Some(location) = self.pool.take_healthy().await else {
                 return Ok(());
             };
-            self.start_block(place);
+            self.start_block(location);
             return Ok(());
         }
         loop {
             if self.failures > 0 {
-                let pause = PAUSE.0 * 2_u32.pow((self.failures - 1).min(10));
-                tokio::time::sleep(pause.min(PAUSE.1)).await;
+                let pause = BACKOFF.0 * 2_u32.pow((self.failures - 1).min(10));
+                tokio::time::sleep(pause.min(BACKOFF.1)).await;
             }
             match self.pool.take().await {
-                Ok(place) => {
-                    self.start_block(place);
+                Ok(location) => {
+                    self.start_block(location);
                     return Ok(());
                 }
                 Err(error)
@@ -347,18 +363,18 @@ impl FileWriter {
                 {
                     return Err(error);
                 }
-                Err(error) => self.failed(error, false)?,
+                Err(error) => self.record_failure(error, false)?,
             }
         }
     }
 
-    fn start_block(&mut self, place: Arc<super::place::Place>) {
+    fn start_block(&mut self, location: Arc<super::block_location::LocatedBlock>) {
         if let Some(block) = self.blocks.back_mut() {
-            block.fill();
+            block.seal();
             self.retire();
         }
         self.blocks
-            .push_back(OpenBlock::new(self.env.clone(), place));
+            .push_back(OpenBlock::new(self.env.clone(), location));
     }
 }
 
@@ -367,8 +383,8 @@ impl Drop for FileWriter {
         let mut used = std::mem::take(&mut self.used);
         for block in self.blocks.drain(..) {
             match block.is_untouched() {
-                true => self.pool.put_back(block.place().clone()),
-                false => used.push(block.place().source()),
+                true => self.pool.put_back(block.location().clone()),
+                false => used.push(block.location().source()),
             }
         }
         self.pool.finished(used);

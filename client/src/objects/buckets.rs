@@ -9,22 +9,22 @@ use ozone_proto::om::{
     ListBucketsRequest, StorageTypeProto,
 };
 
-use super::{Objects, Page, ask};
+use super::{Objects, Page, call};
 use crate::{ClientError, Result};
 
-/// What a new bucket is to be like; the server decides what is not said.
+/// Options for a new bucket. The server chooses defaults for unset fields.
 #[derive(Debug, Clone, Default)]
 pub struct NewBucket {
-    /// How names are kept.
+    /// Filesystem or object-store layout.
     pub layout: Option<BucketLayoutProto>,
-    /// How keys are replicated.
+    /// Default replication of its keys.
     pub replication: Option<Replication>,
-    /// The user who owns it; the caller when not said.
+    /// Defaults to the caller.
     pub owner: Option<String>,
 }
 
 impl Objects {
-    /// Makes a bucket.
+    /// Creates a bucket.
     pub async fn create_bucket(&self, volume: &str, bucket: &str, new: NewBucket) -> Result<()> {
         let owner = new
             .owner
@@ -47,24 +47,24 @@ impl Objects {
         self.create_bucket_with(info).await
     }
 
-    /// Makes a bucket as described, quotas included.
+    /// Creates a bucket from a full description, including quotas.
     pub async fn create_bucket_with(&self, bucket_info: BucketInfo) -> Result<()> {
         let request = CreateBucketRequest { bucket_info };
-        ask!(self, CreateBucketRequest, CreateBucketResponse, request).map(drop)
+        call!(self, CreateBucketRequest, CreateBucketResponse, request).map(drop)
     }
 
-    /// What is known of a bucket.
+    /// Returns the metadata of a bucket.
     pub async fn info_bucket(&self, volume: &str, bucket: &str) -> Result<BucketInfo> {
         let request = InfoBucketRequest {
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
         };
-        let answer = ask!(self, InfoBucketRequest, InfoBucketResponse, request)?;
-        let missing = || ClientError::protocol("OM", "a bucket without its description");
-        answer.bucket_info.ok_or_else(missing)
+        let response = call!(self, InfoBucketRequest, InfoBucketResponse, request)?;
+        let missing = || ClientError::protocol("OM", "missing bucket info");
+        response.bucket_info.ok_or_else(missing)
     }
 
-    /// Buckets in the order of their names.
+    /// Lists buckets, sorted by name.
     pub async fn list_buckets(&self, volume: &str, page: &Page) -> Result<Vec<BucketInfo>> {
         let request = ListBucketsRequest {
             volume_name: volume.to_owned(),
@@ -73,7 +73,7 @@ impl Objects {
             count: (page.limit > 0).then_some(page.limit as i32),
             has_snapshot: None,
         };
-        Ok(ask!(self, ListBucketsRequest, ListBucketsResponse, request)?.bucket_info)
+        Ok(call!(self, ListBucketsRequest, ListBucketsResponse, request)?.bucket_info)
     }
 
     /// Removes an empty bucket.
@@ -82,6 +82,6 @@ impl Objects {
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
         };
-        ask!(self, DeleteBucketRequest, DeleteBucketResponse, request).map(drop)
+        call!(self, DeleteBucketRequest, DeleteBucketResponse, request).map(drop)
     }
 }

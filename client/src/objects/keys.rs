@@ -1,4 +1,4 @@
-//! Keys: written whole, visible at once or not at all.
+//! Keys. A key is written as a whole and becomes visible atomically.
 
 use bytes::Bytes;
 use ozone_proto::hdds::KeyValue;
@@ -11,41 +11,43 @@ use ozone_proto::om::{
 };
 use tokio::io::AsyncRead;
 
-use super::{Objects, Page, ask, read_some, replication_fields};
+use super::{Objects, Page, call, read_up_to, replication_fields};
 use crate::data::{FileReader, FileWriter, inline_extents};
 use crate::{ClientError, Result, own_session};
 
 /// Bytes read from a source at a time.
-const BUFFER: usize = 1 << 20;
+const BUFFER_SIZE: usize = 1 << 20;
 
-/// What a key is called.
+/// The full name of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyName<'a> {
-    /// Its volume.
+    /// Volume name.
     pub volume: &'a str,
-    /// Its bucket.
+    /// Bucket name.
     pub bucket: &'a str,
-    /// Its whole name within the bucket.
+    /// Path within the bucket.
     pub key: &'a str,
 }
 
-/// What a new key is to be like.
+/// Options for a new key.
 #[derive(Debug, Clone, Default)]
 pub struct NewKey {
-    /// How it is replicated; as its bucket says when not said.
+    /// Defaults to the bucket's replication.
     pub replication: Option<Replication>,
-    /// Its permission bits; the server's default when not said.
+    /// Permission bits, or `None` for the server's default.
     pub mode: Option<u32>,
-    /// Names and values that are kept with it.
+    /// User-defined metadata.
     pub metadata: Vec<KeyValue>,
+    /// Whether the OM refuses the commit with `KeyAlreadyExists` if the name is taken by then.
+    pub if_absent: bool,
 }
 
-/// What was written, ready to be committed.
+/// Written data that is ready to be committed.
 #[derive(Debug, Default)]
 struct Content {
     size: u64,
     extents: Vec<Extent>,
-    /// Session that the blocks belong to; none when all is inline.
+    /// The session that owns the blocks. `None` if all data is inline.
     session: Option<u64>,
     writer: Option<FileWriter>,
 }
@@ -62,8 +64,8 @@ impl KeyName<'_> {
 }
 
 impl Objects {
-    /// Stores everything that `source` gives, in place of what had the name. Gives the size in
-    /// bytes. Nothing is visible before all of it is durable.
+    /// Stores all of `source` as a key and returns its size in bytes. The key replaces an existing one only after all
+    /// data is durable.
     pub async fn put_key(
         &self,
         name: KeyName<'_>,
@@ -76,14 +78,15 @@ impl Objects {
             factor,
             metadata: new.metadata.clone(),
             mode: new.mode,
+            expected_data_generation: new.if_absent.then_some(super::s3::GENERATION_ABSENT),
             ..name.args()
         };
         let request = CreateKeyRequest {
             key_args: args.clone(),
             ..Default::default()
         };
-        let opened = ask!(self, CreateKeyRequest, CreateKeyResponse, request)?;
-        let first = read_some(&mut source, BUFFER).await?;
+        let opened = call!(self, CreateKeyRequest, CreateKeyResponse, request)?;
+        let first = read_up_to(&mut source, BUFFER_SIZE).await?;
         let content = match first.len() <= self.inline_limit {
             true => Content::inline(first),
             false => self.write_blocks(name, first, source, &new).await?,
@@ -99,35 +102,35 @@ impl Objects {
             client_id: opened.id(),
             ..Default::default()
         };
-        let committed = ask!(self, CommitKeyRequest, CommitKeyResponse, request);
+        let committed = call!(self, CommitKeyRequest, CommitKeyResponse, request);
         if let Some(writer) = content.writer {
             writer.close().await;
         }
         committed.map(|_| content.size)
     }
 
-    /// A key's description and a reader of its content.
+    /// Returns a key's metadata and a reader for its content.
     pub async fn get_key(&self, name: KeyName<'_>) -> Result<(KeyInfo, FileReader)> {
         let mut info = self.key_info(name).await?;
-        let missing = || ClientError::protocol("OM", "a key without its inode");
+        let missing = || ClientError::protocol("OM", "key info has no inode");
         let inode = info.inode.take().ok_or_else(missing)?;
         let reader = self.data.reader(inode.clone());
         info.inode = Some(inode);
         Ok((info, reader))
     }
 
-    /// A key's description.
+    /// Returns a key's metadata.
     pub async fn key_info(&self, name: KeyName<'_>) -> Result<KeyInfo> {
         let request = GetKeyInfoRequest {
             key_args: name.args(),
             assume_s3_context: None,
         };
-        let answer = ask!(self, GetKeyInfoRequest, GetKeyInfoResponse, request)?;
-        let missing = || ClientError::protocol("OM", "a key without its description");
-        answer.key_info.ok_or_else(missing)
+        let response = call!(self, GetKeyInfoRequest, GetKeyInfoResponse, request)?;
+        let missing = || ClientError::protocol("OM", "missing key info");
+        response.key_info.ok_or_else(missing)
     }
 
-    /// Keys in the order of their names, and whether there are more.
+    /// Lists keys, sorted by name. Also returns whether more follow.
     pub async fn list_keys(
         &self,
         volume: &str,
@@ -141,41 +144,41 @@ impl Objects {
             prefix: Some(page.prefix.clone()),
             count: (page.limit > 0).then_some(page.limit as i32),
         };
-        let answer = ask!(self, ListKeysRequest, ListKeysResponse, request)?;
-        let more = answer.is_truncated();
-        Ok((answer.key_info, more))
+        let response = call!(self, ListKeysRequest, ListKeysResponse, request)?;
+        let more = response.is_truncated();
+        Ok((response.key_info, more))
     }
 
     /// Removes a key.
     pub async fn delete_key(&self, name: KeyName<'_>) -> Result<()> {
         let request = DeleteKeyRequest {
             key_args: name.args(),
-            keep: None,
+            holders: None,
             as_object: None,
         };
-        ask!(self, DeleteKeyRequest, DeleteKeyResponse, request).map(drop)
+        call!(self, DeleteKeyRequest, DeleteKeyResponse, request).map(drop)
     }
 
-    /// Removes a key; a directory with all that it holds.
+    /// Removes a key, recursively if it is a directory.
     pub async fn delete_tree(&self, name: KeyName<'_>) -> Result<()> {
         let mut key_args = name.args();
         key_args.recursive = Some(true);
         let request = DeleteKeyRequest {
             key_args,
-            keep: None,
+            holders: None,
             as_object: None,
         };
-        ask!(self, DeleteKeyRequest, DeleteKeyResponse, request).map(drop)
+        call!(self, DeleteKeyRequest, DeleteKeyResponse, request).map(drop)
     }
 
-    /// Gives a key another name in its bucket.
+    /// Renames a key within its bucket.
     pub async fn rename_key(&self, name: KeyName<'_>, to: &str) -> Result<()> {
         let request = RenameKeyRequest {
             key_args: name.args(),
             to_key_name: to.to_owned(),
             update_id: None,
         };
-        ask!(self, RenameKeyRequest, RenameKeyResponse, request).map(drop)
+        call!(self, RenameKeyRequest, RenameKeyResponse, request).map(drop)
     }
 
     async fn write_blocks(
@@ -216,7 +219,7 @@ impl Content {
     }
 }
 
-/// Writes all of the source; its size and extents.
+/// Writes `first` and the rest of `source`. Returns the size and the extents.
 async fn copy(
     writer: &mut FileWriter,
     first: Bytes,
@@ -228,7 +231,7 @@ async fn copy(
         let length = data.len() as u64;
         writer.write(size, data).await?;
         size += length;
-        data = read_some(source, BUFFER).await?;
+        data = read_up_to(source, BUFFER_SIZE).await?;
     }
     Ok((size, writer.flush().await?))
 }

@@ -1,4 +1,4 @@
-//! Volumes, buckets and keys: the object interface, as Ozone's shell and gateways know it.
+//! The object interface: volumes, buckets and keys, as the shell and the gateways use them.
 
 mod buckets;
 mod keys;
@@ -34,44 +34,47 @@ pub struct Objects {
     session: OwnSession,
 }
 
-/// Which entries of a listing to give.
+/// Selects one page of a listing.
 #[derive(Debug, Clone, Default)]
 pub struct Page {
-    /// Names that start with this.
+    /// Only names with this prefix.
     pub prefix: String,
-    /// Names after this one.
+    /// Only names after this one.
     pub start: String,
-    /// At most so many; 0 for as many as the server gives at once.
+    /// Maximum number of entries, or 0 for the server's page size.
     pub limit: u32,
 }
 
-/// Sends a request and takes the answer out of the envelope.
-macro_rules! ask {
+/// Sends a request and extracts the expected response variant.
+macro_rules! call {
     ($objects:expr, $request:ident, $response:ident, $body:expr) => {
         match $objects.call(Request::$request($body)).await? {
-            Some(Response::$response(answer)) => Ok(answer),
+            Some(Response::$response(response)) => Ok(response),
             _ => Err(ClientError::protocol(
                 "OM",
-                concat!("no answer to ", stringify!($request)),
+                concat!("missing response body for ", stringify!($request)),
             )),
         }
     };
 }
-pub(crate) use ask;
+pub(crate) use call;
 
-/// As [`ask`], for a change whose outcome has to be known.
-macro_rules! settle {
+/// Like [`call`], but retries past the deadline until the outcome of the change is known.
+macro_rules! call_until_resolved {
     ($objects:expr, $request:ident, $response:ident, $body:expr) => {
-        match $objects.settle(Request::$request($body)).await? {
-            Some(Response::$response(answer)) => Ok(answer),
+        match $objects
+            .call_until_resolved(Request::$request($body))
+            .await?
+        {
+            Some(Response::$response(response)) => Ok(response),
             _ => Err(ClientError::protocol(
                 "OM",
-                concat!("no answer to ", stringify!($request)),
+                concat!("missing response body for ", stringify!($request)),
             )),
         }
     };
 }
-pub(crate) use settle;
+pub(crate) use call_until_resolved;
 
 impl Objects {
     pub(crate) fn new(
@@ -92,32 +95,32 @@ impl Objects {
         self.namespace.om().call(body).await
     }
 
-    async fn settle(&self, body: Request) -> Result<Option<Response>> {
-        self.namespace.om().settle(body).await
+    async fn call_until_resolved(&self, body: Request) -> Result<Option<Response>> {
+        self.namespace.om().call_until_resolved(body).await
     }
 
-    /// The servers of the cluster.
+    /// Lists the servers of the cluster.
     pub async fn service_list(&self) -> Result<Vec<ServiceInfo>> {
-        let answer = ask!(
+        let response = call!(
             self,
             ServiceListRequest,
             ServiceListResponse,
             ServiceListRequest {}
         )?;
-        Ok(answer.service_info)
+        Ok(response.service_info)
     }
 
-    /// The root directory of a bucket.
+    /// Returns the root directory of a bucket.
     pub async fn bucket_dir(&self, volume: &str, bucket: &str) -> Result<DirRef> {
         let request = InfoBucketRequest {
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
         };
-        let answer = ask!(self, InfoBucketRequest, InfoBucketResponse, request)?;
-        if let Some(root) = answer.root {
+        let response = call!(self, InfoBucketRequest, InfoBucketResponse, request)?;
+        if let Some(root) = response.root {
             return Ok(root);
         }
-        // A link that leads nowhere, of which a lookup tells what is missing.
+        // A dangling link. The lookup's error names the missing volume or bucket.
         let volume = self.namespace.lookup(ROOT, volume.as_bytes()).await?;
         let bucket = self
             .namespace
@@ -127,7 +130,7 @@ impl Objects {
     }
 }
 
-/// Replication as the fields that Ozone's messages have for it.
+/// Returns the `type` and `factor` fields of Ozone's messages.
 fn replication_fields(replication: Option<Replication>) -> (Option<i32>, Option<i32>) {
     match replication {
         Some(replication) => (Some(replication.r#type), Some(replication.factor)),
@@ -135,12 +138,15 @@ fn replication_fields(replication: Option<Replication>) -> (Option<i32>, Option<
     }
 }
 
-/// One buffer's worth of a source.
-async fn read_some(source: &mut (impl tokio::io::AsyncRead + Unpin), most: usize) -> Result<Bytes> {
+/// Reads `max_bytes` bytes, or fewer at the end of the source.
+async fn read_up_to(
+    source: &mut (impl tokio::io::AsyncRead + Unpin),
+    max_bytes: usize,
+) -> Result<Bytes> {
     use tokio::io::AsyncReadExt;
-    let mut buffer = bytes::BytesMut::with_capacity(most);
-    while buffer.len() < most {
-        let left = most - buffer.len();
+    let mut buffer = bytes::BytesMut::with_capacity(max_bytes);
+    while buffer.len() < max_bytes {
+        let left = max_bytes - buffer.len();
         let read = (&mut *source).take(left as u64).read_buf(&mut buffer).await;
         match read {
             Ok(0) => break,

@@ -1,4 +1,4 @@
-//! Multipart uploads: begun, filled part by part, completed or given up; and copies, which move no bytes.
+//! Multipart uploads, tags, and server-side copies, which move no data.
 
 use std::ops::Range;
 
@@ -13,74 +13,74 @@ use ozone_proto::om::{
 
 use super::s3::{S3Key, pairs};
 use super::upload::Upload;
-use super::{KeyName, Objects, ask, settle};
+use super::{KeyName, Objects, call, call_until_resolved};
 use crate::{ClientError, Result};
 
-/// Uploads that are aborted between two looks at a bucket that is deleted.
-const UPLOADS: u32 = 1000;
+/// Page size for listing the uploads of a bucket that is being deleted.
+const UPLOADS_PAGE_SIZE: u32 = 1000;
 
-/// What is copied.
+/// The source of a copy.
 #[derive(Debug, Clone, Copy)]
 pub struct CopyFrom<'a> {
-    /// The key.
+    /// The source key.
     pub name: KeyName<'a>,
-    /// The ETag that it has to have still.
-    pub etag: &'a str,
-    /// Whether the copy gets metadata of its own.
+    /// If set, the copy fails unless the source has this ETag.
+    pub etag: Option<&'a str>,
+    /// Whether the request's metadata replaces the source's.
     pub replace_metadata: bool,
-    /// Whether the copy gets tags of its own.
+    /// Whether the request's tags replace the source's.
     pub replace_tags: bool,
 }
 
-/// Which uploads to list.
+/// Selects one page of multipart uploads.
 #[derive(Debug, Clone, Default)]
 pub struct UploadsPage {
-    /// Those of keys that begin with this.
+    /// Only keys with this prefix.
     pub prefix: String,
-    /// Those behind this key.
+    /// Only keys after this one.
     pub key_marker: String,
-    /// Of that key, those behind this upload.
+    /// Also the uploads of `key_marker` after this upload id.
     pub id_marker: String,
-    /// At most so many.
+    /// Maximum number of uploads.
     pub limit: u32,
 }
 
-fn of_upload(args: KeyArgs, id: &str) -> KeyArgs {
+fn upload_args(args: KeyArgs, id: &str) -> KeyArgs {
     KeyArgs {
         multipart_upload_id: Some(id.to_owned()),
         ..args
     }
 }
 
-fn of_part(args: KeyArgs, (id, number, etag): (&str, u32, &str)) -> KeyArgs {
+fn part_args(args: KeyArgs, (id, number, etag): (&str, u32, &str)) -> KeyArgs {
     let key = S3Key {
         etag: Some(etag.to_owned()),
         ..Default::default()
     };
     KeyArgs {
         multipart_number: Some(number),
-        ..of_upload(key.apply_to(args), id)
+        ..upload_args(key.apply_to(args), id)
     }
 }
 
 impl CopyFrom<'_> {
     fn args(&self) -> KeyArgs {
         KeyArgs {
-            expected_e_tag: Some(self.etag.to_owned()),
+            expected_e_tag: self.etag.map(str::to_owned),
             ..self.name.args()
         }
     }
 }
 
 impl Upload {
-    /// Stores what was written as a part of an upload.
+    /// Commits the written data as a part of a multipart upload.
     pub async fn put_part(self, id: &str, number: u32, etag: &str) -> Result<()> {
         let (objects, written) = self.finish().await?;
         let request = MultipartCommitUploadPartRequest {
-            key_args: of_part(written.args, (id, number, etag)),
+            key_args: part_args(written.args, (id, number, etag)),
             client_id: 0,
         };
-        let put = settle!(
+        let put = call_until_resolved!(
             objects,
             CommitMultiPartUploadRequest,
             CommitMultiPartUploadResponse,
@@ -94,7 +94,7 @@ impl Upload {
 }
 
 impl Objects {
-    /// Makes a key of another's bytes. Gives the time of its last change and its ETag.
+    /// Copies a key. Returns the modification time (milliseconds since the epoch) and the ETag of the copy.
     pub async fn copy_object(
         &self,
         from: CopyFrom<'_>,
@@ -108,11 +108,12 @@ impl Objects {
             replace_tags: Some(from.replace_tags),
             ..Default::default()
         };
-        let copied = settle!(self, CopyKey, CopyKey, request)?;
+        let copied = call_until_resolved!(self, CopyKey, CopyKey, request)?;
         Ok((copied.modification_time(), copied.etag().to_owned()))
     }
 
-    /// Makes a part of an upload of a key's bytes, or of some of them. Gives the time at which.
+    /// Copies a key or a range of it to `part`: upload id, part number and ETag. Returns the modification time in
+    /// milliseconds since the epoch.
     pub async fn copy_part(
         &self,
         (from, range): (CopyFrom<'_>, Option<Range<u64>>),
@@ -121,12 +122,12 @@ impl Objects {
     ) -> Result<u64> {
         let request = CopyKeyRequest {
             source: from.args(),
-            key_args: of_part(to.args(), part),
+            key_args: part_args(to.args(), part),
             offset: range.as_ref().map(|range| range.start),
             length: range.map(|range| range.end - range.start),
             ..Default::default()
         };
-        Ok(settle!(self, CopyKey, CopyKey, request)?.modification_time())
+        Ok(call_until_resolved!(self, CopyKey, CopyKey, request)?.modification_time())
     }
 
     /// Sets a key's tags.
@@ -137,7 +138,7 @@ impl Objects {
                 ..name.args()
             },
         };
-        ask!(
+        call!(
             self,
             PutObjectTaggingRequest,
             PutObjectTaggingResponse,
@@ -146,12 +147,12 @@ impl Objects {
         .map(drop)
     }
 
-    /// Begins an upload; its id.
+    /// Starts a multipart upload and returns its id.
     pub async fn begin_multipart(&self, name: KeyName<'_>, key: S3Key) -> Result<String> {
         let request = MultipartInfoInitiateRequest {
             key_args: key.apply_to(name.args()),
         };
-        let begun = ask!(
+        let begun = call!(
             self,
             InitiateMultiPartUploadRequest,
             InitiateMultiPartUploadResponse,
@@ -160,7 +161,7 @@ impl Objects {
         Ok(begun.multipart_upload_id)
     }
 
-    /// Makes a key of parts, given by number and ETag.
+    /// Creates a key from parts, identified by number and ETag.
     pub async fn complete_multipart(
         &self,
         name: KeyName<'_>,
@@ -173,10 +174,10 @@ impl Objects {
             e_tag: Some(etag.clone()),
         };
         let request = MultipartUploadCompleteRequest {
-            key_args: of_upload(key.apply_to(name.args()), id),
+            key_args: upload_args(key.apply_to(name.args()), id),
             parts_list: parts.iter().map(part).collect(),
         };
-        let done = settle!(
+        let done = call_until_resolved!(
             self,
             CompleteMultiPartUploadRequest,
             CompleteMultiPartUploadResponse,
@@ -185,12 +186,12 @@ impl Objects {
         done.map(drop)
     }
 
-    /// Gives an upload up.
+    /// Aborts a multipart upload.
     pub async fn abort_multipart(&self, name: KeyName<'_>, id: &str) -> Result<()> {
         let request = MultipartUploadAbortRequest {
-            key_args: of_upload(name.args(), id),
+            key_args: upload_args(name.args(), id),
         };
-        ask!(
+        call!(
             self,
             AbortMultiPartUploadRequest,
             AbortMultiPartUploadResponse,
@@ -199,7 +200,7 @@ impl Objects {
         .map(drop)
     }
 
-    /// Removes a bucket without keys, with its multipart uploads that are not completed.
+    /// Removes a bucket that has no keys, after aborting its incomplete multipart uploads.
     pub async fn delete_bucket_with_uploads(&self, volume: &str, bucket: &str) -> Result<()> {
         let refused = match self.delete_bucket(volume, bucket).await {
             Err(error) if error.om_status() == Some(Status::BucketNotEmpty) => error,
@@ -211,7 +212,7 @@ impl Objects {
         }
         loop {
             let page = UploadsPage {
-                limit: UPLOADS,
+                limit: UPLOADS_PAGE_SIZE,
                 ..Default::default()
             };
             let found = self.list_multipart(volume, bucket, page).await?;
@@ -226,7 +227,7 @@ impl Objects {
                     key,
                 };
                 match self.abort_multipart(name, &upload.upload_id).await {
-                    // It has been completed or aborted meanwhile.
+                    // The upload was completed or aborted concurrently.
                     Err(error) if error.om_status() == Some(Status::NoSuchMultipartUploadError) => {
                     }
                     aborted => aborted?,
@@ -235,7 +236,7 @@ impl Objects {
         }
     }
 
-    /// A page of an upload's parts, behind a number.
+    /// Lists up to `limit` parts of an upload with numbers above `after`.
     pub async fn list_parts(
         &self,
         name: KeyName<'_>,
@@ -250,7 +251,7 @@ impl Objects {
             part_number_marker: Some(after),
             max_parts: Some(limit),
         };
-        ask!(
+        call!(
             self,
             ListMultiPartUploadPartsRequest,
             ListMultiPartUploadPartsResponse,
@@ -258,7 +259,7 @@ impl Objects {
         )
     }
 
-    /// A page of a bucket's uploads.
+    /// Lists one page of a bucket's multipart uploads.
     pub async fn list_multipart(
         &self,
         volume: &str,
@@ -273,7 +274,7 @@ impl Objects {
             upload_id_marker: Some(page.id_marker),
             max_uploads: Some(page.limit),
         };
-        ask!(
+        call!(
             self,
             ListMultipartUploadsRequest,
             ListMultipartUploadsResponse,

@@ -1,5 +1,5 @@
-//! Keys as S3 knows them: with an ETag, metadata and tags, written and read by one call where they are small, listed
-//! in the order of their bytes; and the secrets that S3's users sign with.
+//! Keys with S3 semantics, and the secrets of S3 users. Keys have an ETag, metadata and tags, and are listed in byte
+//! order. A small key is written or read with one call.
 
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::om::om_request::Body as Request;
@@ -11,47 +11,46 @@ use ozone_proto::om::{
 };
 
 use super::upload::Upload;
-use super::{KeyName, Objects, ask, settle};
+use super::{KeyName, Objects, call, call_until_resolved};
 use crate::data::FileReader;
 use crate::{ClientError, Result};
 
-/// Under which name a key's metadata hold its ETag.
+/// The metadata entry that holds a key's ETag.
 const ETAG: &str = "ETag";
 /// `expectedDataGeneration` of a key that must not exist yet.
-const NOTHING: u64 = u64::MAX;
+pub(super) const GENERATION_ABSENT: u64 = u64::MAX;
 
-/// What S3 keeps with a key, and under which conditions it is put.
+/// The S3 attributes of a key, and the preconditions for writing it.
 #[derive(Debug, Clone, Default)]
 pub struct S3Key {
-    /// The digest of the content, without quotes; none for what has no content.
+    /// Digest of the content, without quotes. `None` if there is no content.
     pub etag: Option<String>,
-    /// Names and values.
+    /// Metadata as name-value pairs.
     pub metadata: Vec<(String, String)>,
-    /// Tags.
+    /// Tags as name-value pairs.
     pub tags: Vec<(String, String)>,
-    /// Only if nothing has the name.
+    /// Write only if the key does not exist.
     pub if_absent: bool,
-    /// Only if what has the name has this ETag; `*` for any.
+    /// Write only if the key exists with this ETag. `*` matches any.
     pub if_match: Option<String>,
 }
 
-/// Which part of a bucket to list.
+/// Selects one page of an S3 listing.
 #[derive(Debug, Clone, Default)]
 pub struct ListRequest {
-    /// Keys that begin with this.
+    /// Only keys with this prefix.
     pub prefix: String,
-    /// What ends a group of keys that are listed as one; empty for none.
+    /// Groups keys into common prefixes that end with this string. Empty for no grouping.
     pub delimiter: String,
-    /// Keys behind this one.
+    /// Only keys after this one.
     pub after: String,
-    /// At most so many keys and groups.
+    /// Maximum number of keys and common prefixes.
     pub limit: u32,
 }
 
 /// A page of a listing.
 pub type ListedPage = ListObjectsResponse;
 
-/// Pairs as messages have them.
 pub(super) fn pairs(pairs: &[(String, String)]) -> Vec<KeyValue> {
     let pair = |(key, value): &(String, String)| KeyValue {
         key: key.clone(),
@@ -73,7 +72,7 @@ fn request(volume: &str, bucket: &str, list: &ListRequest) -> ListObjectsRequest
 }
 
 impl S3Key {
-    /// The request's arguments with all of this in them.
+    /// Adds the attributes and preconditions to `args`.
     pub(super) fn apply_to(&self, args: KeyArgs) -> KeyArgs {
         let mut metadata = pairs(&self.metadata);
         metadata.extend(self.etag.iter().map(|etag| KeyValue {
@@ -83,7 +82,7 @@ impl S3Key {
         KeyArgs {
             metadata,
             tags: pairs(&self.tags),
-            expected_data_generation: self.if_absent.then_some(NOTHING),
+            expected_data_generation: self.if_absent.then_some(GENERATION_ABSENT),
             expected_e_tag: self.if_match.clone(),
             ..args
         }
@@ -91,14 +90,13 @@ impl S3Key {
 }
 
 impl Upload {
-    /// Makes the key visible, in place of what had its name. Gives the time of its last change, in
-    /// milliseconds since the epoch.
+    /// Commits the key, replacing an existing one. Returns its modification time in milliseconds since the epoch.
     pub async fn put(self, key: S3Key) -> Result<u64> {
         let (objects, written) = self.finish().await?;
         let request = PutKeyRequest {
             key_args: key.apply_to(written.args),
         };
-        let put = settle!(objects, PutKey, PutKey, request);
+        let put = call_until_resolved!(objects, PutKey, PutKey, request);
         if let Some(writer) = written.writer {
             writer.close().await;
         }
@@ -107,7 +105,7 @@ impl Upload {
 }
 
 impl Objects {
-    /// A key's description, without where its blocks are.
+    /// Returns a key's metadata without block locations.
     pub async fn head_object(&self, name: KeyName<'_>) -> Result<KeyInfo> {
         let request = GetKeyInfoRequest {
             key_args: KeyArgs {
@@ -116,24 +114,24 @@ impl Objects {
             },
             assume_s3_context: None,
         };
-        let answer = ask!(self, GetKeyInfoRequest, GetKeyInfoResponse, request)?;
-        let missing = || ClientError::protocol("OM", "a key without its description");
-        answer.key_info.ok_or_else(missing)
+        let response = call!(self, GetKeyInfoRequest, GetKeyInfoResponse, request)?;
+        let missing = || ClientError::protocol("OM", "missing key info");
+        response.key_info.ok_or_else(missing)
     }
 
-    /// A key's description and, unless it is a directory, a reader of its content, by one call.
+    /// Returns a key's metadata and, unless it is a directory, a reader. Takes one OM call.
     pub async fn read_object(&self, name: KeyName<'_>) -> Result<(KeyInfo, Option<FileReader>)> {
         let request = ReadKeyRequest {
             key_args: name.args(),
         };
-        let answer = ask!(self, ReadKey, ReadKey, request)?;
-        let missing = || ClientError::protocol("OM", "a key without its description");
-        let info = answer.key_info.ok_or_else(missing)?;
-        let Some(map) = answer.map else {
+        let response = call!(self, ReadKey, ReadKey, request)?;
+        let missing = || ClientError::protocol("OM", "missing key info");
+        let info = response.key_info.ok_or_else(missing)?;
+        let Some(map) = response.map else {
             return Ok((info, None));
         };
         let inode = info.inode.clone().ok_or_else(missing)?;
-        let reader = self.data.reader_knowing(inode, map)?;
+        let reader = self.data.reader_with_map(inode, map)?;
         Ok((info, Some(reader)))
     }
 
@@ -144,13 +142,13 @@ impl Objects {
                 expected_e_tag: if_match,
                 ..name.args()
             },
-            keep: None,
+            holders: None,
             as_object: Some(true),
         };
-        settle!(self, DeleteKeyRequest, DeleteKeyResponse, request).map(drop)
+        call_until_resolved!(self, DeleteKeyRequest, DeleteKeyResponse, request).map(drop)
     }
 
-    /// A page of a bucket's keys in the order of their bytes.
+    /// Lists one page of a bucket's keys in byte order.
     pub async fn list_objects(
         &self,
         volume: &str,
@@ -158,10 +156,10 @@ impl Objects {
         list: &ListRequest,
     ) -> Result<ListedPage> {
         let request = request(volume, bucket, list);
-        ask!(self, ListObjects, ListObjects, request)
+        call!(self, ListObjects, ListObjects, request)
     }
 
-    /// As [`list_objects`](Self::list_objects), of an object-store bucket, with the inodes of its keys.
+    /// Like [`list_objects`](Self::list_objects), but includes the inodes. Only for object-store buckets.
     pub async fn list_inodes(
         &self,
         volume: &str,
@@ -172,18 +170,18 @@ impl Objects {
             inodes: Some(true),
             ..request(volume, bucket, list)
         };
-        ask!(self, ListObjects, ListObjects, request)
+        call!(self, ListObjects, ListObjects, request)
     }
 
-    /// Makes a secret for a user who has none.
+    /// Creates a secret for a user that has none.
     pub async fn get_s3_secret(&self, user: &str) -> Result<String> {
         let request = GetS3SecretRequest {
             kerberos_id: user.to_owned(),
             create_if_not_exist: Some(true),
             generated: None,
         };
-        let answer = ask!(self, GetS3SecretRequest, GetS3SecretResponse, request)?;
-        Ok(answer.s3_secret.aws_secret)
+        let response = call!(self, GetS3SecretRequest, GetS3SecretResponse, request)?;
+        Ok(response.s3_secret.aws_secret)
     }
 
     /// Sets a user's secret.
@@ -192,22 +190,22 @@ impl Objects {
             access_id: user.to_owned(),
             secret_key: secret.to_owned(),
         };
-        ask!(self, SetS3SecretRequest, SetS3SecretResponse, request).map(drop)
+        call!(self, SetS3SecretRequest, SetS3SecretResponse, request).map(drop)
     }
 
-    /// Takes a user's secret away.
+    /// Revokes a user's secret.
     pub async fn revoke_s3_secret(&self, user: &str) -> Result<()> {
         let request = RevokeS3SecretRequest {
             kerberos_id: user.to_owned(),
         };
-        ask!(self, RevokeS3SecretRequest, RevokeS3SecretResponse, request).map(drop)
+        call!(self, RevokeS3SecretRequest, RevokeS3SecretResponse, request).map(drop)
     }
 
-    /// The secret by which a user's signature is verified.
+    /// Returns the secret for verifying a user's signatures.
     pub async fn lookup_s3_secret(&self, access_id: &str) -> Result<Option<String>> {
         let request = LookupS3SecretRequest {
             access_id: access_id.to_owned(),
         };
-        Ok(ask!(self, LookupS3Secret, LookupS3Secret, request)?.secret_key)
+        Ok(call!(self, LookupS3Secret, LookupS3Secret, request)?.secret_key)
     }
 }

@@ -9,24 +9,24 @@ use ozone_proto::om::{
     SubmitSnapshotDiffRequest,
 };
 
-use super::{Objects, Page, ask};
+use super::{Objects, Page, call};
 use crate::{ClientError, Result};
 
-/// A bucket, by names.
+/// The full name of a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BucketName<'a> {
-    /// Its volume.
+    /// Volume name.
     pub volume: &'a str,
-    /// Its name there.
+    /// Bucket name.
     pub bucket: &'a str,
 }
 
-/// A snapshot to be made.
+/// Options for a new snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NewSnapshot<'a> {
-    /// Its name; empty: the server gives it one.
+    /// If empty, the server generates a name.
     pub name: &'a str,
-    /// What a mount that has the bucket to itself holds back need not be in it.
+    /// Skips the recall of the bucket delegation, so the snapshot may miss changes that a mount has buffered.
     pub no_flush: bool,
 }
 
@@ -35,18 +35,18 @@ pub struct NewSnapshot<'a> {
 pub struct SnapshotPair<'a> {
     /// The bucket.
     pub of: BucketName<'a>,
-    /// The older one.
+    /// Name of the older snapshot.
     pub from: &'a str,
-    /// The newer one.
+    /// Name of the newer snapshot.
     pub to: &'a str,
 }
 
-/// Which part of a difference to give.
+/// Selects one page of a snapshot diff.
 #[derive(Debug, Clone, Default)]
 pub struct DiffPage {
-    /// What the page before was answered with; empty for the first.
+    /// Continuation token from the previous page. Empty for the first page.
     pub token: String,
-    /// At most so many entries; 0 for as many as the server gives at once.
+    /// Maximum number of entries, or 0 for the server's page size.
     pub size: u32,
 }
 
@@ -55,11 +55,11 @@ fn some(text: &str) -> Option<String> {
 }
 
 fn missing() -> ClientError {
-    ClientError::protocol("OM", "a snapshot without its description")
+    ClientError::protocol("OM", "missing snapshot info")
 }
 
 impl Objects {
-    /// Makes a snapshot.
+    /// Creates a snapshot.
     pub async fn create_snapshot(
         &self,
         of: BucketName<'_>,
@@ -72,22 +72,22 @@ impl Objects {
             no_flush: new.no_flush.then_some(true),
             ..Default::default()
         };
-        let answer = ask!(self, CreateSnapshotRequest, CreateSnapshotResponse, request)?;
-        answer.snapshot_info.ok_or_else(missing)
+        let response = call!(self, CreateSnapshotRequest, CreateSnapshotResponse, request)?;
+        response.snapshot_info.ok_or_else(missing)
     }
 
-    /// What is known of a snapshot.
+    /// Returns the metadata of a snapshot.
     pub async fn info_snapshot(&self, of: BucketName<'_>, name: &str) -> Result<SnapshotInfo> {
         let request = SnapshotInfoRequest {
             volume_name: some(of.volume),
             bucket_name: some(of.bucket),
             snapshot_name: some(name),
         };
-        let answer = ask!(self, SnapshotInfoRequest, SnapshotInfoResponse, request)?;
-        answer.snapshot_info.ok_or_else(missing)
+        let response = call!(self, SnapshotInfoRequest, SnapshotInfoResponse, request)?;
+        response.snapshot_info.ok_or_else(missing)
     }
 
-    /// Snapshots of a bucket, in the order of their names.
+    /// Lists the snapshots of a bucket, sorted by name.
     pub async fn list_snapshots(
         &self,
         of: BucketName<'_>,
@@ -100,10 +100,10 @@ impl Objects {
             prev_snapshot: some(&page.start),
             max_list_result: (page.limit > 0).then_some(page.limit),
         };
-        Ok(ask!(self, ListSnapshotRequest, ListSnapshotResponse, request)?.snapshot_info)
+        Ok(call!(self, ListSnapshotRequest, ListSnapshotResponse, request)?.snapshot_info)
     }
 
-    /// Refuses a bucket that has snapshots, which cannot be deleted: to be asked before it is emptied.
+    /// Fails if the bucket has snapshots, which prevent its deletion. Call this before emptying the bucket.
     pub async fn check_no_snapshots(&self, of: BucketName<'_>) -> Result<()> {
         let one = Page {
             limit: 1,
@@ -128,10 +128,10 @@ impl Objects {
             snapshot_name: some(name),
             deletion_time: None,
         };
-        ask!(self, DeleteSnapshotRequest, DeleteSnapshotResponse, request).map(drop)
+        call!(self, DeleteSnapshotRequest, DeleteSnapshotResponse, request).map(drop)
     }
 
-    /// Gives a snapshot another name.
+    /// Renames a snapshot.
     pub async fn rename_snapshot(&self, of: BucketName<'_>, from: &str, to: &str) -> Result<()> {
         let request = RenameSnapshotRequest {
             volume_name: some(of.volume),
@@ -140,10 +140,10 @@ impl Objects {
             snapshot_new_name: some(to),
             rename_time: None,
         };
-        ask!(self, RenameSnapshotRequest, RenameSnapshotResponse, request).map(drop)
+        call!(self, RenameSnapshotRequest, RenameSnapshotResponse, request).map(drop)
     }
 
-    /// Has the difference computed; what the server says to that.
+    /// Starts a snapshot diff job and returns the server's message.
     pub async fn submit_snapshot_diff(&self, pair: SnapshotPair<'_>) -> Result<String> {
         let request = SubmitSnapshotDiffRequest {
             volume_name: some(pair.of.volume),
@@ -152,16 +152,16 @@ impl Objects {
             to_snapshot: some(pair.to),
             ..Default::default()
         };
-        let answer = ask!(
+        let response = call!(
             self,
             SubmitSnapshotDiffRequest,
             SubmitSnapshotDiffResponse,
             request
         )?;
-        Ok(answer.response.unwrap_or_default())
+        Ok(response.response.unwrap_or_default())
     }
 
-    /// A page of the difference, or how far its computation is.
+    /// Returns a page of a snapshot diff, or the status of its job.
     pub async fn snapshot_diff(
         &self,
         pair: SnapshotPair<'_>,
@@ -176,10 +176,10 @@ impl Objects {
             page_size: (page.size > 0).then_some(page.size),
             ..Default::default()
         };
-        ask!(self, SnapshotDiffRequest, SnapshotDiffResponse, request)
+        call!(self, SnapshotDiffRequest, SnapshotDiffResponse, request)
     }
 
-    /// Gives up the computation of a difference; what the server says to that.
+    /// Cancels a snapshot diff job and returns the server's message.
     pub async fn cancel_snapshot_diff(&self, pair: SnapshotPair<'_>) -> Result<String> {
         let request = CancelSnapshotDiffRequest {
             volume_name: some(pair.of.volume),
@@ -187,16 +187,16 @@ impl Objects {
             from_snapshot: some(pair.from),
             to_snapshot: some(pair.to),
         };
-        let answer = ask!(
+        let response = call!(
             self,
             CancelSnapshotDiffRequest,
             CancelSnapshotDiffResponse,
             request
         )?;
-        Ok(answer.reason.unwrap_or_default())
+        Ok(response.reason.unwrap_or_default())
     }
 
-    /// Differences of the bucket's snapshots that were asked for; `status` empty: those under way.
+    /// Lists the snapshot diff jobs of a bucket. An empty `status` selects running jobs.
     pub async fn list_snapshot_diffs(
         &self,
         of: BucketName<'_>,
@@ -209,12 +209,12 @@ impl Objects {
             job_status: some(status),
             list_all: Some(all),
         };
-        let answer = ask!(
+        let response = call!(
             self,
             ListSnapshotDiffJobRequest,
             ListSnapshotDiffJobResponse,
             request
         )?;
-        Ok(answer.snapshot_diff_job)
+        Ok(response.snapshot_diff_job)
     }
 }

@@ -1,5 +1,5 @@
-//! A key that is written piece by piece, by whoever is given its bytes rather than fetching them. Nothing is visible
-//! before it is committed, and nothing stays of one that is dropped.
+//! Streaming upload of a key, for callers that push data. The key is invisible until it is committed, and a dropped
+//! upload leaves nothing behind.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -16,25 +16,25 @@ pub struct Upload {
     objects: Objects,
     args: KeyArgs,
     replication: Option<Replication>,
-    /// Bytes that may yet ride in the OM's log.
-    small: Vec<(u64, Bytes)>,
+    /// Data that is buffered while the key still fits the inline limit.
+    inline_parts: Vec<(u64, Bytes)>,
     size: u64,
     writer: Option<(FileWriter, u64)>,
-    /// What is durable already.
+    /// Extents that are durable already.
     extents: Vec<Extent>,
 }
 
-/// What was written and is durable, ready to become a key.
+/// Durable data that is ready to be committed as a key.
 #[derive(Debug)]
-pub(super) struct Written {
-    /// The key, with its content.
+pub(super) struct FlushedUpload {
+    /// The key's name and extents.
     pub(super) args: KeyArgs,
-    /// Whoever dropped it would give the blocks back.
+    /// Must outlive the commit, because dropping it releases the blocks.
     pub(super) writer: Option<FileWriter>,
 }
 
 impl Objects {
-    /// Begins to write a key.
+    /// Starts the upload of a key.
     pub fn upload(&self, name: KeyName<'_>, replication: Option<Replication>) -> Upload {
         let (r#type, factor) = replication_fields(replication);
         Upload {
@@ -45,7 +45,7 @@ impl Objects {
                 ..name.args()
             },
             replication,
-            small: Vec::new(),
+            inline_parts: Vec::new(),
             size: 0,
             writer: None,
             extents: Vec::new(),
@@ -54,25 +54,25 @@ impl Objects {
 }
 
 impl Upload {
-    /// Gives the key these permission bits, instead of the server's default.
+    /// Overrides the server's default permission bits.
     pub fn set_mode(&mut self, mode: u32) {
         self.args.mode = Some(mode);
     }
 
-    /// Bytes that were written.
+    /// Returns the number of bytes written.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// Bytes that are in memory, at most.
+    /// Returns the number of bytes buffered in memory.
     pub fn pending(&self) -> usize {
-        let small = self.small.iter().map(|(_, data)| data.len()).sum();
+        let inline_parts = self.inline_parts.iter().map(|(_, data)| data.len()).sum();
         let writer = self.writer.as_ref();
-        writer.map_or(small, |(writer, _)| writer.pending())
+        writer.map_or(inline_parts, |(writer, _)| writer.pending())
     }
 
-    /// Prepares for so many bytes: if they need blocks, it fails here when there is no such bucket, and not after the
-    /// first of them.
+    /// Opens the block writer if `length` exceeds the inline limit, so that a missing bucket fails before any data is
+    /// sent.
     pub async fn prepare(&mut self, length: u64) -> Result<()> {
         match self.writer.is_none() && length > self.objects.inline_limit as u64 {
             true => self.open().await,
@@ -90,7 +90,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Makes durable what was written, after which little of it is in memory.
+    /// Flushes the block writer to free its buffers.
     pub async fn drain(&mut self) -> Result<()> {
         if let Some((writer, _)) = &mut self.writer {
             self.extents.extend(writer.flush().await?);
@@ -98,7 +98,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Takes the next bytes. Waits while too much is on its way to the datanodes.
+    /// Appends data. Waits while the write window is full.
     pub fn write(&mut self, data: Bytes) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             if data.is_empty() {
@@ -109,12 +109,12 @@ impl Upload {
             if let Some((writer, _)) = &mut self.writer {
                 return writer.write(at, data).await;
             }
-            self.small.push((at, data));
+            self.inline_parts.push((at, data));
             if self.size <= self.objects.inline_limit as u64 {
                 return Ok(());
             }
             self.open().await?;
-            for (at, data) in std::mem::take(&mut self.small) {
+            for (at, data) in std::mem::take(&mut self.inline_parts) {
                 if let Some((writer, _)) = &mut self.writer {
                     writer.write(at, data).await?;
                 }
@@ -123,15 +123,15 @@ impl Upload {
         })
     }
 
-    /// Makes all of it durable.
-    pub(super) async fn finish(self) -> Result<(Objects, Written)> {
+    /// Flushes all data.
+    pub(super) async fn finish(self) -> Result<(Objects, FlushedUpload)> {
         let (extents, session, writer) = match self.writer {
             Some((mut writer, session)) => {
                 let mut extents = self.extents;
                 extents.extend(writer.flush().await?);
                 (extents, Some(session), Some(writer))
             }
-            None => (inline(self.small), None, None),
+            None => (inline(self.inline_parts), None, None),
         };
         let args = KeyArgs {
             data_size: Some(self.size),
@@ -139,7 +139,7 @@ impl Upload {
             session,
             ..self.args
         };
-        Ok((self.objects, Written { args, writer }))
+        Ok((self.objects, FlushedUpload { args, writer }))
     }
 }
 

@@ -7,11 +7,11 @@ use ozone_proto::om::{
     list_volume_request::Scope,
 };
 
-use super::{Objects, Page, ask};
+use super::{Objects, Page, call};
 use crate::{ClientError, Result};
 
 impl Objects {
-    /// Makes a volume. `owner`: the caller, when none is given.
+    /// Creates a volume. `owner` defaults to the caller.
     pub async fn create_volume(&self, volume: &str, owner: Option<&str>) -> Result<()> {
         let caller = self.namespace.om().caller();
         let info = VolumeInfo {
@@ -23,23 +23,23 @@ impl Objects {
         self.create_volume_with(info).await
     }
 
-    /// Makes a volume as described, quotas included.
+    /// Creates a volume from a full description, including quotas.
     pub async fn create_volume_with(&self, volume_info: VolumeInfo) -> Result<()> {
         let request = CreateVolumeRequest { volume_info };
-        ask!(self, CreateVolumeRequest, CreateVolumeResponse, request).map(drop)
+        call!(self, CreateVolumeRequest, CreateVolumeResponse, request).map(drop)
     }
 
-    /// What is known of a volume.
+    /// Returns the metadata of a volume.
     pub async fn info_volume(&self, volume: &str) -> Result<VolumeInfo> {
         let request = InfoVolumeRequest {
             volume_name: volume.to_owned(),
         };
-        let answer = ask!(self, InfoVolumeRequest, InfoVolumeResponse, request)?;
-        let missing = || ClientError::protocol("OM", "a volume without its description");
-        answer.volume_info.ok_or_else(missing)
+        let response = call!(self, InfoVolumeRequest, InfoVolumeResponse, request)?;
+        let missing = || ClientError::protocol("OM", "missing volume info");
+        response.volume_info.ok_or_else(missing)
     }
 
-    /// Volumes in the order of their names: those of `owner`, or all.
+    /// Lists the volumes of `owner`, or all volumes, sorted by name.
     pub async fn list_volumes(&self, owner: Option<&str>, page: &Page) -> Result<Vec<VolumeInfo>> {
         let scope = match owner {
             Some(_) => Scope::VolumesByUser,
@@ -52,7 +52,7 @@ impl Objects {
             prev_key: Some(page.start.clone()),
             max_keys: (page.limit > 0).then_some(page.limit),
         };
-        Ok(ask!(self, ListVolumeRequest, ListVolumeResponse, request)?.volume_info)
+        Ok(call!(self, ListVolumeRequest, ListVolumeResponse, request)?.volume_info)
     }
 
     /// Removes an empty volume.
@@ -60,6 +60,6 @@ impl Objects {
         let request = DeleteVolumeRequest {
             volume_name: volume.to_owned(),
         };
-        ask!(self, DeleteVolumeRequest, DeleteVolumeResponse, request).map(drop)
+        call!(self, DeleteVolumeRequest, DeleteVolumeResponse, request).map(drop)
     }
 }

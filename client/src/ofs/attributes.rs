@@ -8,14 +8,14 @@ use super::error::{OfsError, Result};
 use super::path::{Level, OfsPath};
 use super::status::FileStatus;
 use crate::ClientError;
-use crate::namespace::place_of;
+use crate::namespace::location_of;
 
-/// Times to give to a file, in milliseconds since the epoch; what is not given stays.
+/// New timestamps in milliseconds since the epoch. `None` leaves a timestamp unchanged.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Times {
-    /// When its content changed.
+    /// Modification time.
     pub modified_ms: Option<u64>,
-    /// When it was read.
+    /// Access time.
     pub accessed_ms: Option<u64>,
 }
 
@@ -29,7 +29,7 @@ impl Ofs {
         self.set(path, change).await
     }
 
-    /// Sets the owner and the group, by names of this system or by numbers.
+    /// Sets the owner and the group, each given as a name on this host or as a numeric id.
     pub async fn set_owner(
         &self,
         path: &OfsPath,
@@ -44,7 +44,7 @@ impl Ofs {
         self.set(path, change).await
     }
 
-    /// Sets times.
+    /// Sets the modification and access times.
     pub async fn set_times(&self, path: &OfsPath, times: Times) -> Result<()> {
         let ns = |ms: u64| ms.saturating_mul(1_000_000);
         let change = SetAttrRequest {
@@ -55,8 +55,8 @@ impl Ofs {
         self.set(path, change).await
     }
 
-    /// What is at `path`, if anything is.
-    pub async fn found(&self, path: &OfsPath) -> Result<Option<FileStatus>> {
+    /// Returns the status of `path`, or `None` if it does not exist.
+    pub async fn try_status(&self, path: &OfsPath) -> Result<Option<FileStatus>> {
         match self.status(path).await {
             Ok(status) => Ok(Some(status)),
             Err(OfsError::NotFound) => Ok(None),
@@ -65,32 +65,37 @@ impl Ofs {
     }
 
     async fn set(&self, path: &OfsPath, change: SetAttrRequest) -> Result<()> {
-        if path.is_past() {
+        if path.is_snapshot_path() {
             return Err(OfsError::ReadOnly);
         }
         if path.level() == Level::Root {
-            return Err(OfsError::Refused("The root belongs to nobody"));
+            return Err(OfsError::Refused(
+                "Cannot change the attributes of the root directory",
+            ));
         }
         let inode = self.inode(path).await?;
         let change = SetAttrRequest {
-            r#ref: Some(place_of(&inode)?.clone()),
+            r#ref: Some(location_of(&inode)?.clone()),
             ..change
         };
-        self.client.namespace().set_attr(change).await?;
-        Ok(())
+        match self.client.namespace().set_attr(change).await {
+            // The file was removed or replaced after the lookup. As on ext4, the change is ordered before that.
+            Err(error) if error.errno() == libc::ESTALE => Ok(()),
+            outcome => Ok(outcome.map(drop)?),
+        }
     }
 }
 
-/// The number of a name, asked of the system off the async threads.
+/// Resolves a user or group name on a blocking thread.
 async fn id_of(
     kind: &'static str,
     name: Option<String>,
     look_up: fn(&str) -> Option<u32>,
 ) -> Result<Option<u32>> {
     let Some(name) = name else { return Ok(None) };
-    let asked = name.clone();
-    let looked_up = tokio::task::spawn_blocking(move || look_up(&asked)).await;
-    let failed = |e| ClientError::unavailable("the system's users", format!("{e}"));
+    let query = name.clone();
+    let looked_up = tokio::task::spawn_blocking(move || look_up(&query)).await;
+    let failed = |e| ClientError::unavailable("user database", format!("{e}"));
     match looked_up.map_err(failed)? {
         Some(id) => Ok(Some(id)),
         None => Err(OfsError::Unknown { kind, name }),

@@ -1,16 +1,16 @@
-//! What goes wrong with a path, so that each gateway can say it as its own clients expect it.
+//! Typed errors of path operations, which each gateway translates for its own clients.
 
 use ozone_proto::om::Status;
 
 use crate::ClientError;
 
-/// A filesystem call that did not end well.
+/// The error of a path operation.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum OfsError {
-    /// Nothing is there.
+    /// The path does not exist.
     #[error("No such file or directory")]
     NotFound,
-    /// Something is there already.
+    /// The path exists already.
     #[error("File exists")]
     Exists,
     /// A directory where a file is needed.
@@ -25,40 +25,40 @@ pub enum OfsError {
     /// A directory that is not empty.
     #[error("Directory is not empty")]
     NotEmpty,
-    /// A change of what a snapshot holds.
+    /// An attempt to modify a snapshot.
     #[error("Read-only file system")]
     ReadOnly,
-    /// Two places that are not in the same bucket.
+    /// Source and target are in different buckets.
     #[error("Cannot rename across different volumes or buckets")]
     OtherBucket,
-    /// A bucket that is not kept as a tree.
+    /// The bucket's layout has no directories.
     #[error(
         "Bucket: {bucket} has layout: {layout}, which does not support file system semantics. \
          Bucket Layout must be FILE_SYSTEM_OPTIMIZED or LEGACY."
     )]
     Layout {
-        /// Its name.
+        /// Bucket name.
         bucket: String,
-        /// Its layout.
+        /// Layout name.
         layout: &'static str,
     },
     /// A request that the rules of `ofs` do not allow.
     #[error("{0}")]
     Refused(&'static str),
-    /// A user or group that the system does not know.
+    /// An unknown user or group.
     #[error("invalid {kind}: {name}")]
     Unknown {
         /// `user` or `group`.
         kind: &'static str,
-        /// The name.
+        /// The name that could not be resolved.
         name: String,
     },
-    /// The cluster refused for another reason, or could not be reached.
+    /// Any other client error.
     #[error(transparent)]
     Client(ClientError),
 }
 
-/// What calls of this module give.
+/// The result of a path operation.
 pub type Result<T, E = OfsError> = std::result::Result<T, E>;
 
 impl From<ClientError> for OfsError {
@@ -70,7 +70,7 @@ impl From<ClientError> for OfsError {
         match status {
             S::VolumeNotFound
             | S::BucketNotFound
-            // A link that leads nowhere.
+            // A cycle of links is treated like a dangling link.
             | S::DetectedLoopInBucketLinks
             | S::KeyNotFound
             | S::FileNotFound

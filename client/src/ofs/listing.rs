@@ -1,21 +1,21 @@
-//! The entries of a directory, page by page.
+//! Paginated directory listings.
 
 use ozone_proto::namespace::DirRef;
 
 use super::Ofs;
 use super::error::Result;
-use super::status::{Describe, FileStatus, Kind};
+use super::status::{FileStatus, Kind, StatusBuilder};
 use crate::Namespace;
-use crate::namespace::place_of;
+use crate::namespace::location_of;
 
-/// Entries asked for at once.
-const PAGE: u32 = 1000;
+/// Entries per request.
+const PAGE_SIZE: u32 = 1000;
 
-/// The entries of a directory, in the order of their names.
+/// The entries of a directory, sorted by name.
 #[derive(Debug)]
 pub struct Listing {
     namespace: Namespace,
-    describe: Describe,
+    status_builder: StatusBuilder,
     dir: DirRef,
     after: Vec<u8>,
     more: bool,
@@ -25,30 +25,30 @@ impl Listing {
     pub(super) fn new(ofs: &Ofs, dir: DirRef) -> Self {
         Self {
             namespace: ofs.client.namespace().clone(),
-            describe: ofs.describe.clone(),
+            status_builder: ofs.status_builder.clone(),
             dir,
             after: Vec::new(),
             more: true,
         }
     }
 
-    /// The next entries; none at the end.
+    /// Returns the next page, which is empty at the end.
     pub async fn next_page(&mut self) -> Result<Vec<FileStatus>> {
         if !self.more {
             return Ok(Vec::new());
         }
-        let read = self.namespace.read_dir(self.dir, &self.after, PAGE);
+        let read = self.namespace.read_dir(self.dir, &self.after, PAGE_SIZE);
         let (entries, more) = read.await?;
         self.more = more && !entries.is_empty();
         if let Some(last) = entries.last() {
-            self.after = place_of(last)?.name.to_vec();
+            self.after = location_of(last)?.name.to_vec();
         }
         let in_volume = self.dir.volume_id != 0 && self.dir.bucket_id == 0;
         let mut page = Vec::with_capacity(entries.len());
         for entry in entries {
-            let mut status = self.describe.inode(entry).await?;
+            let mut status = self.status_builder.inode(entry).await?;
             if in_volume && status.kind == Kind::Symlink {
-                // A bucket link is walked through.
+                // Paths follow bucket links, so a link is listed as a directory.
                 (status.kind, status.length) = (Kind::Directory, 0);
             }
             page.push(status);

@@ -1,9 +1,9 @@
-//! The cluster as a filesystem of paths, as Hadoop's `ofs` has it, for the command line and for gateways.
+//! A path-based filesystem with the semantics of Hadoop's `ofs`, for the command line and the gateways.
 //!
-//! `/` lists volumes, a volume lists buckets, a bucket is a tree. Directories can be made everywhere: at
-//! the first level they are volumes, at the second buckets. Files are written whole and appear at once; a
-//! rename stays within its bucket; what is under `.snapshot` can be read and not changed. Whatever is
-//! refused is refused before anything has happened.
+//! `/` contains volumes, a volume contains buckets, and a bucket is a directory tree. Creating a directory at the first
+//! or second level creates a volume or a bucket. Files are written as a whole and appear atomically. A rename stays
+//! within its bucket, and `.snapshot` is read-only. An operation that breaks these rules fails before it changes
+//! anything.
 
 mod attributes;
 mod error;
@@ -24,7 +24,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::BucketLayoutProto;
 use parking_lot::Mutex;
 
-use crate::namespace::{ROOT, dir_of, place_of, snapshots_of};
+use crate::namespace::{ROOT, dir_of, location_of, snapshots_of};
 use crate::objects::{BucketName, KeyName, NewSnapshot};
 use crate::{Client, ClientError, FileReader};
 
@@ -34,56 +34,56 @@ pub use listing::Listing;
 pub use path::{Level, OfsPath, SNAPSHOTS};
 pub use status::{FileStatus, Kind};
 pub use summary::{Checksum, ContentSummary};
-pub use trash::{Moved, Trash};
+pub use trash::{Trash, TrashOutcome};
 pub use write::{Appender, NewFile};
 
-use status::Describe;
+use status::StatusBuilder;
 
 /// Permission bits of new directories.
 const DIRECTORY_MODE: u32 = 0o755;
-/// Where the volumes are: nobody's, and everybody may look.
+/// Permission bits of `/`, which all users may list.
 const ROOT_MODE: u32 = 0o755;
 
 /// The filesystem, for one caller. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Ofs {
     client: Client,
-    describe: Describe,
+    status_builder: StatusBuilder,
     tmp_bucket: String,
-    /// Buckets that are known to be trees.
-    trees: Arc<Mutex<HashSet<OfsPath>>>,
+    /// Buckets that have passed the layout check.
+    checked_buckets: Arc<Mutex<HashSet<OfsPath>>>,
 }
 
 impl Ofs {
-    /// The filesystem of a cluster. With `shared_tmp`, everybody's `/tmp` is the same bucket.
+    /// Creates the filesystem. With `shared_tmp`, `/tmp` is the same bucket for all users.
     pub fn new(client: Client, shared_tmp: bool) -> Self {
         let tmp_bucket = match shared_tmp {
             true => "tmp".to_owned(),
             false => tmp_bucket_of(&client.caller().user),
         };
-        let describe = Describe {
-            names: status::Names::default(),
+        let status_builder = StatusBuilder {
+            names: status::NameCache::default(),
             block_size: client.config().block_size,
         };
         Self {
             client,
-            describe,
+            status_builder,
             tmp_bucket,
-            trees: Arc::default(),
+            checked_buckets: Arc::default(),
         }
     }
 
-    /// Takes a path apart.
+    /// Parses a path.
     pub fn path(&self, text: &str) -> Result<OfsPath> {
         OfsPath::parse(text, &self.tmp_bucket)
     }
 
-    /// The client that it speaks through.
+    /// Returns the underlying client.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// What is at `path`.
+    /// Returns the status of `path`.
     pub async fn status(&self, path: &OfsPath) -> Result<FileStatus> {
         if path.level() == Level::Root {
             let row = InodeRow {
@@ -91,54 +91,66 @@ impl Ofs {
                 mode: ROOT_MODE,
                 ..Default::default()
             };
-            return Ok(self.describe.row(&row).await);
+            return Ok(self.status_builder.row(&row).await);
         }
-        let mut status = self.describe.inode(self.inode(path).await?).await?;
+        let mut status = self.status_builder.inode(self.inode(path).await?).await?;
         path.name().clone_into(&mut status.name);
         Ok(status)
     }
 
-    /// The entries of a directory.
+    /// Lists a directory.
     pub async fn list(&self, path: &OfsPath) -> Result<Listing> {
         let dir = self.dir(path).await?;
         Ok(Listing::new(self, dir))
     }
 
-    /// A reader of a file, and its length.
+    /// Returns a reader for a file, and the file's length in bytes.
     pub async fn open(&self, path: &OfsPath) -> Result<(FileReader, u64)> {
         let status = self.status(path).await?;
         match (status.kind, status.inode) {
-            (Kind::File, Some(inode)) => Ok((self.client.data().reader(inode), status.length)),
+            (Kind::File, Some(inode)) if path.is_snapshot_path() => {
+                Ok((self.client.data().reader(inode), status.length))
+            }
+            (Kind::File, _) => {
+                // One call recalls buffered writes and returns the map, which stays readable if the file is replaced.
+                let key = path.key();
+                let (_, reader) = self
+                    .client
+                    .objects()
+                    .read_object(key_name(path, &key))
+                    .await?;
+                let reader = reader.ok_or(OfsError::IsADirectory)?;
+                let length = reader.size();
+                Ok((reader, length))
+            }
             (Kind::Directory, _) => Err(OfsError::IsADirectory),
             _ => Err(OfsError::NotRegular),
         }
     }
 
-    /// Makes a directory and those above it, where they are missing: a volume at the first level, a bucket
-    /// at the second.
+    /// Creates a directory and its missing ancestors, including the volume and the bucket.
     pub async fn mkdirs(&self, path: &OfsPath) -> Result<()> {
         match self.status(path).await {
             Ok(found) if found.is_directory() => return Ok(()),
             Ok(_) => return Err(OfsError::Exists),
-            Err(OfsError::NotFound) if path.is_past() => return Err(OfsError::ReadOnly),
+            Err(OfsError::NotFound) if path.is_snapshot_path() => return Err(OfsError::ReadOnly),
             Err(OfsError::NotFound) => {}
             Err(error) => return Err(error),
         }
         let mut dir = ROOT;
-        for above in path.lineage() {
+        for above in path.prefixes() {
             let inode = self.directory(dir, above.name()).await?;
             dir = dir_of(&inode)?;
         }
         Ok(())
     }
 
-    /// Moves a file or directory to a name that nothing has; with an existing directory as the target,
-    /// into it.
+    /// Renames a file or directory without replacing anything. If `to` is a directory, moves `from` into it.
     pub async fn rename(&self, from: &OfsPath, to: &OfsPath) -> Result<()> {
         if !from.same_bucket(to) {
             return Err(OfsError::OtherBucket);
         }
-        if from.is_past() || to.is_past() {
+        if from.is_snapshot_path() || to.is_snapshot_path() {
             return Err(OfsError::ReadOnly);
         }
         let to = match self.status(to).await {
@@ -162,9 +174,9 @@ impl Ofs {
         Ok(())
     }
 
-    /// Removes a file or an empty directory; with `recursive`, whatever is in a directory or a bucket too.
+    /// Removes a file or an empty directory. With `recursive`, also removes the contents of a directory or bucket.
     pub async fn delete(&self, path: &OfsPath, recursive: bool) -> Result<()> {
-        if path.is_past() {
+        if path.is_snapshot_path() {
             return Err(OfsError::ReadOnly);
         }
         let link = match path.level() {
@@ -191,31 +203,28 @@ impl Ofs {
             Some(link) => link,
             None => self.inode(path).await?,
         };
-        let InodeRef {
-            dir,
-            name,
-            object_id,
-        } = place_of(&inode)?.clone();
+        let InodeRef { dir, name, .. } = location_of(&inode)?.clone();
         let request = UnlinkRequest {
             dir,
             name,
-            object_id,
+            // The name is removed even if another client has replaced its file meanwhile.
+            object_id: 0,
             directory: is_directory(&inode),
-            keep: None,
+            holders: None,
         };
         self.client.namespace().unlink(request).await?;
         Ok(())
     }
 
-    /// Makes a snapshot of a bucket; without a name, the server gives it one. Gives its path.
+    /// Creates a snapshot of a bucket and returns its path. If `name` is empty, the server generates one.
     pub async fn create_snapshot(&self, path: &OfsPath, name: &str) -> Result<OfsPath> {
         let objects = self.client.objects();
         let new = NewSnapshot {
             name,
             no_flush: false,
         };
-        let made = objects.create_snapshot(snapshots_in(path)?, new).await?;
-        Ok(path.child(SNAPSHOTS).child(made.name()))
+        let created = objects.create_snapshot(snapshots_in(path)?, new).await?;
+        Ok(path.child(SNAPSHOTS).child(created.name()))
     }
 
     /// Removes a snapshot of a bucket.
@@ -224,7 +233,7 @@ impl Ofs {
         Ok(objects.delete_snapshot(snapshots_in(path)?, name).await?)
     }
 
-    /// Gives a snapshot of a bucket another name.
+    /// Renames a snapshot of a bucket.
     pub async fn rename_snapshot(&self, path: &OfsPath, from: &str, to: &str) -> Result<()> {
         let objects = self.client.objects();
         Ok(objects
@@ -232,7 +241,7 @@ impl Ofs {
             .await?)
     }
 
-    /// Removes everything in a bucket, which has to have no snapshots.
+    /// Removes the contents of a bucket. Fails if it has snapshots.
     async fn empty(&self, bucket: &OfsPath) -> Result<()> {
         let objects = self.client.objects();
         objects.check_no_snapshots(snapshots_in(bucket)?).await?;
@@ -249,7 +258,7 @@ impl Ofs {
         }
     }
 
-    /// The directory at `path`, to look in.
+    /// Resolves `path` to a directory reference.
     async fn dir(&self, path: &OfsPath) -> Result<DirRef> {
         if path.level() == Level::Root {
             return Ok(ROOT);
@@ -258,24 +267,24 @@ impl Ofs {
         if !is_directory(&inode) {
             return Err(OfsError::NotADirectory);
         }
-        match path.is_snapshots() {
-            // Its inode has no place of its own: it is told by where it is.
-            true => Ok(place_of(&inode)?.dir.unwrap_or(ROOT)),
+        match path.is_snapshot_dir() {
+            // `.snapshot` has no entry of its own: the directory in its reference identifies it.
+            true => Ok(location_of(&inode)?.dir.unwrap_or(ROOT)),
             false => Ok(dir_of(&inode)?),
         }
     }
 
-    /// The inode of anything but the root.
+    /// Resolves any path except the root.
     async fn inode(&self, path: &OfsPath) -> Result<Inode> {
         let namespace = self.client.namespace();
         if path.level() != Level::Volume {
             self.check_layout(&path.bucket_path()).await?;
         }
-        if path.level() == Level::Key && !path.is_snapshots() {
+        if path.level() == Level::Key && !path.is_snapshot_dir() {
             let key = path.key();
             let objects = self.client.objects();
             let found = objects.key_info(key_name(path, &key)).await?.inode;
-            let missing = || ClientError::protocol("OM", "a key without its inode");
+            let missing = || ClientError::protocol("OM", "key info has no inode");
             return Ok(found.ok_or_else(missing)?);
         }
         let volume = namespace.lookup(ROOT, path.volume().as_bytes()).await?;
@@ -294,7 +303,7 @@ impl Ofs {
         Ok(namespace.get_attr(list).await?)
     }
 
-    /// The link that a bucket is, if it is one.
+    /// Returns the inode of the link if `path` is a bucket link.
     async fn link(&self, path: &OfsPath) -> Result<Option<Inode>> {
         let namespace = self.client.namespace();
         let volume = namespace.lookup(ROOT, path.volume().as_bytes()).await?;
@@ -303,9 +312,9 @@ impl Ofs {
         Ok(Some(found).filter(|found| !is_directory(found)))
     }
 
-    /// Refuses buckets that are not trees. What a bucket is, it stays.
+    /// Rejects object-store buckets. A bucket's layout never changes, so success is cached.
     async fn check_layout(&self, bucket: &OfsPath) -> Result<()> {
-        if self.trees.lock().contains(bucket) {
+        if self.checked_buckets.lock().contains(bucket) {
             return Ok(());
         }
         let objects = self.client.objects();
@@ -316,11 +325,11 @@ impl Ofs {
                 layout: BucketLayoutProto::ObjectStore.as_str_name(),
             });
         }
-        self.trees.lock().insert(bucket.clone());
+        self.checked_buckets.lock().insert(bucket.clone());
         Ok(())
     }
 
-    /// The directory of this name, made if it is missing.
+    /// Looks up a directory, and creates it if it is missing.
     async fn directory(&self, dir: DirRef, name: &str) -> Result<Inode> {
         let namespace = self.client.namespace();
         let found = match namespace.lookup_bucket(dir, name.as_bytes()).await {
@@ -344,9 +353,9 @@ impl Ofs {
             gid: caller.gid,
             ..Default::default()
         };
-        let made = self.client.namespace().create(request).await?.inode;
-        let missing = || ClientError::protocol("OM", "a directory without its inode");
-        Ok(made.ok_or_else(missing)?)
+        let created = self.client.namespace().create(request).await?.inode;
+        let missing = || ClientError::protocol("OM", "Create response has no inode");
+        Ok(created.ok_or_else(missing)?)
     }
 }
 
@@ -355,7 +364,6 @@ fn is_directory(inode: &Inode) -> bool {
     kind == Some(InodeKind::Directory)
 }
 
-/// The key of that name in the bucket of `path`.
 fn key_name<'a>(path: &'a OfsPath, key: &'a str) -> KeyName<'a> {
     KeyName {
         volume: path.volume(),
@@ -374,7 +382,7 @@ fn snapshots_in(path: &OfsPath) -> Result<BucketName<'_>> {
     }
 }
 
-/// The bucket of a user's `/tmp`: 32 hexadecimal digits, whatever the name is made of.
+/// Returns the bucket name for a user's `/tmp`. The 32 hex digits are a valid name for any user.
 fn tmp_bucket_of(user: &str) -> String {
     let digest = Md5::digest(user.as_bytes());
     digest.iter().map(|byte| format!("{byte:02x}")).collect()

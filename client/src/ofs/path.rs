@@ -2,21 +2,21 @@
 
 use super::error::{OfsError, Result};
 
-/// The directory of a bucket that has its snapshots.
+/// The directory in a bucket's root that lists its snapshots.
 pub const SNAPSHOTS: &str = ".snapshot";
-/// The volume, and the directory, of temporary files.
+/// Name of both the volume and the top-level directory for temporary files.
 const TMP: &str = "tmp";
 
-/// A path, taken apart. Names are not empty, and neither `.` nor `..`.
+/// A normalized path. No component is empty, `.` or `..`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct OfsPath {
     /// The volume, the bucket, and the names below.
     names: Vec<String>,
-    /// Whether it was written as `/tmp`, without the bucket's name.
+    /// Whether the path was given as `/tmp`, without the bucket name.
     tmp: bool,
 }
 
-/// How deep a path leads.
+/// The depth of a path in the hierarchy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Level {
     /// The directory of volumes.
@@ -30,10 +30,9 @@ pub enum Level {
 }
 
 impl OfsPath {
-    /// Takes a path apart. `tmp_bucket` has what is in `/tmp`. Empty names and `.` count for nothing, `..` takes the
-    /// name before it away.
+    /// Parses and normalizes a path. `/tmp` maps to `tmp_bucket`. Fails if `..` leads above the root.
     pub fn parse(text: &str, tmp_bucket: &str) -> Result<Self> {
-        let mut names = names_in(text)?;
+        let mut names = components(text)?;
         let tmp = names.first().is_some_and(|first| first == TMP);
         if tmp {
             names.insert(1, tmp_bucket.to_owned());
@@ -41,10 +40,10 @@ impl OfsPath {
         Ok(Self { names, tmp })
     }
 
-    /// A path that starts in a bucket, as those of `o3fs` do.
+    /// Parses a path relative to a bucket, as in `o3fs`.
     pub fn in_bucket(volume: &str, bucket: &str, text: &str) -> Result<Self> {
         let mut names = vec![volume.to_owned(), bucket.to_owned()];
-        names.append(&mut names_in(text)?);
+        names.append(&mut components(text)?);
         Ok(Self { names, tmp: false })
     }
 
@@ -55,7 +54,7 @@ impl OfsPath {
         }
     }
 
-    /// How deep it leads.
+    /// Returns the depth in the hierarchy.
     pub fn level(&self) -> Level {
         match self.names.len() {
             0 => Level::Root,
@@ -80,12 +79,12 @@ impl OfsPath {
         self.names.get(2..).unwrap_or_default().join("/")
     }
 
-    /// The last name; empty for the root.
+    /// The last component; empty for the root.
     pub fn name(&self) -> &str {
         self.names.last().map_or("", String::as_str)
     }
 
-    /// What it is in; the root is in itself.
+    /// Returns the parent directory. The root is its own parent.
     pub fn parent(&self) -> Self {
         let names = &self.names[..self.names.len().saturating_sub(1)];
         self.with(names.to_vec())
@@ -98,39 +97,39 @@ impl OfsPath {
         self.with(names)
     }
 
-    /// The bucket that it is in.
+    /// Returns the path of the containing bucket.
     pub fn bucket_path(&self) -> Self {
         self.with(self.names.iter().take(2).cloned().collect())
     }
 
-    /// This path and those that it is in, from below the root down.
-    pub fn lineage(&self) -> impl Iterator<Item = Self> {
+    /// Returns all prefixes of the path, from the volume down to the path itself.
+    pub fn prefixes(&self) -> impl Iterator<Item = Self> {
         (1..=self.names.len()).map(|depth| self.with(self.names[..depth].to_vec()))
     }
 
-    /// Whether it is this path, or below it.
+    /// Whether this path is `above` or one of its descendants.
     pub fn is_within(&self, above: &Self) -> bool {
         self.names.starts_with(&above.names)
     }
 
-    /// Whether both are in the same bucket.
+    /// Whether both paths are keys in the same bucket.
     pub fn same_bucket(&self, other: &Self) -> bool {
         self.names.len() > 2 && other.names.len() > 2 && self.names[..2] == other.names[..2]
     }
 
-    /// Whether it is the directory of a bucket's snapshots.
-    pub fn is_snapshots(&self) -> bool {
+    /// Whether this is a bucket's `.snapshot` directory.
+    pub fn is_snapshot_dir(&self) -> bool {
         self.names.len() == 3 && self.names[2] == SNAPSHOTS
     }
 
-    /// Whether it leads into a snapshot, or to the directory of snapshots, where nothing can be changed.
-    pub fn is_past(&self) -> bool {
+    /// Whether this path is at or below `.snapshot`, and therefore read-only.
+    pub fn is_snapshot_path(&self) -> bool {
         self.names.get(2).is_some_and(|name| name == SNAPSHOTS)
     }
 }
 
-/// The names in a path.
-fn names_in(text: &str) -> Result<Vec<String>> {
+/// Splits a path into normalized components.
+fn components(text: &str) -> Result<Vec<String>> {
     let mut names: Vec<String> = Vec::new();
     for name in text.split('/') {
         match name {
@@ -198,14 +197,14 @@ mod tests {
 
     #[test]
     fn snapshots_are_only_in_the_root_of_a_bucket() {
-        assert!(path("/vol/bucket/.snapshot").is_snapshots());
-        assert!(path("/vol/bucket/.snapshot/s/a").is_past());
-        assert!(!path("/vol/bucket/a/.snapshot").is_past());
-        assert!(!path("/vol/.snapshot").is_past());
+        assert!(path("/vol/bucket/.snapshot").is_snapshot_dir());
+        assert!(path("/vol/bucket/.snapshot/s/a").is_snapshot_path());
+        assert!(!path("/vol/bucket/a/.snapshot").is_snapshot_path());
+        assert!(!path("/vol/.snapshot").is_snapshot_path());
     }
 
     #[test]
-    fn being_within_goes_by_whole_names() {
+    fn containment_compares_whole_components() {
         assert!(path("/vol/bucket/ab").is_within(&path("/vol/bucket")));
         assert!(!path("/vol/bucket/ab").is_within(&path("/vol/bucket/a")));
         assert!(path("/vol/bucket/a").same_bucket(&path("/vol/bucket/b/c")));

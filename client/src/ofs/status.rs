@@ -1,4 +1,4 @@
-//! What is told of a file or directory, with the names of its owner and group.
+//! The status of a file or directory, with owner and group resolved to names.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 
 use super::error::Result;
 use crate::ClientError;
-use crate::namespace::place_of;
+use crate::namespace::location_of;
 
-/// What kind of thing has a name.
+/// A file type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A directory, a bucket, a volume or the root.
@@ -26,22 +26,22 @@ pub enum Kind {
     Special,
 }
 
-/// A file or directory.
+/// The attributes of a file or directory.
 #[derive(Debug, Clone)]
 pub struct FileStatus {
-    /// Its name in its directory; empty for the root.
+    /// The last path component; empty for the root.
     pub name: String,
-    /// What it is.
+    /// File type.
     pub kind: Kind,
     /// Bytes of content; 0 for directories.
     pub length: u64,
-    /// Copies of each byte; 0 for what has no content.
+    /// Replication factor; 0 for directories.
     pub replication: u32,
-    /// Bytes of a full block.
+    /// Block size in bytes; 0 for directories.
     pub block_size: u64,
-    /// When the content changed, in milliseconds since the epoch.
+    /// Modification time in milliseconds since the epoch.
     pub modified_ms: u64,
-    /// When it was read, in milliseconds since the epoch.
+    /// Access time in milliseconds since the epoch.
     pub accessed_ms: u64,
     /// Permission bits.
     pub mode: u32,
@@ -54,56 +54,55 @@ pub struct FileStatus {
 }
 
 impl FileStatus {
-    /// Whether names can be in it.
+    /// Whether this is a directory, a bucket, a volume or the root.
     pub fn is_directory(&self) -> bool {
         self.kind == Kind::Directory
     }
 }
 
-/// Names of users and groups by id, each looked up once, off the async threads.
+/// Cache of user and group names by id. Lookups run on blocking threads.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Names {
+pub(super) struct NameCache {
     users: Arc<Mutex<HashMap<u32, String>>>,
     groups: Arc<Mutex<HashMap<u32, String>>>,
 }
 
-impl Names {
+impl NameCache {
     async fn user(&self, uid: u32) -> String {
-        known_or(&self.users, uid, user_name).await
+        cached_name(&self.users, uid, user_name).await
     }
 
     async fn group(&self, gid: u32) -> String {
-        known_or(&self.groups, gid, group_name).await
+        cached_name(&self.groups, gid, group_name).await
     }
 }
 
-async fn known_or<K: Copy + Eq + Hash + Send + 'static + ToString>(
-    known: &Mutex<HashMap<K, String>>,
+async fn cached_name<K: Copy + Eq + Hash + Send + 'static + ToString>(
+    cache: &Mutex<HashMap<K, String>>,
     id: K,
     look_up: fn(K) -> String,
 ) -> String {
-    if let Some(name) = known.lock().get(&id) {
+    if let Some(name) = cache.lock().get(&id) {
         return name.clone();
     }
     let looked_up = tokio::task::spawn_blocking(move || look_up(id)).await;
     let name = looked_up.unwrap_or_else(|_| id.to_string());
-    known.lock().insert(id, name.clone());
+    cache.lock().insert(id, name.clone());
     name
 }
 
-/// What every status is made with.
+/// Converts inodes to [`FileStatus`].
 #[derive(Debug, Clone)]
-pub(super) struct Describe {
-    pub(super) names: Names,
+pub(super) struct StatusBuilder {
+    pub(super) names: NameCache,
     pub(super) block_size: u64,
 }
 
-impl Describe {
-    /// Describes an inode.
+impl StatusBuilder {
     pub(super) async fn inode(&self, inode: Inode) -> Result<FileStatus> {
-        let name = String::from_utf8_lossy(&place_of(&inode)?.name).into_owned();
+        let name = String::from_utf8_lossy(&location_of(&inode)?.name).into_owned();
         let Some(row) = inode.row.as_ref() else {
-            return Err(ClientError::protocol("OM", "an inode without attributes").into());
+            return Err(ClientError::protocol("OM", "inode has no attributes").into());
         };
         let mut status = self.row(row).await;
         status.name = name;
@@ -111,7 +110,7 @@ impl Describe {
         Ok(status)
     }
 
-    /// Describes what has these attributes.
+    /// Returns a status without name and inode.
     pub(super) async fn row(&self, row: &InodeRow) -> FileStatus {
         let kind = match row.kind() {
             InodeKind::Directory => Kind::Directory,
@@ -124,7 +123,11 @@ impl Describe {
             name: String::new(),
             kind,
             length: if directory { 0 } else { row.size },
-            replication: if directory { 0 } else { copies(row) },
+            replication: if directory {
+                0
+            } else {
+                replication_factor(row)
+            },
             block_size: if directory { 0 } else { self.block_size },
             modified_ms: row.mtime_ns / 1_000_000,
             accessed_ms: row.atime_ns / 1_000_000,
@@ -136,7 +139,7 @@ impl Describe {
     }
 }
 
-fn copies(row: &InodeRow) -> u32 {
+fn replication_factor(row: &InodeRow) -> u32 {
     match row.replication.map(|replication| replication.factor()) {
         Some(ReplicationFactor::Three) => 3,
         _ => 1,

@@ -1,4 +1,4 @@
-//! What a tree adds up to, and the checksum of a file.
+//! Content summaries of trees, and file checksums.
 
 use ozone_common::checksum::RunningCrc;
 
@@ -8,27 +8,27 @@ use super::path::OfsPath;
 use super::status::FileStatus;
 
 /// Bytes read at a time for a checksum.
-const PIECE: usize = 4 << 20;
+const READ_SIZE: usize = 4 << 20;
 
-/// What is in a tree, its top included.
+/// Totals of a tree, including its root.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ContentSummary {
-    /// Directories.
+    /// Number of directories.
     pub directories: u64,
-    /// Files.
+    /// Number of files.
     pub files: u64,
     /// Bytes of content.
     pub length: u64,
-    /// Bytes with all their copies.
+    /// Bytes including all replicas.
     pub consumed: u64,
 }
 
 /// The checksum of a file's content, which does not depend on how it is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checksum {
-    /// As Hadoop names it.
+    /// Hadoop's name for the algorithm.
     pub algorithm: &'static str,
-    /// The checksum.
+    /// The value, big-endian.
     pub bytes: [u8; 4],
 }
 
@@ -46,7 +46,7 @@ impl ContentSummary {
 }
 
 impl Ofs {
-    /// Adds up what is at `path` and below. Directories are read page by page.
+    /// Computes the totals of the tree at `path`. Directories are read page by page.
     pub async fn content_summary(&self, path: &OfsPath) -> Result<ContentSummary> {
         let top = self.status(path).await?;
         let mut sum = ContentSummary::default();
@@ -58,9 +58,9 @@ impl Ofs {
         while let Some(dir) = todo.pop() {
             let mut listing = match self.list(&dir).await {
                 Ok(listing) => listing,
-                // It was removed since it was listed, or is a link that leads nowhere.
+                // The directory was removed after it was listed, or is a dangling link.
                 Err(OfsError::NotFound) => continue,
-                // An object store has no directories to walk through.
+                // An object-store bucket has no directories to traverse.
                 Err(OfsError::Layout { .. }) if dir != *path => continue,
                 Err(error) => return Err(error),
             };
@@ -77,13 +77,13 @@ impl Ofs {
         Ok(sum)
     }
 
-    /// The checksum of a file's content.
+    /// Reads a file and returns the checksum of its content.
     pub async fn checksum(&self, path: &OfsPath) -> Result<Checksum> {
         let (reader, length) = self.open(path).await?;
         let mut crc = RunningCrc::default();
         let mut at = 0;
         while at < length {
-            let pieces = reader.read_pieces(at, PIECE).await?;
+            let pieces = reader.read_pieces(at, READ_SIZE).await?;
             if pieces.is_empty() {
                 break;
             }

@@ -1,46 +1,46 @@
-//! The trash: `.Trash/<user>/Current` in the bucket that something is deleted from, so that throwing away is
-//! a rename. Expunging gives `Current` the time as its name, and removes what was named so long enough ago.
+//! The trash. Each bucket has its own `.Trash/<user>/Current`, so moving a file there is a rename. A checkpoint renames
+//! `Current` to a timestamp, and expunging removes expired checkpoints.
 
 use std::time::Duration;
 
-use ozone_common::trash::{CURRENT, TRASH, made_at, stamp};
+use ozone_common::trash::{CURRENT, TRASH, checkpoint_name, checkpoint_time};
 use time::OffsetDateTime;
 
 use super::Ofs;
 use super::error::{OfsError, Result};
 use super::path::{Level, OfsPath};
 
-/// How often another name is tried for what is there already.
-const ATTEMPTS: u32 = 100;
+/// Maximum number of names to try when the target exists.
+const MAX_ATTEMPTS: u32 = 100;
 
 /// The trash of one user, in every bucket.
 #[derive(Debug, Clone)]
 pub struct Trash {
-    /// Whose it is.
+    /// The owner's user name.
     pub user: String,
     /// How long a checkpoint is kept.
     pub keep: Duration,
 }
 
-/// What became of something that was to be thrown away.
+/// The outcome of moving a path to the trash.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Moved {
-    /// It is there now.
+pub enum TrashOutcome {
+    /// The new path in the trash.
     To(OfsPath),
-    /// It is in the trash already: only deleting is left.
+    /// The path is in the trash already and can only be deleted.
     InTrash,
-    /// The trash is in it.
+    /// The path contains the trash.
     ContainsTrash,
 }
 
 impl Trash {
-    /// The trash of who `ofs` acts for.
+    /// Returns the trash of the caller of `ofs`.
     pub fn of_caller(ofs: &Ofs, keep: Duration) -> Self {
         let user = ofs.client.caller().user.clone();
         Self { user, keep }
     }
 
-    /// Where this user's trash of the bucket of `path` is; none above buckets.
+    /// Returns the user's trash directory in the bucket of `path`, or `None` for a volume or the root.
     pub fn root(&self, path: &OfsPath) -> Option<OfsPath> {
         match path.level() {
             Level::Root | Level::Volume => None,
@@ -48,36 +48,38 @@ impl Trash {
         }
     }
 
-    /// Moves something into the trash.
-    pub async fn take(&self, ofs: &Ofs, path: &OfsPath) -> Result<Moved> {
+    /// Moves a file or directory to the trash.
+    pub async fn move_to_trash(&self, ofs: &Ofs, path: &OfsPath) -> Result<TrashOutcome> {
         let Some(root) = self.root(path) else {
-            return Ok(Moved::ContainsTrash);
+            return Ok(TrashOutcome::ContainsTrash);
         };
         if path.is_within(&root) {
-            return Ok(Moved::InTrash);
+            return Ok(TrashOutcome::InTrash);
         }
         if root.is_within(path) {
-            return Ok(Moved::ContainsTrash);
+            return Ok(TrashOutcome::ContainsTrash);
         }
-        if path.is_past() {
+        if path.is_snapshot_path() {
             return Err(OfsError::ReadOnly);
         }
         let current = root.child(CURRENT);
         let dir = self.directory(ofs, &current, path).await?;
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..MAX_ATTEMPTS {
             let name = match attempt {
                 0 => path.name().to_owned(),
                 _ => format!("{}{}", path.name(), ofs.client.config().clock.wall_ms()),
             };
             let target = dir.child(&name);
-            if ofs.found(&target).await?.is_some() {
+            if ofs.try_status(&target).await?.is_some() {
                 continue;
             }
             match ofs.rename(path, &target).await {
-                Ok(()) => return Ok(Moved::To(target)),
+                Ok(()) => return Ok(TrashOutcome::To(target)),
                 Err(OfsError::Exists) => {}
-                // Somebody made a checkpoint in between.
-                Err(OfsError::NotFound) if attempt == 0 && ofs.found(path).await?.is_some() => {
+                // A concurrent checkpoint has renamed `Current`.
+                Err(OfsError::NotFound)
+                    if attempt == 0 && ofs.try_status(path).await?.is_some() =>
+                {
                     ofs.mkdirs(&dir).await?;
                 }
                 Err(error) => return Err(error),
@@ -86,15 +88,15 @@ impl Trash {
         Err(OfsError::Exists)
     }
 
-    /// The directory in `current` for what is in the same directory as `path`. Where a file has the name of
-    /// one of them, the directory gets another.
+    /// Recreates the ancestors of `path` under `current`, and returns the innermost. A name that a file occupies gets a
+    /// timestamp suffix.
     async fn directory(&self, ofs: &Ofs, current: &OfsPath, path: &OfsPath) -> Result<OfsPath> {
         let mut dir = current.clone();
         let above = path.parent();
-        let names: Vec<_> = above.lineage().skip(2).collect();
+        let names: Vec<_> = above.prefixes().skip(2).collect();
         for above in names {
             let next = dir.child(above.name());
-            dir = match ofs.found(&next).await? {
+            dir = match ofs.try_status(&next).await? {
                 Some(found) if !found.is_directory() => dir.child(&format!(
                     "{}{}",
                     above.name(),
@@ -107,23 +109,22 @@ impl Trash {
         Ok(dir)
     }
 
-    /// Gives what was thrown away in a bucket since the last time the time as its name; that checkpoint, if
-    /// there was anything.
+    /// Renames `Current` to a timestamp. Returns the new checkpoint, or `None` if `Current` does not exist.
     pub async fn checkpoint(&self, ofs: &Ofs, bucket: &OfsPath) -> Result<Option<OfsPath>> {
         let Some(root) = self.root(bucket) else {
             return Ok(None);
         };
         let current = root.child(CURRENT);
-        if ofs.found(&current).await?.is_none() {
+        if ofs.try_status(&current).await?.is_none() {
             return Ok(None);
         }
-        let stamp = stamp(OffsetDateTime::now_utc());
-        for attempt in 0..ATTEMPTS {
+        let stamp = checkpoint_name(OffsetDateTime::now_utc());
+        for attempt in 0..MAX_ATTEMPTS {
             let target = match attempt {
                 0 => root.child(&stamp),
                 _ => root.child(&format!("{stamp}-{attempt}")),
             };
-            if ofs.found(&target).await?.is_some() {
+            if ofs.try_status(&target).await?.is_some() {
                 continue;
             }
             ofs.rename(&current, &target).await?;
@@ -132,8 +133,8 @@ impl Trash {
         Err(OfsError::Exists)
     }
 
-    /// Removes the checkpoints of a bucket that have been kept long enough, or with `all` everything that was
-    /// thrown away. Gives what was removed.
+    /// Removes the expired checkpoints of a bucket, or with `all` the whole content of the trash. Returns the removed
+    /// paths.
     pub async fn expunge(&self, ofs: &Ofs, bucket: &OfsPath, all: bool) -> Result<Vec<OfsPath>> {
         let Some(root) = self.root(bucket) else {
             return Ok(Vec::new());
@@ -151,7 +152,7 @@ impl Trash {
                 return Ok(removed);
             }
             for entry in page {
-                let due = made_at(&entry.name).is_some_and(|made| made <= oldest);
+                let due = checkpoint_time(&entry.name).is_some_and(|created| created <= oldest);
                 if !all && !due {
                     continue;
                 }

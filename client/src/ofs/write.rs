@@ -1,40 +1,41 @@
-//! New content: whole files, which appear at once, and additions to files.
+//! Atomic file creation and append.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ozone_proto::namespace::{CommitRequest, Inode, Replication};
+use ozone_proto::namespace::{CommitRequest, Inode, Replication, WriteMode};
 use tokio::io::AsyncRead;
 
 use super::error::{OfsError, Result};
 use super::path::{Level, OfsPath};
 use super::{Ofs, key_name};
-use crate::namespace::{dir_of, place_of};
+use crate::namespace::{dir_of, location_of};
 use crate::objects::NewKey;
-use crate::{ClientError, FileWriter, Session};
+use crate::{FileWriter, Session};
 
-/// What a new file is to be like.
+/// Options for a new file.
 #[derive(Debug, Clone, Default)]
 pub struct NewFile {
-    /// Whether it takes the place of a file that is there.
+    /// Whether to replace an existing file.
     pub overwrite: bool,
-    /// How it is replicated; as its bucket says when not said.
+    /// Defaults to the bucket's replication.
     pub replication: Option<Replication>,
 }
 
-/// Adds to the end of a file. Nothing of it is part of the file before `close`.
+/// Appends to a file. The data is invisible until `close`.
 #[derive(Debug)]
 pub struct Appender {
     ofs: Ofs,
     inode: Inode,
+    /// Bytes written so far.
     size: u64,
     writer: FileWriter,
     session: Arc<Session>,
 }
 
 impl Ofs {
-    /// Makes a file of everything that `source` gives; its size. Missing directories above it are made. It
-    /// appears when all of it is durable; until then, and when that fails, what was there stays.
+    /// Creates a file from `source`, with any missing parent directories, and returns its size. The file appears once
+    /// all data is durable. Until then, and after a failure, an existing file is unchanged.
     pub async fn create(
         &self,
         path: &OfsPath,
@@ -46,10 +47,10 @@ impl Ofs {
                 "Cannot create file under root or volume.",
             ));
         }
-        if path.is_past() {
+        if path.is_snapshot_path() {
             return Err(OfsError::ReadOnly);
         }
-        if let Some(found) = self.found(path).await? {
+        if let Some(found) = self.try_status(path).await? {
             match found.is_directory() {
                 true => return Err(OfsError::IsADirectory),
                 false if !new.overwrite => return Err(OfsError::Exists),
@@ -57,17 +58,20 @@ impl Ofs {
             }
         }
         let key = path.key();
-        let kept = NewKey {
+        let options = NewKey {
             replication: new.replication,
+            if_absent: !new.overwrite,
             ..Default::default()
         };
         let objects = self.client.objects();
-        Ok(objects.put_key(key_name(path, &key), source, kept).await?)
+        Ok(objects
+            .put_key(key_name(path, &key), source, options)
+            .await?)
     }
 
-    /// Starts to add to a file.
+    /// Opens a file for appending.
     pub async fn append(&self, path: &OfsPath) -> Result<Appender> {
-        if path.is_past() {
+        if path.is_snapshot_path() {
             return Err(OfsError::ReadOnly);
         }
         let status = self.status(path).await?;
@@ -82,7 +86,7 @@ impl Ofs {
         Ok(Appender {
             ofs: self.clone(),
             inode,
-            size: status.length,
+            size: 0,
             writer,
             session,
         })
@@ -90,14 +94,14 @@ impl Ofs {
 }
 
 impl Appender {
-    /// Takes some more bytes.
+    /// Adds data to the pending append.
     pub async fn write(&mut self, data: Bytes) -> Result<()> {
         let at = self.size;
         self.size += data.len() as u64;
         Ok(self.writer.write(at, data).await?)
     }
 
-    /// Makes what was taken durable and part of the file, unless somebody else has changed it meanwhile.
+    /// Makes the bytes durable and appends them as a whole, after the appends that other clients made meanwhile.
     pub async fn close(mut self) -> Result<()> {
         let outcome = self.commit().await;
         self.writer.close().await;
@@ -109,15 +113,11 @@ impl Appender {
         if extents.is_empty() {
             return Ok(());
         }
-        let Some(row) = &self.inode.row else {
-            return Err(ClientError::protocol("OM", "a file without attributes").into());
-        };
         let request = CommitRequest {
-            r#ref: Some(place_of(&self.inode)?.clone()),
+            r#ref: Some(location_of(&self.inode)?.clone()),
             extents,
-            size: self.size,
             session: self.session.id(),
-            expected_data_version: Some(row.data_version),
+            mode: WriteMode::Append.into(),
             ..Default::default()
         };
         self.ofs.client.namespace().commit(request).await?;

@@ -1,4 +1,4 @@
-//! An OM, datanodes and a client, together.
+//! Test fixture: a fake OM, fake datanodes and a real client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use tonic::service::Routes;
 use crate::node::FakeNode;
 use crate::om::{DIR, FakeOm};
 
-/// How long anything is waited for.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+/// Upper bound for every wait.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const MIB: u64 = 1 << 20;
 
 /// Serves on a free port of the loopback address.
@@ -90,14 +90,13 @@ impl Cluster {
         writer.close().await;
     }
 
-    /// The whole file.
     pub(crate) async fn read_all(&self) -> Bytes {
         let reader = self.reader();
         reader.read(0, reader.size() as usize).await.unwrap()
     }
 }
 
-/// Bytes that differ from place to place.
+/// Returns deterministic pseudo-random bytes.
 pub(crate) fn data(length: u64) -> Bytes {
     let mut state = 0x2545_f491_4f6c_dd1d_u64;
     let words = (0..length.div_ceil(8)).flat_map(|_| {
@@ -109,27 +108,29 @@ pub(crate) fn data(length: u64) -> Bytes {
     words.take(length as usize).collect::<Vec<u8>>().into()
 }
 
-/// Bytes are compared without printing them.
+/// Compares bytes without printing them.
 pub(crate) fn assert_same(got: &[u8], want: &[u8]) {
     assert_eq!(got.len(), want.len(), "length");
     let differs = got.iter().zip(want).position(|(a, b)| a != b);
     assert_eq!(differs, None, "first byte that differs");
 }
 
-/// Waits until what is watched is as wanted.
+/// Waits until the watched value satisfies `wanted`.
 pub(crate) async fn until<T>(watch: &watch::Sender<T>, wanted: impl FnMut(&T) -> bool) {
     let mut receiver = watch.subscribe();
     let waiting = receiver.wait_for(wanted);
-    let found = tokio::time::timeout(LIMIT, waiting).await;
-    assert!(found.is_ok(), "waited in vain");
+    let found = tokio::time::timeout(WAIT_TIMEOUT, waiting).await;
+    assert!(found.is_ok(), "timed out waiting for the condition");
 }
 
-/// Waits until something is so that nobody tells of.
+/// Polls a condition that has no notification.
 pub(crate) async fn eventually(wanted: impl Fn() -> bool) {
-    let looked = async {
+    let polling = async {
         while !wanted() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(LIMIT, looked).await.expect("in time");
+    tokio::time::timeout(WAIT_TIMEOUT, polling)
+        .await
+        .expect("timed out waiting for the condition");
 }

@@ -1,5 +1,4 @@
-//! Writing while datanodes fail: nothing that was taken is lost, and nothing is taken for durable
-//! that is not.
+//! Writes during datanode failures: no accepted data is lost, and none is reported as durable too early.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -30,7 +29,7 @@ async fn a_container_that_closes_mid_write_loses_nothing() {
     let content = write_pieces(&cluster).await;
     assert!(
         cluster.nodes[0].puts.load(SeqCst) > 0,
-        "some was proven on the first"
+        "the first datanode committed some chunks"
     );
     let excluded = cluster.om.excluded.lock().clone();
     assert!(
@@ -55,7 +54,7 @@ async fn a_node_that_dies_mid_write_is_replaced_by_a_new_block_elsewhere() {
 }
 
 #[tokio::test]
-async fn a_pipeline_with_a_live_majority_goes_on_without_the_dead_member() {
+async fn a_write_continues_with_a_quorum() {
     let cluster = Cluster::start(&[3]).await;
     cluster.nodes[0].dies_after.store(4, SeqCst);
     let content = write_pieces(&cluster).await;
@@ -70,7 +69,7 @@ async fn a_follower_that_is_dead_does_not_stop_a_write() {
     let content = write_pieces(&cluster).await;
     assert!(
         cluster.nodes[3].puts.load(SeqCst) > 0,
-        "a whole pipeline is preferred"
+        "a healthy pipeline is preferred"
     );
     assert_same(&cluster.read_all().await, &content);
 }
@@ -88,7 +87,7 @@ async fn the_leader_of_the_pipeline_is_followed() {
 #[tokio::test]
 async fn a_flush_that_fails_keeps_the_bytes_for_the_next() {
     let cluster = Cluster::start(&[1]).await;
-    *cluster.nodes[0].refuses.lock() = Some(Code::DiskOutOfSpace);
+    *cluster.nodes[0].write_error.lock() = Some(Code::DiskOutOfSpace);
     let content = data(3 * MIB);
     let mut writer = cluster.writer().await;
     writer.write(0, content.clone()).await.unwrap();
@@ -104,17 +103,17 @@ async fn a_flush_that_fails_keeps_the_bytes_for_the_next() {
         "{error}"
     );
     assert_eq!(error.errno(), libc::ENOSPC);
-    *cluster.nodes[0].refuses.lock() = None;
+    *cluster.nodes[0].write_error.lock() = None;
     cluster.commit(writer.flush().await.unwrap()).await;
     assert_same(&cluster.read_all().await, &content);
 }
 
 #[tokio::test]
-async fn what_cannot_be_proven_is_not_sent_whole_at_each_try() {
+async fn a_retry_probes_with_a_single_chunk() {
     let cluster = Cluster::start(&[1, 1]).await;
     let refuse = |code| {
         let all = cluster.nodes.iter();
-        all.for_each(|node| *node.proves_nothing.lock() = code);
+        all.for_each(|node| *node.put_error.lock() = code);
     };
     refuse(Some(Code::ContainerNotOpen));
     let content = data(12 * MIB);
@@ -135,7 +134,7 @@ async fn what_cannot_be_proven_is_not_sent_whole_at_each_try() {
     let whole = whole.count() as u64;
     assert!(
         tried <= whole + 3,
-        "{tried} chunks were sent in 4 tries, {whole} make up all"
+        "{tried} chunks were sent in 4 attempts for a file of {whole} chunks"
     );
     assert_same(&cluster.read_all().await, &content);
 }
@@ -159,14 +158,14 @@ async fn order_of_writes_survives_a_rewrite() {
 }
 
 #[tokio::test]
-async fn what_is_committed_of_a_stream_has_no_gaps_though_its_oldest_block_is_lost() {
+async fn the_durable_prefix_has_no_gaps_after_the_oldest_block_fails() {
     const PIECES: u64 = 15;
     let cluster = Cluster::with(&[3, 1], |config| config.write_window = 16 * MIB as usize).await;
-    // The first block goes on with two members, and another one takes what follows. Neither is proven for now.
+    // The first block continues with two members, and a second block gets the later chunks. Neither can commit yet.
     let (old, new) = (&cluster.nodes[..2], &cluster.nodes[3]);
     cluster.nodes[2].die();
     for node in old.iter().chain([new]) {
-        *node.leader.lock() = Some("nobody".to_owned());
+        *node.leader.lock() = Some("unknown".to_owned());
     }
     let content = data(PIECES * MIB);
     let mut writer = cluster.writer().await;
@@ -185,16 +184,16 @@ async fn what_is_committed_of_a_stream_has_no_gaps_though_its_oldest_block_is_lo
     }
     assert!(new.chunks.load(SeqCst) > 8, "{}", new.chunks.load(SeqCst));
     for node in old {
-        *node.proves_nothing.lock() = Some(Code::PipelineNotFound);
+        *node.put_error.lock() = Some(Code::PipelineNotFound);
         *node.leader.lock() = None;
     }
     *new.leader.lock() = None;
     let (mut length, mut end) = (0, 0);
     while length < content.len() as u64 {
-        for extent in writer.flushed().await.unwrap() {
+        for extent in writer.durable_prefix().await.unwrap() {
             length += extent.length;
             end = end.max(extent.file_offset + extent.length);
         }
-        assert_eq!(length, end, "bytes that came, and where they end");
+        assert_eq!(length, end, "the durable extents have a gap");
     }
 }

@@ -1,5 +1,5 @@
-//! The client against an OM and datanodes that stand in for real ones on loopback, and that lose
-//! replies, die, lie and hesitate when they are told to.
+//! Tests the client against a fake OM and fake datanodes on loopback, which inject lost replies, crashes, corruption
+//! and delays.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cluster;

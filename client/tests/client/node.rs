@@ -1,4 +1,4 @@
-//! A datanode that keeps blocks in memory and misbehaves on demand.
+//! A fake in-memory datanode with fault injection.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
 
 use bytes::Bytes;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
-use ozone_proto::hdds::datanode::container_command_response_proto::Body as Answer;
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as ResponseBody;
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::{
     XceiverClientProtocolService, XceiverClientProtocolServiceServer,
 };
@@ -24,7 +24,7 @@ use tonic::{Response, Status, Streaming};
 
 use crate::cluster::serve;
 
-type Reply = (Code, Option<Answer>, Option<String>);
+type Reply = (Code, Option<ResponseBody>, Option<String>);
 
 #[derive(Default)]
 pub(crate) struct Block {
@@ -33,7 +33,7 @@ pub(crate) struct Block {
     bcsid: u64,
 }
 
-/// One datanode. The fields of the second half say how it misbehaves.
+/// The fields from `dies_after` on inject faults.
 #[derive(Default)]
 pub(crate) struct FakeNode {
     pub(crate) uuid: String,
@@ -45,27 +45,26 @@ pub(crate) struct FakeNode {
     pub(crate) puts: AtomicU64,
     pub(crate) reads: AtomicU64,
 
-    /// After so many more chunks it dies; negative: never.
+    /// Number of chunks until the datanode crashes; negative for never.
     pub(crate) dies_after: AtomicI64,
-    /// After so many more chunks its containers are closed; negative: never.
+    /// Number of chunks until its containers close; negative for never.
     pub(crate) closes_after: AtomicI64,
-    /// Refuses every chunk with this.
-    pub(crate) refuses: Mutex<Option<Code>>,
-    /// Refuses every PutBlock with this.
-    pub(crate) proves_nothing: Mutex<Option<Code>>,
-    /// Names this leader instead of committing.
+    /// Fails every `WriteChunk` with this code.
+    pub(crate) write_error: Mutex<Option<Code>>,
+    /// Fails every `PutBlock` with this code.
+    pub(crate) put_error: Mutex<Option<Code>>,
+    /// Redirects every `PutBlock` to this leader.
     pub(crate) leader: Mutex<Option<String>>,
-    /// Flips a bit in what it reads.
+    /// Flips a bit in every read response.
     pub(crate) corrupt: AtomicBool,
-    /// For so many reads it has not read its log yet.
+    /// Number of reads to fail with `LogNotReplayed`.
     pub(crate) behind: AtomicI64,
-    /// Never answers a read.
+    /// Never replies to a read.
     pub(crate) silent: AtomicBool,
 }
 
 impl FakeNode {
-    /// It was there once, and nothing of it is left.
-    pub(crate) fn forget_blocks(&self) {
+    pub(crate) fn delete_blocks(&self) {
         self.blocks.lock().clear();
     }
 
@@ -98,7 +97,7 @@ impl FakeNode {
         }
     }
 
-    /// Cuts every connection and answers no more.
+    /// Stops the server and closes all connections.
     pub(crate) fn die(&self) {
         self.server.lock().take();
     }
@@ -125,11 +124,11 @@ impl FakeNode {
 
     fn write(&self, write: &WriteChunkRequestProto) -> Reply {
         self.chunks.fetch_add(1, SeqCst);
-        if let Some(code) = *self.refuses.lock() {
+        if let Some(code) = *self.write_error.lock() {
             return (code, None, None);
         }
         if self.closes_after.fetch_sub(1, SeqCst) == 0 {
-            *self.refuses.lock() = Some(Code::ContainerNotOpen);
+            *self.write_error.lock() = Some(Code::ContainerNotOpen);
             return (Code::ContainerNotOpen, None, None);
         }
         if self.dies_after.fetch_sub(1, SeqCst) == 0 {
@@ -155,11 +154,15 @@ impl FakeNode {
                 stored.push(peer.uuid.clone());
             }
         }
-        let answer = WriteChunkResponseProto {
+        let response = WriteChunkResponseProto {
             committed_block_length: None,
             stored,
         };
-        (Code::Success, Some(Answer::WriteChunk(answer)), None)
+        (
+            Code::Success,
+            Some(ResponseBody::WriteChunk(response)),
+            None,
+        )
     }
 
     fn stage(&self, id: &DatanodeBlockId, info: &ChunkInfo, data: &Bytes) {
@@ -174,7 +177,7 @@ impl FakeNode {
         if let Some(leader) = self.leader.lock().clone() {
             return (Code::PipelineNotLeader, None, Some(leader));
         }
-        if let Some(code) = *self.proves_nothing.lock() {
+        if let Some(code) = *self.put_error.lock() {
             return (code, None, None);
         }
         assert!(put.sync() && put.incremental());
@@ -197,11 +200,11 @@ impl FakeNode {
                 assert_eq!(
                     put.block_data.size,
                     Some(length as i64),
-                    "every chunk is there"
+                    "the block has all its chunks"
                 );
             }
         }
-        let answer = PutBlockResponseProto {
+        let response = PutBlockResponseProto {
             committed_block_length: GetCommittedBlockLengthResponseProto {
                 block_id: DatanodeBlockId {
                     block_commit_sequence_id: Some(bcsid),
@@ -210,7 +213,7 @@ impl FakeNode {
                 block_length: length as i64,
             },
         };
-        (Code::Success, Some(Answer::PutBlock(answer)), None)
+        (Code::Success, Some(ResponseBody::PutBlock(response)), None)
     }
 
     fn read(&self, read: &ReadBlockRequestProto) -> Vec<Reply> {
@@ -219,7 +222,7 @@ impl FakeNode {
             return Vec::new();
         }
         if self.behind.fetch_sub(1, SeqCst) > 0 {
-            return vec![(Code::LogNotRead, None, None)];
+            return vec![(Code::LogNotReplayed, None, None)];
         }
         let id = read.block_id;
         let blocks = self.blocks.lock();
@@ -247,14 +250,14 @@ impl FakeNode {
             let middle = data.len() / 2;
             data[middle] ^= 1;
         }
-        let answer = ReadBlockResponseProto {
-            length_in_place: None,
+        let response = ReadBlockResponseProto {
+            short_circuit_length: None,
             checksum_data: info.checksum_data.clone(),
             offset: info.offset,
             data: data.into(),
             last: Some(last),
         };
-        (Code::Success, Some(Answer::ReadBlock(answer)), None)
+        (Code::Success, Some(ResponseBody::ReadBlock(response)), None)
     }
 }
 
@@ -274,7 +277,7 @@ impl XceiverClientProtocolService for Service {
         tokio::spawn(async move {
             while let Ok(Some(request)) = requests.message().await {
                 for (result, body, leader_uuid) in node.handle(&request) {
-                    let answer = ContainerCommandResponseProto {
+                    let response = ContainerCommandResponseProto {
                         cmd_type: request.cmd_type,
                         result: result.into(),
                         body,
@@ -282,7 +285,7 @@ impl XceiverClientProtocolService for Service {
                         call_id: request.call_id,
                         ..Default::default()
                     };
-                    if node.is_dead() || sender.send(Ok(answer)).is_err() {
+                    if node.is_dead() || sender.send(Ok(response)).is_err() {
                         return;
                     }
                 }

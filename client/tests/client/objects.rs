@@ -1,4 +1,4 @@
-//! Keys: stored whole and read back.
+//! Puts and gets of keys.
 
 use std::io::Cursor;
 
@@ -39,7 +39,7 @@ async fn a_small_key_costs_two_calls() {
 }
 
 #[tokio::test]
-async fn an_empty_key_is_a_key() {
+async fn an_empty_key_can_be_stored_and_read() {
     let cluster = Cluster::start(&[1]).await;
     assert_eq!(put(&cluster, Cursor::new(b"")).await.unwrap(), 0);
     assert_eq!(cluster.om.file.lock().commits, 1);
@@ -49,7 +49,7 @@ async fn an_empty_key_is_a_key() {
 
 #[tokio::test]
 async fn a_large_key_goes_through_blocks() {
-    let cluster = Cluster::with(&[3], |config| config.longest_block = 4 * MIB).await;
+    let cluster = Cluster::with(&[3], |config| config.max_block_size = 4 * MIB).await;
     let content = data(9 * MIB + 17);
     put(&cluster, Cursor::new(content.clone())).await.unwrap();
     assert_eq!(cluster.om.count(Type::CommitKey), 1);

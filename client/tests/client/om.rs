@@ -1,4 +1,4 @@
-//! An OM with one file, blocks to give out and sessions; it loses replies on demand.
+//! A fake OM with one file, block allocation and sessions. It drops replies on demand.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use ozone_proto::namespace::{
     OpenSessionResponse, ReleaseBlocksResponse,
 };
 use ozone_proto::om::om_request::Body as Request;
-use ozone_proto::om::om_response::Body as Answer;
+use ozone_proto::om::om_response::Body as ResponseBody;
 use ozone_proto::om::ozone_manager_service_server::{
     OzoneManagerService, OzoneManagerServiceServer,
 };
@@ -37,9 +37,9 @@ pub(crate) const DIR: DirRef = DirRef {
 };
 const FILE: u64 = 10;
 
-/// What was asked, in order.
+/// A request that the OM received.
 #[derive(Debug, Clone)]
-pub(crate) struct Seen {
+pub(crate) struct ReceivedRequest {
     pub(crate) command: i32,
     pub(crate) call: u64,
     pub(crate) lowest: u64,
@@ -50,31 +50,30 @@ pub(crate) struct FakeOm {
     pub(crate) address: String,
     pub(crate) pipelines: Mutex<Vec<Vec<Arc<FakeNode>>>>,
     pub(crate) file: Mutex<File>,
-    pub(crate) seen: watch::Sender<Vec<Seen>>,
+    pub(crate) seen: watch::Sender<Vec<ReceivedRequest>>,
     pub(crate) excluded: Mutex<Vec<ExcludeListProto>>,
     pub(crate) announced: watch::Sender<Vec<u64>>,
     next_local: AtomicU64,
-    /// The container of each block, and the pipeline that it is on.
-    places: Mutex<HashMap<u64, (u64, usize)>>,
+    /// Container id and pipeline index of each block.
+    placements: Mutex<HashMap<u64, (u64, usize)>>,
     replies: Mutex<HashMap<u64, OmResponse>>,
     server: Mutex<Option<ServerHandle>>,
 
-    /// Replies to lose after their command took effect.
+    /// Number of replies to drop after their command has taken effect.
     pub(crate) lose_replies: AtomicU64,
-    /// Not the leader; the leader is there, if known.
+    /// If set, this OM is a follower. The inner value is the leader's address, if known.
     pub(crate) follower_of: Mutex<Option<Option<String>>>,
     pub(crate) expired: Mutex<bool>,
     pub(crate) reannounce: Mutex<bool>,
     pub(crate) lease_ms: AtomicU64,
-    /// The pipeline that all blocks are said to be on, to those who do not ask for fresh locations.
-    pub(crate) remembered: Mutex<Option<usize>>,
-    /// Blocks that are not to be found any more.
+    /// A stale location cache: the pipeline reported for all blocks, unless the request sets `fresh_locations`.
+    pub(crate) stale_pipeline: Mutex<Option<usize>>,
+    /// Blocks that have no replica.
     pub(crate) lost_blocks: Mutex<Vec<u64>>,
-    /// Blocks that were given back.
+    /// Blocks that the client has released.
     pub(crate) released: watch::Sender<Vec<u64>>,
 }
 
-/// The one file.
 #[derive(Default)]
 pub(crate) struct File {
     pub(crate) size: u64,
@@ -86,7 +85,7 @@ pub(crate) struct File {
 impl FakeOm {
     pub(crate) async fn start() -> Arc<Self> {
         let (seen, announced) = (watch::Sender::default(), watch::Sender::default());
-        // The address is known only when it is bound: services find their OM through this.
+        // The OM needs the bound address, so the service starts first and gets the OM through this slot.
         let om = Arc::new(Mutex::new(None::<Arc<Self>>));
         let service = OzoneManagerServiceServer::new(Service(om.clone()));
         let service = service.max_decoding_message_size(64 << 20);
@@ -99,7 +98,7 @@ impl FakeOm {
             excluded: Mutex::default(),
             announced,
             next_local: AtomicU64::new(0),
-            places: Mutex::default(),
+            placements: Mutex::default(),
             replies: Mutex::default(),
             server: Mutex::new(Some(server)),
             lose_replies: AtomicU64::new(0),
@@ -107,7 +106,7 @@ impl FakeOm {
             expired: Mutex::default(),
             reannounce: Mutex::default(),
             lease_ms: AtomicU64::new(60_000),
-            remembered: Mutex::default(),
+            stale_pipeline: Mutex::default(),
             lost_blocks: Mutex::default(),
             released: watch::Sender::default(),
         });
@@ -115,7 +114,7 @@ impl FakeOm {
         this
     }
 
-    /// Stops answering.
+    /// Stops the server.
     pub(crate) fn die(&self) {
         self.server.lock().take();
     }
@@ -136,13 +135,14 @@ impl FakeOm {
                 ..Default::default()
             }),
             leased: false,
+            delegated: false,
             snapshot: 0,
         }
     }
 
-    /// Moves every block to another pipeline, where the data has to be already.
+    /// Moves every block to another pipeline, which must have the data already.
     pub(crate) fn move_blocks_to(&self, pipeline: usize) {
-        self.places
+        self.placements
             .lock()
             .values_mut()
             .for_each(|(_, on)| *on = pipeline);
@@ -157,24 +157,24 @@ impl FakeOm {
             .count()
     }
 
-    fn answer(&self, request: OmRequest) -> Option<OmResponse> {
+    fn handle(&self, request: OmRequest) -> Option<OmResponse> {
         let context = request.context.clone().unwrap();
-        let seen = Seen {
+        let seen = ReceivedRequest {
             command: request.cmd_type,
             call: context.call_id(),
             lowest: context.lowest_pending_call(),
             uid: context.uid(),
         };
         self.seen.send_modify(|all| all.push(seen));
-        let mut answer = OmResponse {
+        let mut response = OmResponse {
             cmd_type: request.cmd_type,
             status: Status::Ok.into(),
             ..Default::default()
         };
         if let Some(leader) = self.follower_of.lock().clone() {
-            answer.status = Status::NotLeader.into();
-            answer.leader_om_node_id = leader;
-            return Some(answer);
+            response.status = Status::NotLeader.into();
+            response.leader_om_node_id = leader;
+            return Some(response);
         }
         let lost = |n: u64| n.checked_sub(1);
         let lose = || self.lose_replies.fetch_update(SeqCst, SeqCst, lost).is_ok();
@@ -182,46 +182,48 @@ impl FakeOm {
             return Some(reply.clone()).filter(|_| !lose());
         }
         match self.run(request.body.unwrap()) {
-            Ok(body) => answer.body = Some(body),
-            Err(status) => answer.status = status.into(),
+            Ok(body) => response.body = Some(body),
+            Err(status) => response.status = status.into(),
         }
         self.replies
             .lock()
-            .insert(context.call_id(), answer.clone());
-        Some(answer).filter(|_| !lose())
+            .insert(context.call_id(), response.clone());
+        Some(response).filter(|_| !lose())
     }
 
-    fn run(&self, body: Request) -> Result<Answer, Status> {
+    fn run(&self, body: Request) -> Result<ResponseBody, Status> {
         Ok(match body {
             Request::ServiceListRequest(_) => {
-                Answer::ServiceListResponse(ServiceListResponse::default())
+                ResponseBody::ServiceListResponse(ServiceListResponse::default())
             }
-            Request::OpenSession(_) => Answer::OpenSession(OpenSessionResponse {
+            Request::OpenSession(_) => ResponseBody::OpenSession(OpenSessionResponse {
                 session: 77,
                 lease_ms: self.lease_ms.load(SeqCst),
             }),
-            Request::KeepAlive(request) => Answer::KeepAlive(self.keep_alive(&request)?),
-            Request::CloseSession(_) => Answer::CloseSession(CloseSessionResponse {}),
-            Request::AllocateBlocks(request) => Answer::AllocateBlocks(self.allocate(&request)),
+            Request::KeepAlive(request) => ResponseBody::KeepAlive(self.keep_alive(&request)?),
+            Request::CloseSession(_) => ResponseBody::CloseSession(CloseSessionResponse {}),
+            Request::AllocateBlocks(request) => {
+                ResponseBody::AllocateBlocks(self.allocate(&request))
+            }
             Request::ReleaseBlocks(request) => {
                 let blocks = request.blocks.iter().map(|block| block.local);
                 self.released.send_modify(|all| all.extend(blocks));
-                Answer::ReleaseBlocks(ReleaseBlocksResponse {})
+                ResponseBody::ReleaseBlocks(ReleaseBlocksResponse {})
             }
             Request::Commit(request) => {
                 self.commit(&request);
                 let inode = Some(self.inode());
-                Answer::Commit(CommitResponse { inode })
+                ResponseBody::Commit(CommitResponse { inode })
             }
-            Request::GetAttr(_) => Answer::GetAttr(GetAttrResponse {
+            Request::GetAttr(_) => ResponseBody::GetAttr(GetAttrResponse {
                 inode: Some(self.inode()),
             }),
-            Request::GetExtents(request) => Answer::GetExtents(self.extents(&request)),
-            Request::InfoBucketRequest(_) => Answer::InfoBucketResponse(InfoBucketResponse {
+            Request::GetExtents(request) => ResponseBody::GetExtents(self.extents(&request)),
+            Request::InfoBucketRequest(_) => ResponseBody::InfoBucketResponse(InfoBucketResponse {
                 root: Some(DIR),
                 ..Default::default()
             }),
-            Request::CreateKeyRequest(_) => Answer::CreateKeyResponse(CreateKeyResponse {
+            Request::CreateKeyRequest(_) => ResponseBody::CreateKeyResponse(CreateKeyResponse {
                 id: Some(5),
                 ..Default::default()
             }),
@@ -234,13 +236,13 @@ impl FakeOm {
                     session: args.session.unwrap_or(0),
                     ..Default::default()
                 });
-                Answer::CommitKeyResponse(CommitKeyResponse {})
+                ResponseBody::CommitKeyResponse(CommitKeyResponse {})
             }
             Request::PutKey(_) => {
                 self.file.lock().commits += 1;
-                Answer::PutKey(PutKeyResponse::default())
+                ResponseBody::PutKey(PutKeyResponse::default())
             }
-            Request::GetKeyInfoRequest(_) => Answer::GetKeyInfoResponse(self.key_info()),
+            Request::GetKeyInfoRequest(_) => ResponseBody::GetKeyInfoResponse(self.key_info()),
             _ => return Err(Status::NotSupportedOperation),
         })
     }
@@ -263,7 +265,7 @@ impl FakeOm {
         }
         if request.announcing {
             *self.reannounce.lock() = false;
-            self.announced.send_replace(request.opens.clone());
+            self.announced.send_replace(request.open_files.clone());
         }
         Ok(KeepAliveResponse {
             reannounce: *self.reannounce.lock(),
@@ -286,7 +288,7 @@ impl FakeOm {
         self.excluded.lock().push(exclude);
         let blocks = (0..request.count).map(|_| {
             let local = self.next_local.fetch_add(1, SeqCst) + 1;
-            self.places
+            self.placements
                 .lock()
                 .insert(local, (pipeline as u64 + 1, pipeline));
             self.location(local)
@@ -298,7 +300,7 @@ impl FakeOm {
 
     /// Blocks that were allocated on a pipeline are all in one container.
     fn location(&self, local: u64) -> BlockLocation {
-        let (container, pipeline) = self.places.lock()[&local];
+        let (container, pipeline) = self.placements.lock()[&local];
         self.location_at(local, container, pipeline)
     }
 
@@ -334,7 +336,7 @@ impl FakeOm {
             for old in &file.extents {
                 let apart =
                     old.file_offset + old.length <= new.file_offset || end <= old.file_offset;
-                assert!(apart, "this OM takes no overlapping commits");
+                assert!(apart, "the fake OM does not support overlapping commits");
             }
             file.extents.push(new.clone());
         }
@@ -353,10 +355,13 @@ impl FakeOm {
             Some(Source::Block(block)) => Some(block.local),
             _ => None,
         };
-        let remembered = self.remembered.lock().filter(|_| !request.fresh_locations);
+        let stale_pipeline = self
+            .stale_pipeline
+            .lock()
+            .filter(|_| !request.fresh_locations);
         let locations = extents.iter().filter_map(local).map(|local| {
-            let (container, pipeline) = self.places.lock()[&local];
-            self.location_at(local, container, remembered.unwrap_or(pipeline))
+            let (container, pipeline) = self.placements.lock()[&local];
+            self.location_at(local, container, stale_pipeline.unwrap_or(pipeline))
         });
         GetExtentsResponse {
             inode: Some(self.inode()),
@@ -376,8 +381,8 @@ impl OzoneManagerService for Service {
         request: tonic::Request<OmRequest>,
     ) -> Result<tonic::Response<OmResponse>, tonic::Status> {
         let om = self.0.lock().clone().unwrap();
-        let answer = om.answer(request.into_inner());
+        let response = om.handle(request.into_inner());
         let lost = || tonic::Status::unavailable("the reply was lost");
-        Ok(tonic::Response::new(answer.ok_or_else(lost)?))
+        Ok(tonic::Response::new(response.ok_or_else(lost)?))
     }
 }

@@ -1,4 +1,4 @@
-//! Calls to the OM: repeated without being done twice, and made to the leader.
+//! OM calls: idempotent retries and leader failover.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::om::FakeOm;
 
 #[tokio::test]
-async fn a_call_whose_reply_was_lost_is_repeated_under_its_own_id() {
+async fn a_retry_after_a_lost_reply_keeps_its_call_id() {
     let cluster = Cluster::start(&[]).await;
     let mut writer = cluster.writer().await;
     writer.write(0, Bytes::from_static(b"once")).await.unwrap();
@@ -34,7 +34,7 @@ async fn a_call_whose_reply_was_lost_is_repeated_under_its_own_id() {
 }
 
 #[tokio::test]
-async fn the_outcome_of_a_put_is_asked_for_after_the_deadline() {
+async fn a_put_with_unknown_outcome_is_retried_past_the_deadline() {
     let om = FakeOm::start().await;
     let mut config = ClientConfig::new(vec![om.address.clone()]);
     config.om_deadline = Duration::from_millis(200);
@@ -47,7 +47,7 @@ async fn the_outcome_of_a_put_is_asked_for_after_the_deadline() {
     };
     let upload = client.objects().upload(name, None);
     let put = tokio::spawn(upload.put(S3Key::default()));
-    // Pauses between attempts grow: the deadline of one call allows for fewer.
+    // With growing backoff, 30 attempts take longer than the deadline of one call.
     let mut seen = om.seen.subscribe();
     seen.wait_for(|seen| seen.len() > 30).await.unwrap();
     om.lose_replies.store(0, SeqCst);
@@ -73,7 +73,7 @@ async fn the_leader_is_found_through_a_follower() {
     let client = Client::connect(config).await.unwrap();
     client.objects().service_list().await.unwrap();
     client.objects().service_list().await.unwrap();
-    assert_eq!(follower.seen.borrow().len(), 1, "the leader is remembered");
+    assert_eq!(follower.seen.borrow().len(), 1, "the leader is cached");
     assert_eq!(leader.seen.borrow().len(), 3);
 }
 
@@ -88,7 +88,7 @@ async fn a_dead_leader_is_replaced_by_another_server() {
 }
 
 #[tokio::test]
-async fn a_cluster_without_leader_is_given_up_in_time() {
+async fn connect_times_out_without_a_leader() {
     let om = FakeOm::start().await;
     *om.follower_of.lock() = Some(None);
     let mut config = ClientConfig::new(vec![om.address.clone()]);
@@ -99,7 +99,7 @@ async fn a_cluster_without_leader_is_given_up_in_time() {
 }
 
 #[tokio::test]
-async fn a_cluster_of_which_nobody_is_reached_is_given_up_sooner_and_named() {
+async fn connect_to_an_unreachable_om_reports_its_address() {
     let om = FakeOm::start().await;
     om.die();
     let mut config = ClientConfig::new(vec![om.address.clone()]);
@@ -112,7 +112,7 @@ async fn a_cluster_of_which_nobody_is_reached_is_given_up_sooner_and_named() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_as_it_is() {
+async fn an_om_error_keeps_its_status() {
     let cluster = Cluster::start(&[]).await;
     let error = cluster
         .client
@@ -125,7 +125,7 @@ async fn a_refusal_is_told_as_it_is() {
 }
 
 #[tokio::test]
-async fn calls_are_made_for_whom_they_are_made() {
+async fn calls_carry_the_uid_of_their_caller() {
     let cluster = Cluster::start(&[]).await;
     let mut caller = Caller::of_process();
     caller.uid = 4321;

@@ -1,4 +1,4 @@
-//! Reading: every byte is the one that was written, or there is an error.
+//! A read returns exactly the written bytes, or an error.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use bytes::Bytes;
 use ozone_client::ClientError;
 use ozone_proto::om::Type;
 
-use crate::cluster::{Cluster, LIMIT, MIB, assert_same, data};
+use crate::cluster::{Cluster, MIB, WAIT_TIMEOUT, assert_same, data};
 
 #[tokio::test]
-async fn a_corrupt_replica_is_passed_over() {
+async fn a_corrupt_replica_is_skipped() {
     let cluster = Cluster::start(&[3]).await;
     let content = data(3 * MIB);
     cluster.store(&content).await;
@@ -39,7 +39,7 @@ async fn when_every_replica_is_corrupt_the_read_fails() {
 }
 
 #[tokio::test]
-async fn a_dead_replica_is_passed_over_and_all_dead_is_an_error() {
+async fn reads_succeed_until_all_replicas_are_dead() {
     let cluster = Cluster::start(&[3]).await;
     let content = data(2 * MIB);
     cluster.store(&content).await;
@@ -53,7 +53,7 @@ async fn a_dead_replica_is_passed_over_and_all_dead_is_an_error() {
 }
 
 #[tokio::test]
-async fn replicas_that_were_just_started_are_given_time_to_learn_what_was_committed() {
+async fn reads_wait_for_replicas_that_replay_their_log() {
     let cluster = Cluster::start(&[3]).await;
     let content = data(MIB);
     cluster.store(&content).await;
@@ -61,7 +61,7 @@ async fn replicas_that_were_just_started_are_given_time_to_learn_what_was_commit
         node.behind.store(5, SeqCst);
     }
     assert_same(&cluster.read_all().await, &content);
-    // One that is damaged does not hurry them.
+    // A corrupt replica does not shorten the wait for the lagging ones.
     cluster.nodes[0].corrupt.store(true, SeqCst);
     for node in &cluster.nodes[1..] {
         node.behind.store(5, SeqCst);
@@ -75,7 +75,7 @@ async fn a_block_that_every_replica_has_lost_is_an_error_at_once() {
     cluster.store(&data(MIB)).await;
     let reader = cluster.reader();
     for node in &cluster.nodes {
-        node.forget_blocks();
+        node.delete_blocks();
     }
     let reading = tokio::time::timeout(Duration::from_secs(5), reader.read(0, 4096));
     let error = reading.await.unwrap().unwrap_err();
@@ -83,7 +83,7 @@ async fn a_block_that_every_replica_has_lost_is_an_error_at_once() {
 }
 
 #[tokio::test]
-async fn reads_that_wait_for_the_same_replicas_do_not_hinder_one_another() {
+async fn concurrent_retries_share_map_refreshes() {
     const READS: u64 = 40;
     let cluster = Cluster::start(&[3]).await;
     let content = data(READS * 1000);
@@ -100,19 +100,19 @@ async fn reads_that_wait_for_the_same_replicas_do_not_hinder_one_another() {
 }
 
 #[tokio::test]
-async fn a_replica_that_does_not_answer_is_overtaken() {
+async fn a_hedged_read_bypasses_a_stalled_replica() {
     let hedge = Duration::from_millis(20);
     let cluster = Cluster::with(&[3], |config| config.hedge_after = hedge).await;
     let content = data(MIB);
     cluster.store(&content).await;
     cluster.nodes[0].silent.store(true, SeqCst);
     cluster.nodes[1].silent.store(true, SeqCst);
-    let reading = tokio::time::timeout(LIMIT, cluster.read_all());
+    let reading = tokio::time::timeout(WAIT_TIMEOUT, cluster.read_all());
     assert_same(&reading.await.unwrap(), &content);
 }
 
 #[tokio::test]
-async fn holes_are_zeros_and_the_end_is_the_end() {
+async fn holes_read_as_zeros_and_reads_stop_at_eof() {
     let cluster = Cluster::start(&[1]).await;
     let mut writer = cluster.writer().await;
     writer
@@ -148,15 +148,15 @@ async fn a_block_that_moved_is_found_by_a_new_map() {
     let blocks = std::mem::take(&mut *cluster.nodes[0].blocks.lock());
     *cluster.nodes[1].blocks.lock() = blocks;
     cluster.om.move_blocks_to(1);
-    // What the OM remembers is as old as what the reader knows.
-    *cluster.om.remembered.lock() = Some(0);
+    // The OM's cached locations are as stale as the reader's.
+    *cluster.om.stale_pipeline.lock() = Some(0);
     let end = reader.read(MIB - 10, 10).await.unwrap();
     assert_same(&end, &content[content.len() - 10..]);
     assert_eq!(cluster.om.count(Type::GetExtents), maps + 1);
 }
 
 #[tokio::test]
-async fn the_map_is_asked_for_once_for_each_version_of_the_content() {
+async fn the_map_is_fetched_once_per_data_version() {
     let cluster = Cluster::start(&[1]).await;
     let content = data(2 * MIB);
     cluster.store(&content.slice(..MIB as usize)).await;
@@ -185,7 +185,7 @@ async fn the_map_is_asked_for_once_for_each_version_of_the_content() {
 
 #[tokio::test]
 async fn sequential_and_random_reads_give_the_same_bytes() {
-    let cluster = Cluster::with(&[3], |config| config.longest_block = 5 * MIB).await;
+    let cluster = Cluster::with(&[3], |config| config.max_block_size = 5 * MIB).await;
     let content = data(24 * MIB);
     cluster.store(&content).await;
     let reader = cluster.reader();
@@ -209,7 +209,7 @@ async fn sequential_and_random_reads_give_the_same_bytes() {
 }
 
 #[tokio::test]
-async fn reads_at_the_same_time_do_not_mix() {
+async fn concurrent_reads_return_their_own_ranges() {
     let cluster = Cluster::start(&[3]).await;
     let content = data(8 * MIB);
     cluster.store(&content).await;
@@ -224,8 +224,8 @@ async fn reads_at_the_same_time_do_not_mix() {
 }
 
 #[tokio::test]
-async fn a_block_that_nobody_holds_fails_the_reads_of_its_bytes_and_no_others() {
-    let cluster = Cluster::with(&[1], |config| config.longest_block = MIB).await;
+async fn a_missing_block_fails_only_reads_of_its_range() {
+    let cluster = Cluster::with(&[1], |config| config.max_block_size = MIB).await;
     let content = data(3 * MIB);
     cluster.store(&content).await;
     let lost = match &cluster.om.file.lock().extents[1].source {

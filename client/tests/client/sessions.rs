@@ -1,4 +1,4 @@
-//! Sessions: kept alive, announced again, and known to be lost.
+//! Sessions: keepalives, announcement of open files, and expiry.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -26,7 +26,7 @@ async fn a_session_is_kept_alive_until_it_is_closed() {
 }
 
 #[tokio::test]
-async fn what_is_open_is_announced_when_asked_for() {
+async fn open_files_are_announced_on_request() {
     let cluster = Cluster::start(&[]).await;
     cluster.om.lease_ms.store(300, SeqCst);
     let session = cluster.session().await;
@@ -53,9 +53,9 @@ async fn an_expired_session_is_lost_and_its_writers_fail() {
 }
 
 #[tokio::test]
-async fn a_session_that_is_asked_about_is_known_to_be_lost_at_once() {
+async fn a_probe_detects_expiry_immediately() {
     let cluster = Cluster::start(&[]).await;
-    // The next renewal is far.
+    // No background renewal runs during the test.
     cluster.om.lease_ms.store(3_600_000, SeqCst);
     let session = cluster.session().await;
     session.probe().await;
@@ -85,11 +85,11 @@ async fn a_session_that_cannot_be_renewed_counts_as_lost() {
     let session = cluster.session().await;
     cluster.om.die();
     eventually(|| session.lost()).await;
-    assert!(session.check().is_ok(), "it may come back");
+    assert!(session.check().is_ok(), "the OM has not reported an expiry");
 }
 
 #[tokio::test]
-async fn a_writer_that_is_dropped_gives_its_blocks_back_while_the_session_lives() {
+async fn dropping_a_writer_releases_its_blocks() {
     let cluster = Cluster::start(&[1]).await;
     cluster.om.lease_ms.store(300, SeqCst);
     let session = cluster.session().await;

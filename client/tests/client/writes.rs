@@ -1,4 +1,4 @@
-//! Writing while all goes well.
+//! Writes without failures.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -9,7 +9,7 @@ use ozone_proto::om::Type;
 use crate::cluster::{Cluster, MIB, assert_same, data};
 
 #[tokio::test]
-async fn a_small_flush_rides_inline_and_touches_no_datanode() {
+async fn a_small_flush_is_inline_and_uses_no_datanode() {
     let cluster = Cluster::start(&[1]).await;
     let content = data(10_000);
     cluster.store(&content).await;
@@ -50,7 +50,7 @@ async fn adjacent_writes_become_few_chunks_and_one_extent() {
 }
 
 #[tokio::test]
-async fn large_writes_are_cut_at_the_chunk_size() {
+async fn large_writes_are_split_at_the_chunk_size() {
     let cluster = Cluster::start(&[1]).await;
     let content = data(10 * MIB);
     cluster.store(&content).await;
@@ -62,7 +62,7 @@ async fn large_writes_are_cut_at_the_chunk_size() {
 
 #[tokio::test]
 async fn full_blocks_are_followed_by_new_ones() {
-    let cluster = Cluster::with(&[3], |config| config.longest_block = 3 * MIB).await;
+    let cluster = Cluster::with(&[3], |config| config.max_block_size = 3 * MIB).await;
     let content = data(10 * MIB);
     cluster.store(&content).await;
     let extents = cluster.om.file.lock().extents.clone();
@@ -91,7 +91,7 @@ async fn more_than_the_window_is_written_with_bounded_memory() {
 }
 
 #[tokio::test]
-async fn writing_goes_on_in_the_same_block_after_a_flush() {
+async fn writes_continue_in_the_same_block_after_a_flush() {
     let cluster = Cluster::start(&[3]).await;
     let content = data(300_000);
     let mut writer = cluster.writer().await;
@@ -115,7 +115,7 @@ async fn writing_goes_on_in_the_same_block_after_a_flush() {
 
 #[tokio::test]
 async fn the_last_write_to_a_byte_wins() {
-    let cluster = Cluster::with(&[1], |config| config.longest_block = MIB).await;
+    let cluster = Cluster::with(&[1], |config| config.max_block_size = MIB).await;
     let mut writer = cluster.writer().await;
     let mut want = data(3 * MIB).to_vec();
     writer.write(0, Bytes::from(want.clone())).await.unwrap();

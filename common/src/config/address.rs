@@ -1,4 +1,4 @@
-//! Addresses of listeners, and the rule that nothing is offered to a network without security.
+//! Listener addresses, and the rule that listeners are restricted to loopback while security is off.
 
 use std::fmt;
 use std::io;
@@ -14,22 +14,20 @@ pub struct HostPort {
     pub port: u16,
 }
 
-/// Text that is no address.
+/// Text that is not a valid address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not an address: expected host:port, such as 127.0.0.1:9862")]
 pub struct AddressError {
-    /// What was given.
     pub text: String,
 }
 
-/// A listener that would serve the network unprotected.
+/// An attempt to listen on a non-loopback address while security is off.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "refusing to listen on {address} without security: set ozone.security.enabled=true, \
      or listen on a loopback address such as 127.0.0.1:{}", address.port()
 )]
 pub struct UnsafeListener {
-    /// The address that was asked for.
     pub address: SocketAddr,
 }
 
@@ -68,12 +66,12 @@ impl HostPort {
         Ok(Self::new(host, port))
     }
 
-    /// The same host with another port.
+    /// Returns the same host with another port.
     pub fn with_port(&self, port: u16) -> Self {
         Self::new(self.host.clone(), port)
     }
 
-    /// Asks the resolver. Blocks unless the host is an IP address.
+    /// Resolves the host name. Blocks unless the host is an IP address.
     pub fn resolve(&self) -> io::Result<SocketAddr> {
         let mut found = (self.host.as_str(), self.port).to_socket_addrs()?;
         found.next().ok_or_else(|| {
@@ -98,7 +96,7 @@ impl fmt::Display for HostPort {
 impl FromStr for HostPort {
     type Err = AddressError;
 
-    /// Parses `host:port`; both must be there.
+    /// Parses `host:port`. The port is required.
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let parsed = Self::parse_with(text, 0)?;
         match parsed.port {
@@ -116,18 +114,17 @@ impl From<SocketAddr> for HostPort {
     }
 }
 
-/// What to do about a listener that cannot be had at the address that `key` sets.
+/// Returns advice for the operator after a failure to bind the address that `key` configures.
 pub fn listener_hint(key: &str, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "stop what listens there, or set {key} to another one (`ozone up --auto-ports` picks free \
-             ones)"
+            "stop the process on that port, or change {key} (`ozone up --auto-ports` picks free ports)"
         ),
-        _ => format!("{key} sets it"),
+        _ => format!("check {key}"),
     }
 }
 
-/// Refuses a listener beyond this machine while security is off.
+/// Rejects a non-loopback address while security is off.
 pub fn check_listener(address: SocketAddr, secure: bool) -> Result<(), UnsafeListener> {
     let loopback = match address.ip() {
         IpAddr::V6(v6) => v6
@@ -157,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_addresses_are_rejected() {
         for text in ["", "a:b", "a:70000", "http://om:1", "a b:1", "a,b:1"] {
             assert!(HostPort::parse_with(text, 1).is_err(), "{text}");
         }

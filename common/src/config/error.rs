@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration, said so that the operator can put it right.
+//! Configuration errors. Each message names the setting and how to correct it.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ pub enum Source {
     File(PathBuf),
     /// An environment variable `OZONE-SITE.XML_<key>`.
     Environment,
-    /// `--set` on the command line, or the program itself.
+    /// `--set` on the command line, or a value set in code.
     CommandLine,
 }
 
@@ -30,107 +30,80 @@ impl fmt::Display for Source {
     }
 }
 
-/// A configuration that cannot be used.
+/// An invalid configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// A key that neither this system nor Ozone has.
+    /// A key unknown to both this system and Apache Ozone.
     #[error("{from}: unknown key {key}{}", suggestion(.nearest))]
     UnknownKey {
-        /// The key.
         key: String,
-        /// Where it was set.
         from: Source,
-        /// The known name that is most alike, if any is.
+        /// The most similar known key, if any.
         nearest: Option<&'static str>,
     },
-    /// A value that its key cannot have.
+    /// An invalid value.
     #[error("{from}: bad value {value:?} for {key}: expected {expected}")]
     BadValue {
-        /// The key.
         key: String,
-        /// The value.
         value: String,
-        /// Where it was set.
         from: Source,
-        /// What would be right.
+        /// Describes the valid values.
         expected: String,
     },
-    /// A key that has to be set and is not.
+    /// A required key is not set.
     #[error("{}: {example}", missing(.keys))]
     Missing {
-        /// The key, then those that could stand in for it.
+        /// The key, followed by its fallbacks.
         keys: Vec<String>,
-        /// What would be right.
+        /// Describes a valid value.
         example: String,
     },
-    /// Two names of one key with two values.
+    /// A key and its alias are set to different values.
     #[error("{key} and {alias} are the same key but differ: {value:?} and {other:?}")]
     AliasConflict {
-        /// The key.
         key: &'static str,
-        /// Its other name.
         alias: String,
-        /// Value under the key's own name.
         value: String,
-        /// Value under the other name.
+        /// The conflicting value.
         other: String,
     },
-    /// `${name}` that stands for nothing, or for itself.
+    /// A `${name}` reference is undefined or circular.
     #[error("{from}: cannot expand {value:?} of {key}: {reason}")]
     Expansion {
-        /// The key.
         key: String,
-        /// The value.
         value: String,
-        /// Where it was set.
         from: Source,
-        /// Which variable, and why.
         reason: String,
     },
     /// A `--set` that is not `key=value`.
     #[error("--set {text:?}: expected key=value")]
-    BadSet {
-        /// The argument.
-        text: String,
-    },
+    BadSet { text: String },
     /// A file that cannot be read.
     #[error("cannot read {}: {source}", path.display())]
     Unreadable {
-        /// The file.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
-    /// The directory of the site file that the environment names does not exist.
+    /// `OZONE_CONF_DIR` names a directory that does not exist.
     #[error("{DIR_VARIABLE}={}: there is no such directory", dir.display())]
-    NoDirectory {
-        /// The directory.
-        dir: PathBuf,
-    },
-    /// A directory that cannot be made or is none.
+    NoDirectory { dir: PathBuf },
+    /// A configured path cannot be created or is not a directory.
     #[error("{key} names {}, which cannot be used: {source}", dir.display())]
     Unusable {
-        /// The key that is set.
         key: String,
-        /// The directory.
         dir: PathBuf,
-        /// Why not.
         source: std::io::Error,
     },
     /// A file that is not Hadoop configuration XML.
     #[error("{}: {reason}", path.display())]
     Malformed {
-        /// The file.
         path: PathBuf,
-        /// What is wrong, with its place.
+        /// Includes the line number, if known.
         reason: String,
     },
-    /// Code asked for a key that has no row in the registry.
-    #[error("{key} is not a key of this system")]
-    NotRegistered {
-        /// The key.
-        key: String,
-    },
+    /// The code requested a key that is not in the registry.
+    #[error("{key} is not a registered configuration key")]
+    NotRegistered { key: String },
 }
 
 impl ConfigError {

@@ -5,18 +5,18 @@ use super::{Config, ConfigError, HostPort};
 /// One server of a replicated service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceNode {
-    /// The service it belongs to; empty in a cluster without service ids.
+    /// Service id; empty in a cluster without service ids.
     pub service: String,
-    /// Its node id; empty in a cluster without service ids.
+    /// Node id; empty in a cluster without service ids.
     pub id: String,
-    /// Where it answers clients.
+    /// Address for client requests.
     pub address: HostPort,
-    /// Where it replicates with the others.
+    /// Address for Raft replication.
     pub ratis: HostPort,
 }
 
 impl ServiceNode {
-    /// The name that `key` has for this node.
+    /// Returns the most specific form of `key` that is set for this node.
     pub fn key(&self, config: &Config, key: &str) -> String {
         let part = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
         let (service, id) = (part(&self.service), part(&self.id));
@@ -98,8 +98,8 @@ pub fn scm_nodes(config: &Config) -> Result<Vec<ServiceNode>, ConfigError> {
     Ok(nodes)
 }
 
-/// Where each SCM answers one kind of caller, as `host:port`: on the hosts of the SCMs, at the port
-/// of `key` (such as `ozone.scm.datanode.address`), unless that is set for a node by itself.
+/// Returns the `host:port` of each SCM for the endpoint `key` (such as `ozone.scm.datanode.address`): the SCM's host
+/// with the port of `key`, unless `key` has a per-node value.
 pub fn scm_addresses(config: &Config, key: &str) -> Result<Vec<String>, ConfigError> {
     let shared = config.get_address(key)?;
     let nodes = scm_nodes(config)?;
@@ -131,7 +131,7 @@ fn bad_host(config: &Config, key: &str, value: &str) -> ConfigError {
     ConfigError::bad_value(key, value, config.source(key), "a host name")
 }
 
-/// The service of this cluster: the only one named, or the one that `chosen` picks.
+/// Returns this cluster's service id: the only one in `ids`, or the one that `chosen` selects.
 fn service_id(config: &Config, ids: &str, chosen: &str) -> Result<Option<String>, ConfigError> {
     let mut services = config.get_list(ids)?;
     let pick = config.get_str(chosen)?;
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_service_ids_there_is_one_of_each() {
+    fn the_default_is_one_om_and_one_scm() {
         let config = Config::default();
         let om = om_nodes(&config).unwrap();
         assert_eq!(om.len(), 1);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn every_scm_answers_at_the_port_of_its_key() {
+    fn scm_addresses_use_the_port_of_the_key() {
         let addresses = |pairs: &[(&str, &str)]| {
             let config = Config::from_pairs(pairs.iter().copied()).unwrap();
             scm_addresses(&config, "ozone.scm.datanode.address").unwrap()

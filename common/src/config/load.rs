@@ -1,10 +1,10 @@
-//! Collects values from their sources, expands variables, and checks the outcome.
+//! Merges values from all sources, expands variables, and validates the result.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::error::{ConfigError, Source};
-use super::{Config, Entry, canonical, keys, known, nearest, values, xml};
+use super::{Config, Entry, canonical, ignored, keys, nearest, values, xml};
 
 /// Prefix of environment variables that set a key.
 const ENV_PREFIX: &str = "OZONE-SITE.XML_";
@@ -12,22 +12,22 @@ const SITE_FILE: &str = "ozone-site.xml";
 /// Names the directory of the site file.
 pub(super) const DIR_VARIABLE: &str = "OZONE_CONF_DIR";
 const SYSTEM_DIR: &str = "/etc/hadoop";
-/// Deepest chain of variables that stand for one another.
+/// Limit on variable expansions per value, which detects circular references.
 const MAX_EXPANSIONS: usize = 20;
 
-/// Where configuration is looked for.
+/// The sources of a configuration.
 #[derive(Debug, Clone, Default)]
 pub struct ConfigSources {
-    /// `--conf FILE`: this file, which must exist, instead of the usual places.
+    /// `--conf FILE`: replaces the default site file, and must exist.
     pub conf: Option<PathBuf>,
-    /// The environment.
+    /// Environment variables.
     pub env: Vec<(String, String)>,
     /// `--set key=value`, in order.
     pub sets: Vec<String>,
 }
 
 impl ConfigSources {
-    /// The environment of this process with the given command-line options.
+    /// Combines this process's environment with the given command-line options.
     pub fn of_process(conf: Option<PathBuf>, sets: Vec<String>) -> Self {
         let text = |s: std::ffi::OsString| s.into_string().ok();
         let env = std::env::vars_os()
@@ -43,7 +43,7 @@ impl ConfigSources {
             .filter(|v| !v.is_empty())
     }
 
-    /// The site file: the one asked for, or the first of the usual places that has one.
+    /// Returns the `--conf` file, or else the site file of the configuration directory if it exists.
     fn site_file(&self) -> Result<Option<PathBuf>, ConfigError> {
         if let Some(conf) = &self.conf {
             return Ok(Some(conf.clone()));
@@ -75,7 +75,7 @@ pub(super) fn load(sources: &ConfigSources) -> Result<Config, ConfigError> {
     finish(raw, &sources.env)
 }
 
-/// `base` with `pairs` on top.
+/// Returns `base` overridden by `pairs`.
 pub(super) fn overlay(
     base: &Config,
     pairs: Vec<(String, String)>,
@@ -86,7 +86,7 @@ pub(super) fn overlay(
     finish(raw, &[])
 }
 
-/// Puts the values of one source on top of what there is.
+/// Merges the values of one source into `raw`, overriding earlier ones.
 fn merge(
     raw: &mut BTreeMap<String, Entry>,
     pairs: Vec<(String, String)>,
@@ -95,7 +95,7 @@ fn merge(
     let mut by_alias: BTreeMap<String, (String, String)> = BTreeMap::new();
     for (name, value) in pairs {
         let Some(spec) = keys::spec(&name) else {
-            check_known(&name, source)?;
+            check_ignored(&name, source)?;
             let source = source.clone();
             raw.insert(name, Entry { value, source });
             continue;
@@ -117,8 +117,8 @@ fn merge(
     Ok(())
 }
 
-fn check_known(name: &str, source: &Source) -> Result<(), ConfigError> {
-    if known::is_known(name) {
+fn check_ignored(name: &str, source: &Source) -> Result<(), ConfigError> {
+    if ignored::is_ignored(name) {
         return Ok(());
     }
     Err(ConfigError::UnknownKey {
@@ -162,11 +162,11 @@ fn expand(
         let Some((name, after)) = rest.split_once('}') else {
             return Err(fail("'${' without '}'".to_owned()));
         };
-        let value = variable(raw, env, name)
-            .ok_or_else(|| fail(format!("${{{name}}} stands for nothing")))?;
+        let value =
+            variable(raw, env, name).ok_or_else(|| fail(format!("${{{name}}} is undefined")))?;
         text = format!("{before}{value}{after}");
     }
-    Err(fail("it stands for itself".to_owned()))
+    Err(fail("circular reference or too many variables".to_owned()))
 }
 
 fn variable(raw: &BTreeMap<String, Entry>, env: &[(String, String)], name: &str) -> Option<String> {
@@ -186,7 +186,7 @@ fn variable(raw: &BTreeMap<String, Entry>, env: &[(String, String)], name: &str)
     }
 }
 
-/// Environment files of containers often keep the quotes that a shell would take away.
+/// Strips surrounding quotes, which container env files keep but a shell would remove.
 fn unquote(value: &str) -> &str {
     for quote in ['"', '\''] {
         let inner = value
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_that_was_asked_for_is_an_error() {
+    fn a_missing_conf_file_is_an_error() {
         let sources = ConfigSources {
             conf: Some(PathBuf::from("/no/such/ozone-site.xml")),
             ..ConfigSources::default()
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_the_environment_that_does_not_exist_is_named() {
+    fn a_missing_conf_dir_is_reported() {
         let sources = ConfigSources {
             env: vec![pair(DIR_VARIABLE, "/no/such/dir")],
             ..ConfigSources::default()

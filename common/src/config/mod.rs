@@ -1,15 +1,14 @@
-//! Configuration: `ozone-site.xml`, the environment and `--set`, over built-in defaults.
+//! Configuration from `ozone-site.xml`, the environment and `--set`, on top of built-in defaults.
 //!
-//! Later sources win: defaults, the site file, `OZONE-SITE.XML_<key>=value` in the environment,
-//! `--set key=value`. Everything is checked when it is loaded: a key that nobody knows, a value that
-//! its key cannot have and a variable that stands for nothing are errors that name their place.
-//! Keys that are set and have no effect here are told in one warning.
+//! Later sources win: defaults, the site file, `OZONE-SITE.XML_<key>=value` in the environment, `--set key=value`.
+//! Loading validates everything: unknown keys, invalid values and undefined variables are errors that name their
+//! source. One warning lists all keys that are set but have no effect.
 
 mod address;
 mod error;
 mod ha;
+pub mod ignored;
 pub mod keys;
-pub mod known;
 mod load;
 mod nearest;
 mod values;
@@ -23,26 +22,25 @@ pub use ha::{ServiceNode, om_nodes, scm_addresses, scm_nodes};
 pub use keys::{KEYS, KeySpec, Kind};
 pub use load::ConfigSources;
 
-/// One value that was set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Entry {
     value: String,
     source: Source,
 }
 
-/// A checked configuration. Cheap to read, never changes.
+/// A validated, immutable configuration. Reads are cheap.
 #[derive(Debug, Clone, Default)]
 pub struct Config {
     set: BTreeMap<String, Entry>,
 }
 
 impl Config {
-    /// Loads and checks everything that `sources` names.
+    /// Loads and validates the configuration.
     pub fn load(sources: &ConfigSources) -> Result<Self, ConfigError> {
         load::load(sources)
     }
 
-    /// Defaults, with these values on top.
+    /// Returns the defaults overridden by `pairs`.
     pub fn from_pairs<K, V>(pairs: impl IntoIterator<Item = (K, V)>) -> Result<Self, ConfigError>
     where
         K: Into<String>,
@@ -51,7 +49,7 @@ impl Config {
         Self::default().with(pairs)
     }
 
-    /// The same configuration with these values on top.
+    /// Returns this configuration overridden by `pairs`.
     pub fn with<K, V>(&self, pairs: impl IntoIterator<Item = (K, V)>) -> Result<Self, ConfigError>
     where
         K: Into<String>,
@@ -61,8 +59,8 @@ impl Config {
         load::overlay(self, pairs.collect(), &Source::CommandLine)
     }
 
-    /// One sentence about all keys that were set and change nothing here: those that only Ozone needs,
-    /// and those that this version does not heed.
+    /// Returns a warning that lists the keys that are set but have no effect: keys specific to Apache Ozone, and keys
+    /// that this version ignores.
     pub fn warning(&self) -> Option<String> {
         let idle = |(key, entry): &(&String, &Entry)| match keys::spec(key) {
             Some(spec) => {
@@ -77,14 +75,14 @@ impl Config {
         match named.is_empty() {
             true => None,
             false => Some(format!(
-                "accepted, and without effect: {}",
+                "these configuration keys have no effect: {}",
                 named.join(", ")
             )),
         }
     }
 
-    /// The value of a key by any of its names, or its default. None for a key that has neither.
-    /// A per-node name (`key.<service>.<node>`) stands for itself alone.
+    /// Returns the value or default of a key or alias. A per-node name (`key.<service>.<node>`) does not fall back to
+    /// the plain key.
     pub fn get(&self, key: &str) -> Option<&str> {
         let Some(spec) = keys::spec(key) else {
             return self.set.get(key).map(|entry| entry.value.as_str());
@@ -97,7 +95,7 @@ impl Config {
         }
     }
 
-    /// Where the value of a key comes from.
+    /// Returns the source of a key's value.
     pub fn source(&self, key: &str) -> &Source {
         let name = keys::spec(key).map_or_else(|| key.to_owned(), |spec| canonical(spec, key));
         self.set
@@ -105,12 +103,12 @@ impl Config {
             .map_or(&Source::Default, |entry| &entry.source)
     }
 
-    /// Whether anything sets the key.
+    /// Returns whether the key is set explicitly.
     pub fn is_set(&self, key: &str) -> bool {
         !matches!(self.source(key), Source::Default)
     }
 
-    /// Every key that has a value, set or by default, in order.
+    /// Iterates over all keys that have a value or a default, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let defaults = KEYS
             .iter()
@@ -136,7 +134,7 @@ impl Config {
     }
 }
 
-/// A key's own name for whichever of its names was used, with its node suffix.
+/// Resolves an alias to the key's canonical name, keeping any node suffix.
 fn canonical(spec: &KeySpec, used: &str) -> String {
     let alias = spec
         .aliases
@@ -156,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_default_is_a_value_that_its_key_can_have() {
+    fn all_defaults_are_valid() {
         for spec in KEYS {
             if let Some(default) = spec.default {
                 values::check(spec, spec.name, default, &Source::Default).unwrap();
@@ -181,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_merged_and_what_is_set_wins() {
+    fn explicit_values_override_defaults() {
         let config = Config::from_pairs([("ozone.scm.block.size", "64MB")]).unwrap();
         assert_eq!(config.get_size("ozone.scm.block.size").unwrap(), 64 << 20);
         assert_eq!(
@@ -226,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_nothing_names_is_an_error_that_lists_the_chain() {
+    fn an_unset_directory_reports_its_fallback_chain() {
         let error = Config::default()
             .get_dir("hdds.scm.ca.location")
             .unwrap_err();
@@ -271,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_values_say_what_would_be_right() {
+    fn invalid_values_report_the_expected_format() {
         let cases = [
             ("ozone.scm.block.size", "big", "256MB"),
             ("hdds.heartbeat.interval", "3 parsecs", "30s"),
@@ -293,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_refused_where_it_makes_no_sense_and_what_would_be_right_is_said() {
+    fn zero_is_rejected_for_keys_that_must_be_positive() {
         for (key, value, right) in [
             ("ozone.scm.block.size", "0", "256MB"),
             ("ozone.scm.chunk.size", "0KB", "4MB"),
@@ -316,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_keys_are_errors_and_known_ones_warnings() {
+    fn unknown_keys_fail_and_ignored_keys_warn() {
         let error = Config::from_pairs([("ozone.om.adress", "h")]).unwrap_err();
         assert!(error.to_string().contains("ozone.om.address"), "{error}");
         let config = Config::from_pairs([("ozone.recon.http-address", "h:1")]).unwrap();
@@ -344,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_stand_for_other_keys() {
+    fn variables_expand_to_other_keys() {
         let config = Config::from_pairs([
             ("ozone.metadata.dirs", "/m"),
             ("ozone.om.db.dirs", "${ozone.metadata.dirs}/om"),

@@ -1,12 +1,12 @@
-//! Finds the known key that a mistyped one was probably meant to be.
+//! Suggests a known key for a mistyped one.
 
+use super::ignored::IGNORED;
 use super::keys::KEYS;
-use super::known::KNOWN;
 
-/// The known name with the fewest edits from `name`, if these are few enough to be a typing error.
+/// Returns the known key with the smallest edit distance to `name`, if it is close enough to be a typo.
 pub(super) fn nearest(name: &str) -> Option<&'static str> {
     let own = KEYS.iter().flat_map(|s| s.aliases.iter().chain([&s.name]));
-    own.chain(KNOWN)
+    own.chain(IGNORED)
         .map(|known| (distance(name, known), *known))
         .min()
         .filter(|(edits, _)| *edits <= name.len().div_ceil(4))
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn typing_errors_find_their_key_and_nonsense_finds_none() {
+    fn only_similar_keys_are_suggested() {
         assert_eq!(nearest("ozone.om.adress"), Some("ozone.om.address"));
         assert_eq!(nearest("ozone.metadata.dirrs"), Some("ozone.metadata.dirs"));
         assert_eq!(nearest("completely.different"), None);

@@ -1,4 +1,4 @@
-//! Typed values: what a key's text means.
+//! Validation and typed getters for configuration values.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use super::keys::{self, KeySpec, Kind};
 use super::{Config, HostPort};
 use crate::units::{parse_duration, parse_size};
 
-/// Whether a key can have this value.
+/// Validates `value` against the key's type.
 pub(super) fn check(
     spec: &KeySpec,
     key: &str,
@@ -54,7 +54,7 @@ fn above_zero(what: &str, spec: &KeySpec) -> String {
 }
 
 impl Config {
-    /// The text of a key that is set or has a default.
+    /// Returns the value or default of a key; fails if it has neither.
     pub fn get_str(&self, key: &str) -> Result<&str, ConfigError> {
         let spec = registered(key)?;
         self.get(key).ok_or_else(|| ConfigError::Missing {
@@ -63,51 +63,47 @@ impl Config {
         })
     }
 
-    /// Comma-separated texts, without empty ones.
+    /// Returns the non-empty items of a comma-separated list.
     pub fn get_list(&self, key: &str) -> Result<Vec<String>, ConfigError> {
         Ok(split(self.get_str(key)?).map(str::to_owned).collect())
     }
 
-    /// A size, in bytes.
+    /// Returns a size in bytes.
     pub fn get_size(&self, key: &str) -> Result<u64, ConfigError> {
         parse_size(self.get_str(key)?)
             .map_err(|error| ConfigError::unit(key, self.source(key), &error))
     }
 
-    /// A duration.
     pub fn get_duration(&self, key: &str) -> Result<Duration, ConfigError> {
         parse_duration(self.get_str(key)?)
             .map_err(|error| ConfigError::unit(key, self.source(key), &error))
     }
 
-    /// A whole number.
     pub fn get_int(&self, key: &str) -> Result<u64, ConfigError> {
         let value = self.get_str(key)?;
         let parsed = value.trim().parse();
         parsed.map_err(|_| self.bad(key, value, "a whole number, 0 or more"))
     }
 
-    /// A TCP port.
     pub fn get_port(&self, key: &str) -> Result<u16, ConfigError> {
         let value = self.get_str(key)?;
         let parsed = value.trim().parse();
         parsed.map_err(|_| self.bad(key, value, "a port, 0 to 65535"))
     }
 
-    /// A share between 0 and 1.
+    /// Returns a number between 0 and 1.
     pub fn get_fraction(&self, key: &str) -> Result<f64, ConfigError> {
         let value = self.get_str(key)?;
         parse_fraction(value).ok_or_else(|| self.bad(key, value, "a number between 0 and 1"))
     }
 
-    /// A switch.
     pub fn get_bool(&self, key: &str) -> Result<bool, ConfigError> {
         let value = self.get_str(key)?;
         let parsed = value.trim().parse();
         parsed.map_err(|_| self.bad(key, value, "true or false"))
     }
 
-    /// An address; a bare host takes the key's port.
+    /// Returns an address. A bare host gets the key's default port.
     pub fn get_address(&self, key: &str) -> Result<HostPort, ConfigError> {
         let value = self.get_str(key)?;
         let port = match registered(key)?.kind {
@@ -118,15 +114,15 @@ impl Config {
             .map_err(|_| self.bad(key, value, "host:port, such as 127.0.0.1:9862"))
     }
 
-    /// Directories, from the key or from the first of its fallbacks that is set. Storage type
-    /// prefixes such as `[SSD]` are taken off.
+    /// Returns the directories of the key, or of its first fallback that is set. Strips storage type prefixes such as
+    /// `[SSD]`.
     pub fn get_dirs(&self, key: &str) -> Result<Vec<PathBuf>, ConfigError> {
         Ok(self.find_dirs(key)?.1)
     }
 
-    /// Makes the directories of these keys, fallbacks included, or says which key names one that
-    /// cannot be used. Blocks.
-    pub fn make_dirs(&self, keys: &[impl AsRef<str>]) -> Result<(), ConfigError> {
+    /// Creates the directories of these keys, following fallbacks. An error names the key of the unusable directory.
+    /// Blocks.
+    pub fn create_dirs(&self, keys: &[impl AsRef<str>]) -> Result<(), ConfigError> {
         for key in keys {
             let (key, dirs) = self.find_dirs(key.as_ref())?;
             for dir in dirs {
@@ -138,13 +134,13 @@ impl Config {
         Ok(())
     }
 
-    /// The directories of a key, and the key that names them.
+    /// Returns the key that is set (`key` or a fallback) and the resulting directories.
     fn find_dirs(&self, key: &str) -> Result<(String, Vec<PathBuf>), ConfigError> {
-        let mut asked = Vec::new();
+        let mut tried = Vec::new();
         let mut below: Vec<&str> = Vec::new();
         let (mut name, mut spec) = (key.to_owned(), registered(key)?);
         loop {
-            asked.push(name.clone());
+            tried.push(name.clone());
             if let Some(value) = self.get(&name).filter(|value| !value.trim().is_empty()) {
                 let dirs = parse_dirs(value)
                     .ok_or_else(|| self.bad(&name, value, "absolute directories"))?;
@@ -153,7 +149,7 @@ impl Config {
             }
             let Some(fallback) = spec.fallback else {
                 return Err(ConfigError::Missing {
-                    keys: asked,
+                    keys: tried,
                     example: "set one to a directory on this machine, such as /var/lib/ozone"
                         .to_owned(),
                 });
@@ -165,9 +161,9 @@ impl Config {
         }
     }
 
-    /// The one directory of a key, or the first of several; fallbacks as for [`Self::get_dirs`].
+    /// Returns the first directory of [`Self::get_dirs`].
     pub fn get_dir(&self, key: &str) -> Result<PathBuf, ConfigError> {
-        // get_dirs gives at least one.
+        // `get_dirs` returns at least one directory.
         let dirs = self.get_dirs(key)?;
         dirs.into_iter().next().ok_or_else(|| ConfigError::Missing {
             keys: vec![key.to_owned()],
@@ -197,7 +193,7 @@ fn parse_fraction(text: &str) -> Option<f64> {
     (0.0..=1.0).contains(&value).then_some(value)
 }
 
-/// Absolute directories, at least one.
+/// Parses a non-empty list of absolute paths.
 fn parse_dirs(text: &str) -> Option<Vec<PathBuf>> {
     let dirs: Vec<PathBuf> = split(text)
         .map(|part| match part.strip_prefix('[') {

@@ -1,7 +1,7 @@
-//! Reads the XML that Hadoop configuration is written in.
+//! Parses Hadoop configuration XML.
 //!
-//! What is no such configuration is refused, with its line: a file that is another's, or an element
-//! with a slip of the pen, must not count as one that sets nothing.
+//! Anything else is rejected with its line number: an unrelated file or a misspelled element must not pass as an empty
+//! configuration.
 
 use std::path::{Path, PathBuf};
 
@@ -10,19 +10,22 @@ use quick_xml::events::Event;
 
 use super::error::ConfigError;
 
-/// Deepest chain of files that include one another.
+/// Maximum include depth.
 const MAX_INCLUDES: usize = 8;
-/// Characters of misplaced text that are shown.
-const SHOWN: usize = 40;
+/// Number of characters of unexpected text to quote in an error.
+const MAX_QUOTED_CHARS: usize = 40;
 
-/// Reads the properties of `path` in order, with those of files that it includes.
+/// Reads the properties of `path` and its includes, in order.
 pub(super) fn read_file(path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
     read_nested(path, 0)
 }
 
 fn read_nested(path: &Path, depth: usize) -> Result<Vec<(String, String)>, ConfigError> {
     if depth > MAX_INCLUDES {
-        return Err(malformed(path, "too many files include one another"));
+        return Err(malformed(
+            path,
+            "includes are circular or nested too deeply",
+        ));
     }
     let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Unreadable {
         path: path.to_owned(),
@@ -32,7 +35,7 @@ fn read_nested(path: &Path, depth: usize) -> Result<Vec<(String, String)>, Confi
     resolve(path, items, depth)
 }
 
-/// The properties of a file, with those that it includes in their place.
+/// Expands the includes among `items` in place.
 fn resolve(
     path: &Path,
     items: Vec<Item>,
@@ -59,12 +62,12 @@ fn resolve(
 
 enum Item {
     Property(String, String),
-    /// A file, and what counts instead where it does not exist.
+    /// The included file, and the fallback to use if it does not exist.
     Include(PathBuf, Option<Vec<Item>>),
 }
 
-/// Whether an element may stand in another, as Hadoop has them.
-fn may_hold(parent: Option<&str>, name: &str) -> bool {
+/// Returns whether Hadoop allows the element `name` inside `parent`.
+fn may_contain(parent: Option<&str>, name: &str) -> bool {
     match parent {
         None => name == "configuration",
         Some("configuration" | "fallback") => {
@@ -78,7 +81,7 @@ fn may_hold(parent: Option<&str>, name: &str) -> bool {
     }
 }
 
-/// Whether an element has text of its own.
+/// Returns whether the element may contain text.
 fn has_text(name: &str) -> bool {
     ["name", "value", "description", "final", "source", "tag"].contains(&name)
 }
@@ -91,9 +94,9 @@ struct Parser<'a> {
     name: Option<String>,
     value: Option<String>,
     items: Vec<Item>,
-    /// What was found before a `<fallback>`.
+    /// The items of the enclosing scopes while a `<fallback>` is being parsed.
     outside: Vec<Vec<Item>>,
-    /// Whether the root element is over.
+    /// Whether the root element has been closed.
     ended: bool,
 }
 
@@ -164,7 +167,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// What stands in the tag itself: the file to include, and the short form of a property.
+    /// Handles the `href` of an include and the attribute form of a property.
     fn attributes(&mut self, start: &quick_xml::events::BytesStart<'_>) -> Result<(), String> {
         let get = |key: &str| match start.try_get_attribute(key) {
             Ok(found) => Ok(found.map(|attribute| attribute.value.as_ref().to_owned())),
@@ -184,10 +187,10 @@ impl<'a> Parser<'a> {
     fn start(&mut self, name: String) -> Result<(), String> {
         self.check_text()?;
         let parent = self.open.last().map(String::as_str);
-        // A description is for people, who may mark it up.
-        if !self.in_description() && (self.ended || !may_hold(parent, &name)) {
+        // A description may contain arbitrary markup.
+        if !self.in_description() && (self.ended || !may_contain(parent, &name)) {
             return Err(match parent {
-                Some(parent) => format!("<{name}> has no place in <{parent}>"),
+                Some(parent) => format!("<{name}> is not allowed in <{parent}>"),
                 None => format!("<{name}> where <configuration> was expected"),
             });
         }
@@ -203,14 +206,14 @@ impl<'a> Parser<'a> {
         self.open.iter().any(|name| name == "description")
     }
 
-    /// Refuses text where none has a meaning.
+    /// Rejects text outside of the elements that may contain it.
     fn check_text(&self) -> Result<(), String> {
         let text = self.text.trim();
         let place = self.open.last();
         if text.is_empty() || self.in_description() || place.is_some_and(|name| has_text(name)) {
             return Ok(());
         }
-        let text: String = text.chars().take(SHOWN).collect();
+        let text: String = text.chars().take(MAX_QUOTED_CHARS).collect();
         Err(match place {
             Some(place) => format!("text in <{place}>: {text:?}"),
             None => format!("text outside of <configuration>: {text:?}"),
@@ -257,7 +260,7 @@ impl<'a> Parser<'a> {
         }
         match self.open.last() {
             Some(open) => refuse(&format!("<{open}> is never closed")),
-            None if !self.ended => refuse("there is no <configuration> in it"),
+            None if !self.ended => refuse("the file has no <configuration> element"),
             None => Ok(std::mem::take(&mut self.items)),
         }
     }
@@ -319,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_hadoop_reads_is_read() {
+    fn hadoop_syntax_variants_are_accepted() {
         let xml = "\u{feff}<configuration><property name=\"a.b\" value=\"1\"/>
 <property><name>c.d</name><value>2</value><description>with <b>bold</b> words</description>
 <source>by hand</source><tag>OM,HA</tag><final>true</final></property>
@@ -332,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_configuration_is_refused() {
+    fn other_content_is_rejected() {
         for (text, word) in [
             ("", "no <configuration>"),
             ("<!-- nothing -->\n", "no <configuration>"),

@@ -1,4 +1,4 @@
-//! A disk that fails on demand: fsyncs that fail, room that runs out, power that is cut.
+//! A disk with fault injection: failed fsyncs, ENOSPC and power cuts.
 
 mod buffered;
 mod gate;
@@ -14,26 +14,24 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use self::buffered::Tracked;
+use self::buffered::BufferedFile;
 use self::gate::Gate;
 use self::names::{Names, is_hidden};
 use super::{DirEntry, Disk, DiskFile, DiskSpace, FileInfo, OpenMode};
 
-/// What a power cut leaves of what was written but not fsynced.
+/// Which unsynced changes survive a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cut {
-    /// Nothing.
+pub enum PowerCut {
+    /// None.
     Clean,
-    /// Any of it: single sectors of single writes, some of the names of each directory. The seed
-    /// decides.
+    /// A subset chosen by the seed: individual sectors of each write, and a prefix of each directory's changes.
     Random(u64),
 }
 
-/// Wraps another disk and makes it fail.
+/// Wraps another disk and injects faults.
 ///
-/// With power cuts ([`with_power_cuts`](Self::with_power_cuts)) writes stay in memory until they
-/// are fsynced, and names can be taken back until their directory is; only then the disk below
-/// has them for good. Paths must be spelled the same way at every call.
+/// In [`with_power_cuts`](Self::with_power_cuts) mode, writes stay in memory until the file is fsynced, and directory
+/// changes can be undone until the directory is fsynced. Paths must be spelled the same way in every call.
 pub struct FaultyDisk {
     below: Arc<dyn Disk>,
     shared: Arc<Shared>,
@@ -48,13 +46,13 @@ struct Shared {
 #[derive(Default)]
 struct State {
     off: bool,
-    /// Power cuts so far; a handle works only in the period that it was opened in.
-    period: u64,
+    /// Number of crashes and kills so far. Each one invalidates all open handles.
+    epoch: u64,
     syncs: u64,
     fail_sync: Option<u64>,
     /// Changes left until the power goes off.
-    fuse: Option<u64>,
-    room: Option<u64>,
+    changes_until_off: Option<u64>,
+    free_bytes: Option<u64>,
     names: Names,
 }
 
@@ -71,16 +69,16 @@ fn power_is_off() -> io::Error {
 }
 
 impl Shared {
-    /// For calls that change something.
-    fn changing(&self, period: Option<u64>) -> io::Result<MutexGuard<'_, State>> {
-        let mut state = self.on(period)?;
-        state.burn()?;
+    /// Locks the state for a mutating call, and counts the call towards a scheduled power-off.
+    fn lock_for_change(&self, epoch: Option<u64>) -> io::Result<MutexGuard<'_, State>> {
+        let mut state = self.lock_if_powered(epoch)?;
+        state.count_change()?;
         Ok(state)
     }
 
-    fn on(&self, period: Option<u64>) -> io::Result<MutexGuard<'_, State>> {
+    fn lock_if_powered(&self, epoch: Option<u64>) -> io::Result<MutexGuard<'_, State>> {
         let state = self.state.lock();
-        if state.off || period.is_some_and(|p| p != state.period) {
+        if state.off || epoch.is_some_and(|p| p != state.epoch) {
             return Err(power_is_off());
         }
         Ok(state)
@@ -88,16 +86,16 @@ impl Shared {
 }
 
 impl State {
-    /// The power is on, and handles opened so far are of the past.
-    fn start_over(&mut self) {
+    /// Restores power and invalidates all open handles.
+    fn restart(&mut self) {
         self.off = false;
-        self.fuse = None;
-        self.period += 1;
+        self.changes_until_off = None;
+        self.epoch += 1;
     }
 
-    /// Counts a change of anything.
-    fn burn(&mut self) -> io::Result<()> {
-        match &mut self.fuse {
+    /// Counts one change, and fails if the power-off is due.
+    fn count_change(&mut self) -> io::Result<()> {
+        match &mut self.changes_until_off {
             None => return Ok(()),
             Some(0) => {}
             Some(left) => {
@@ -109,16 +107,18 @@ impl State {
         Err(power_is_off())
     }
 
-    fn take_room(&mut self, bytes: u64) -> io::Result<()> {
-        let Some(left) = self.room else { return Ok(()) };
+    fn consume_space(&mut self, bytes: u64) -> io::Result<()> {
+        let Some(left) = self.free_bytes else {
+            return Ok(());
+        };
         let Some(rest) = left.checked_sub(bytes) else {
             return Err(io::Error::from_raw_os_error(nix::libc::ENOSPC));
         };
-        self.room = Some(rest);
+        self.free_bytes = Some(rest);
         Ok(())
     }
 
-    /// Counts an fsync; `false` when it is the one to fail.
+    /// Counts an fsync. Returns false if this fsync must fail.
     fn count_sync(&mut self) -> bool {
         self.syncs += 1;
         match self.fail_sync {
@@ -132,12 +132,12 @@ impl State {
 }
 
 impl FaultyDisk {
-    /// Passes everything on until told to fail.
+    /// Forwards all calls to `below` until a fault is injected.
     pub fn new(below: Arc<dyn Disk>) -> Arc<Self> {
         Self::build(below, false)
     }
 
-    /// Keeps what is not fsynced in memory, for [`crash`](Self::crash) to lose.
+    /// Buffers unsynced changes, so that [`crash`](Self::crash) can lose them.
     pub fn with_power_cuts(below: Arc<dyn Disk>) -> Arc<Self> {
         Self::build(below, true)
     }
@@ -159,34 +159,34 @@ impl FaultyDisk {
         state.fail_sync = Some(state.syncs + nth);
     }
 
-    /// Lets `bytes` more be written before the disk is full; `None` lifts the limit.
-    pub fn limit_room(&self, bytes: Option<u64>) {
-        self.shared.state.lock().room = bytes;
+    /// Fails writes with ENOSPC after `bytes` more bytes. `None` removes the limit.
+    pub fn limit_free_space(&self, bytes: Option<u64>) {
+        self.shared.state.lock().free_bytes = bytes;
     }
 
-    /// Fsyncs so far, of files and directories.
+    /// Returns the number of file and directory fsyncs so far.
     pub fn syncs(&self) -> u64 {
         self.shared.state.lock().syncs
     }
 
-    /// Lets no fsync of a file return, until [`release_syncs`](Self::release_syncs).
+    /// Blocks all file fsyncs until [`release_syncs`](Self::release_syncs).
     pub fn hold_syncs(&self) {
         self.shared.syncs.close();
     }
 
-    /// Lets all fsyncs return.
+    /// Unblocks all fsyncs.
     pub fn release_syncs(&self) {
         self.shared.syncs.open();
     }
 
-    /// Whether `count` fsyncs are held at the same time before `limit` is over.
-    pub fn holds_syncs(&self, count: usize, limit: Duration) -> bool {
-        self.shared.syncs.reaches(count, limit)
+    /// Waits until `count` fsyncs are blocked concurrently. Returns false if `limit` expires first.
+    pub fn wait_for_held_syncs(&self, count: usize, limit: Duration) -> bool {
+        self.shared.syncs.wait_for_blocked(count, limit)
     }
 
-    /// Lets `changes` more (writes, fsyncs, names) happen before the power goes off.
+    /// Turns the power off after `changes` more writes, fsyncs or directory changes.
     pub fn power_off_after(&self, changes: u64) {
-        self.shared.state.lock().fuse = Some(changes);
+        self.shared.state.lock().changes_until_off = Some(changes);
     }
 
     /// Everything fails from now on, until [`crash`](Self::crash).
@@ -194,31 +194,29 @@ impl FaultyDisk {
         self.shared.state.lock().off = true;
     }
 
-    /// Ends the process that uses the disk, as `kill -9` does: handles opened before fail, and the
-    /// next process finds everything that was written, of which what was not fsynced is still to be
-    /// lost in a power cut.
+    /// Simulates `kill -9`: open handles fail from now on. All written data stays visible, but a later power cut can
+    /// still lose the unsynced part.
     pub fn kill(&self) {
-        self.shared.state.lock().start_over();
+        self.shared.state.lock().restart();
     }
 
-    /// Cuts the power and switches it on again: what was not fsynced is gone as far as `cut` says,
-    /// and handles opened before fail.
-    pub fn crash(&self, cut: Cut) -> io::Result<()> {
+    /// Simulates a power cycle: unsynced changes are lost according to `cut`, and open handles fail from now on.
+    pub fn crash(&self, cut: PowerCut) -> io::Result<()> {
         let mut state = self.shared.state.lock();
         let mut rng = match cut {
-            Cut::Clean => None,
-            Cut::Random(seed) => Some(StdRng::seed_from_u64(seed)),
+            PowerCut::Clean => None,
+            PowerCut::Random(seed) => Some(StdRng::seed_from_u64(seed)),
         };
         state.names.cut(&*self.below, &mut rng)?;
-        state.start_over();
+        state.restart();
         Ok(())
     }
 }
 
 struct FaultyFile {
     shared: Arc<Shared>,
-    file: Arc<Tracked>,
-    period: u64,
+    file: Arc<BufferedFile>,
+    epoch: u64,
     writable: bool,
 }
 
@@ -239,7 +237,7 @@ impl FaultyFile {
 
 impl DiskFile for FaultyFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        drop(self.shared.on(Some(self.period))?);
+        drop(self.shared.lock_if_powered(Some(self.epoch))?);
         self.file.read_at(buf, offset)
     }
 
@@ -247,8 +245,8 @@ impl DiskFile for FaultyFile {
         self.writable()?;
         let bytes: usize = bufs.iter().map(|b| b.len()).sum();
         self.shared
-            .changing(Some(self.period))?
-            .take_room(bytes as u64)?;
+            .lock_for_change(Some(self.epoch))?
+            .consume_space(bytes as u64)?;
         if self.shared.buffered {
             self.file.buffer_write(bufs, offset);
             return Ok(());
@@ -257,7 +255,7 @@ impl DiskFile for FaultyFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let fine = self.shared.changing(Some(self.period))?.count_sync();
+        let fine = self.shared.lock_for_change(Some(self.epoch))?.count_sync();
         self.shared.syncs.pass();
         if !fine {
             self.file.lose_pending();
@@ -271,7 +269,7 @@ impl DiskFile for FaultyFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.writable()?;
-        drop(self.shared.changing(Some(self.period))?);
+        drop(self.shared.lock_for_change(Some(self.epoch))?);
         if self.shared.buffered {
             self.file.buffer_len(len);
             return Ok(());
@@ -280,18 +278,18 @@ impl DiskFile for FaultyFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        drop(self.shared.on(Some(self.period))?);
+        drop(self.shared.lock_if_powered(Some(self.epoch))?);
         self.file.len()
     }
 }
 
 impl Disk for FaultyDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut state = self.shared.on(None)?;
+        let mut state = self.shared.lock_if_powered(None)?;
         let below = &*self.below;
         let exists = below.exists(path)?;
         if !exists && !matches!(mode, OpenMode::Read | OpenMode::Write) {
-            state.burn()?;
+            state.count_change()?;
             below.open(path, OpenMode::CreateNew)?;
             state.names.created(path);
         } else if exists && mode == OpenMode::CreateNew {
@@ -308,13 +306,13 @@ impl Disk for FaultyDisk {
         Ok(Arc::new(FaultyFile {
             shared: self.shared.clone(),
             file,
-            period: state.period,
+            epoch: state.epoch,
             writable: mode != OpenMode::Read,
         }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut state = self.shared.changing(None)?;
+        let mut state = self.shared.lock_for_change(None)?;
         if self.shared.buffered {
             return state.names.rename(&*self.below, from, to);
         }
@@ -324,7 +322,7 @@ impl Disk for FaultyDisk {
     }
 
     fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut state = self.shared.changing(None)?;
+        let mut state = self.shared.lock_for_change(None)?;
         self.below.hard_link(from, to)?;
         state.names.linked(from, to);
         Ok(())
@@ -342,7 +340,7 @@ impl Disk for FaultyDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut state = self.shared.changing(None)?;
+        let mut state = self.shared.lock_for_change(None)?;
         let missing: Vec<&Path> = path
             .ancestors()
             .take_while(|dir| {
@@ -357,7 +355,7 @@ impl Disk for FaultyDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        let state = self.shared.on(None)?;
+        let state = self.shared.lock_if_powered(None)?;
         let mut entries = self.below.list(dir)?;
         entries.retain(|entry| !is_hidden(&entry.name));
         for entry in &mut entries {
@@ -369,7 +367,7 @@ impl Disk for FaultyDisk {
     }
 
     fn metadata(&self, path: &Path) -> io::Result<FileInfo> {
-        let state = self.shared.on(None)?;
+        let state = self.shared.lock_if_powered(None)?;
         let mut info = self.below.metadata(path)?;
         if let Some(file) = state.names.tracked(path) {
             info.len = file.len()?;
@@ -378,33 +376,33 @@ impl Disk for FaultyDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let mut state = self.shared.changing(None)?;
+        let mut state = self.shared.lock_for_change(None)?;
         if !state.count_sync() {
             return Err(io::Error::from_raw_os_error(nix::libc::EIO));
         }
         if self.shared.buffered {
-            return state.names.settle(&*self.below, dir);
+            return state.names.sync_dir(&*self.below, dir);
         }
         drop(state);
         self.below.sync_dir(dir)
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        let room = self.shared.on(None)?.room;
+        let free_bytes = self.shared.lock_if_powered(None)?.free_bytes;
         let mut space = self.below.space(path)?;
-        space.available = space.available.min(room.unwrap_or(u64::MAX));
+        space.available = space.available.min(free_bytes.unwrap_or(u64::MAX));
         Ok(space)
     }
 }
 
 impl FaultyDisk {
     fn remove(&self, path: &Path, now: impl Fn(&dyn Disk) -> io::Result<()>) -> io::Result<()> {
-        let mut state = self.shared.changing(None)?;
+        let mut state = self.shared.lock_for_change(None)?;
         if self.shared.buffered {
             return state.names.hide(&*self.below, path);
         }
         now(&*self.below)?;
-        state.names.forget(path);
+        state.names.untrack(path);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The disk of the machine.
+//! The production implementation of [`Disk`].
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::direct::Direct;
-use super::{DirEntry, Disk, DiskFile, DiskSpace, FileInfo, OpenMode, large_pages};
+use super::{DirEntry, Disk, DiskFile, DiskSpace, FileInfo, OpenMode, huge_pages};
 
 /// The filesystem of the operating system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -22,7 +22,7 @@ struct RealFile {
 }
 
 impl RealDisk {
-    /// A file that is open already.
+    /// Wraps an open file.
     pub fn opened(file: File) -> Arc<dyn DiskFile> {
         Arc::new(RealFile {
             file,
@@ -63,7 +63,7 @@ impl DiskFile for RealFile {
         Ok(())
     }
 
-    fn write_past_cache(&self, buf: &[u8], offset: u64) -> io::Result<()> {
+    fn write_uncached(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         match self.direct.write(&self.file, buf, offset)? {
             true => Ok(()),
             false => self.write_at(buf, offset),
@@ -74,7 +74,7 @@ impl DiskFile for RealFile {
         let length = length.min(self.len()?.saturating_sub(offset));
         match usize::try_from(length).map_err(io::Error::other)? {
             0 => Ok(()),
-            length => large_pages::populate(&self.file, offset, length),
+            length => huge_pages::populate(&self.file, offset, length),
         }
     }
 
@@ -107,21 +107,21 @@ fn info(meta: &fs::Metadata) -> FileInfo {
 
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut how = OpenOptions::new();
-        how.read(true).write(mode != OpenMode::Read);
+        let mut options = OpenOptions::new();
+        options.read(true).write(mode != OpenMode::Read);
         match mode {
             OpenMode::Read | OpenMode::Write => {}
             OpenMode::CreateNew => {
-                how.create_new(true);
+                options.create_new(true);
             }
             OpenMode::OpenOrCreate => {
-                how.create(true);
+                options.create(true);
             }
             OpenMode::Truncate => {
-                how.create(true).truncate(true);
+                options.create(true).truncate(true);
             }
         }
-        Ok(Self::opened(how.open(path)?))
+        Ok(Self::opened(options.open(path)?))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -129,7 +129,7 @@ impl Disk for RealDisk {
     }
 
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
-        // In the kernel, and without copying where the filesystem can share.
+        // Copies inside the kernel, or reflinks if the filesystem supports it.
         let (mut from, mut to) = (File::open(from)?, File::create_new(to)?);
         io::copy(&mut from, &mut to).map(drop)
     }

@@ -1,15 +1,15 @@
-//! Replacing a small file so that a crash leaves the old or the new content, whole.
+//! Crash-safe replacement of small files and creation of directories.
 
 use std::io;
 use std::path::Path;
 
 use super::{Disk, OpenMode};
 
-/// Ending of the names of files that are being written. What a crash leaves of them may be removed.
+/// Suffix of temporary files. After a crash they can be removed.
 pub const TMP_SUFFIX: &str = ".tmp";
 
-/// Makes `content` the content of `path`, durably: written beside it, fsynced, renamed over it, and
-/// the directory fsynced. One writer at a time per path.
+/// Replaces the content of `path` atomically and durably: writes and fsyncs a temporary file, renames it, and fsyncs
+/// the directory. Concurrent calls for the same path are not allowed.
 pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
     let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(io::Error::new(
@@ -27,8 +27,8 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<
     disk.sync_dir(dir)
 }
 
-/// Creates `dir` and what is missing above it, durably. A directory that is there already may be the
-/// work of a process that was killed before it fsynced the name, so that is made up for.
+/// Durably creates `dir` and its missing ancestors. Fsyncs the parent even if `dir` exists, because its creator may
+/// have been killed before that fsync.
 pub fn create_dir_durably(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     let exists = disk.exists(dir)?;
@@ -45,7 +45,7 @@ pub fn create_dir_durably(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
         return disk.sync_dir(parent);
     }
     match disk.sync_dir(parent) {
-        // Then no process like this one can have made the directory.
+        // A process with these permissions cannot have created the directory.
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         synced => synced,
     }

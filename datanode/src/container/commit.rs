@@ -1,4 +1,4 @@
-//! Writing bytes, proving that they are here, and making them exist.
+//! The write path of a container: stage chunks, verify that they are stored, and commit them.
 
 use std::collections::HashMap;
 use std::io;
@@ -13,70 +13,70 @@ use crate::chunk::Chunk;
 use crate::error::{OpError, OpResult};
 use crate::rows::{BlockRow, Change, Counters};
 
-/// Bytes that a client which was lent a file may be ahead of its commits, about.
-const AHEAD: u64 = 64 << 20;
+/// Approximate number of uncommitted bytes that a short-circuit writer may have in a block file.
+const MAX_UNCOMMITTED_BYTES: u64 = 64 << 20;
 
-/// What makes bytes exist.
+/// A block commit from the pipeline's log, which makes written data visible.
 #[derive(Debug, Clone)]
 pub struct Commit {
-    /// The block.
+    /// Local id of the block.
     pub local: i64,
-    /// Bytes that exist from now on.
+    /// Block length in bytes after the commit.
     pub size: u64,
-    /// Kept for the client.
+    /// Opaque client flags.
     pub flags: i64,
-    /// Chunks since the last commit; one at the offset of the last chunk replaces it.
+    /// Chunks since the last commit. A chunk at the offset of the last committed chunk replaces that chunk.
     pub chunks: Vec<Chunk>,
-    /// Place in the pipeline's log.
+    /// Block commit sequence id, derived from the position in the pipeline's log.
     pub bcsid: u64,
 }
 
-/// What a commit came to.
+/// The result of a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Committed {
-    /// Bytes of the block that exist.
+    /// Committed block length in bytes.
     pub length: u64,
-    /// Commit that made them.
+    /// Sequence id of the block's latest commit.
     pub bcsid: u64,
-    /// The bytes are not all here: they must be fetched.
-    pub lacking: bool,
+    /// This replica is missing committed data and must fetch it.
+    pub incomplete: bool,
 }
 
-/// Bytes that a member may have.
+/// The data that a member must have to count towards the quorum of a commit.
 #[derive(Debug, Clone, Default)]
-pub struct Claim {
-    /// Bytes of the block that are committed.
+pub struct ExpectedData {
+    /// Committed block length in bytes.
     pub committed: u64,
-    /// Chunks after them; the first may replace the last committed one.
+    /// The chunks that follow; the first may replace the last committed chunk.
     pub chunks: Vec<Chunk>,
 }
 
-/// Whether bytes are here.
+/// Whether a replica stores the expected data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Held {
-    /// All of them.
-    Yes,
-    /// Not all, for this reason.
-    No(String),
+pub enum DataStatus {
+    Present,
+    /// Some data is missing; carries the reason.
+    Missing(String),
 }
 
 impl Container {
-    /// Writes a chunk whose data was verified. Calls for one block are made in order.
+    /// Writes a chunk. The caller verifies the data and orders the calls for each block.
     pub fn write_chunk(&self, local: i64, chunk: &Chunk, data: &[u8]) -> OpResult<()> {
-        self.volume.check_room(u64::from(chunk.len))?;
+        debug_assert_eq!(data.len(), chunk.len as usize, "unverified chunk");
+        self.volume.check_free_space(u64::from(chunk.len))?;
         self.stage(local, |block| block.write(chunk, data))
     }
 
-    /// Takes in the chunks of a block that its client has put into the file, of those that a commit names. Gives
-    /// their bytes.
-    pub fn take_in_placed(&self, local: i64, chunks: &[Chunk]) -> OpResult<u64> {
+    /// Stages the `chunks` of a commit that a short-circuit writer wrote directly to the block file. Returns the number
+    /// of newly staged bytes.
+    pub fn stage_direct_writes(&self, local: i64, chunks: &[Chunk]) -> OpResult<u64> {
         let committed = self.block(local)?.map_or(0, |row| row.size);
-        // They are on the disk already; no more are taken in once it is full.
-        self.volume.check_room(1)?;
+        // The data is already on disk, so only a full volume rejects it.
+        self.volume.check_free_space(1)?;
         let mut bytes = 0;
         for chunk in chunks.iter().filter(|chunk| chunk.end() > committed) {
             self.stage(local, |block| {
-                if block.placed(chunk)? {
+                if block.stage_direct(chunk)? {
                     bytes += u64::from(chunk.len);
                 }
                 Ok(())
@@ -85,28 +85,28 @@ impl Container {
         Ok(bytes)
     }
 
-    /// The file of a block that is being written, for a client that puts the next chunks into it by itself.
-    pub fn lend_to_write(&self, local: i64) -> OpResult<Arc<dyn DiskFile>> {
+    /// Returns the block file for a short-circuit writer, which writes the following chunks directly.
+    pub fn share_for_write(&self, local: i64) -> OpResult<Arc<dyn DiskFile>> {
         self.check_writable()?;
-        self.check_whole(local)?;
-        if self.loans.has_file(local) {
-            return Err(self.not_lent(local, "it is lent to somebody who reads it"));
+        self.check_complete(local)?;
+        if self.shared_files.is_shared(local) {
+            return Err(self.cannot_share(local, "a passthrough reader holds its file"));
         }
-        // What it writes is not counted before it is committed.
-        self.volume.check_room(AHEAD)?;
-        self.loans.lent_to_writer(local);
-        let lent = self.open_for_write(local)?.lend_to_write();
-        lent.map_err(|error| self.io_failed("cut a block in", &error))
+        // Direct writes are not accounted for until they are committed.
+        self.volume.check_free_space(MAX_UNCOMMITTED_BYTES)?;
+        self.shared_files.add_writer(local);
+        let shared = self.open_for_write(local)?.share_for_write();
+        shared.map_err(|error| self.io_failed("truncate block in", &error))
     }
 
-    /// Refuses to write to a block of which committed bytes are not here.
-    fn check_whole(&self, local: i64) -> OpResult<()> {
+    /// Rejects writes to a block that is missing committed data on this replica.
+    fn check_complete(&self, local: i64) -> OpResult<()> {
         let missing = self.missing.lock();
         let Some(from) = missing.get(&local) else {
             return Ok(());
         };
         let text = format!(
-            "block {}/{local}: bytes from {from} on are being fetched",
+            "block {}/{local}: data from offset {from} is being repaired",
             self.id
         );
         Err(OpError::new(Code::ChunkFileInconsistency, text))
@@ -118,33 +118,36 @@ impl Container {
         put: impl FnOnce(&OpenBlock) -> Result<(), WriteFailure>,
     ) -> OpResult<()> {
         self.check_writable()?;
-        self.check_whole(local)?;
+        self.check_complete(local)?;
         let block = self.open_for_write(local)?;
         put(&block).map_err(|failure| match failure {
             WriteFailure::Io(error) => self.io_failed("write to block in", &error),
-            WriteFailure::Misplaced(why) => OpError::new(
+            WriteFailure::Misplaced(reason) => OpError::new(
                 Code::ChunkFileInconsistency,
-                format!("block {}/{local}: {why}", self.id),
+                format!("block {}/{local}: {reason}", self.id),
             ),
         })
     }
 
-    /// Opens the file of a block to write to it; one that is lent moves to another file before.
+    /// Opens a block for writing. A shared block first moves to a copy of its file (copy-on-write).
     pub(super) fn open_for_write(&self, local: i64) -> OpResult<Arc<OpenBlock>> {
         if let Some(block) = self.open.lock().get(&local) {
-            // It is not lent: what is being written never is.
+            // Invariant: a block that is open for writing is not shared.
             return Ok(block.clone());
         }
-        self.move_away(local)?;
+        self.copy_on_write(local)?;
         let mut open = self.open.lock();
-        if self.loans.has_file(local) {
-            let text = format!("block {}/{local} was lent just now: try again", self.id);
+        if self.shared_files.is_shared(local) {
+            let text = format!(
+                "block {}/{local} was shared concurrently: try again",
+                self.id
+            );
             return Err(OpError::new(Code::ContainerNotOpen, text));
         }
-        self.opened(&mut open, local)
+        self.get_or_open(&mut open, local)
     }
 
-    fn opened(
+    fn get_or_open(
         &self,
         open: &mut HashMap<i64, Arc<OpenBlock>>,
         local: i64,
@@ -152,7 +155,7 @@ impl Container {
         if let Some(block) = open.get(&local) {
             return Ok(block.clone());
         }
-        self.check_here()?;
+        self.check_not_deleted()?;
         if self.db().was_deleted(self.id, local)? {
             return Err(self.was_deleted(local));
         }
@@ -163,11 +166,11 @@ impl Container {
             .get(&local)
             .copied()
             .unwrap_or(committed);
-        let made = self
+        let created = self
             .layout
             .create_block(local)
             .and_then(|file| OpenBlock::new(file, end));
-        let block = Arc::new(made.map_err(|error| self.io_failed("open block in", &error))?);
+        let block = Arc::new(created.map_err(|error| self.io_failed("open block in", &error))?);
         open.insert(local, block.clone());
         Ok(block)
     }
@@ -177,7 +180,8 @@ impl Container {
         OpError::new(Code::NoSuchBlock, text)
     }
 
-    /// What of `chunks` a commit of `size` bytes adds to the block, when they fit on to it.
+    /// Returns the `chunks` that a commit to `size` bytes adds to the block. Fails unless they extend the block
+    /// contiguously to `size`.
     pub fn new_chunks(&self, local: i64, size: u64, chunks: &[Chunk]) -> OpResult<Vec<Chunk>> {
         let committed = self.db().block(self.id, local)?.map_or(0, |row| row.size);
         let new: Vec<Chunk> = chunks
@@ -188,14 +192,14 @@ impl Container {
         if size <= committed {
             return Ok(Vec::new());
         }
-        let misfit = |why: String| {
+        let invalid = |reason: String| {
             Err(OpError::malformed(format!(
-                "commit of {}/{local} to {size} bytes: {why}",
+                "commit of {}/{local} to {size} bytes: {reason}",
                 self.id
             )))
         };
         let Some(first) = new.first() else {
-            return misfit(format!(
+            return invalid(format!(
                 "{committed} bytes are committed and no chunk adds to them"
             ));
         };
@@ -204,7 +208,7 @@ impl Container {
             old.is_some_and(|old| old.end() == committed)
         };
         if first.offset != committed && !replaces {
-            return misfit(format!(
+            return invalid(format!(
                 "{committed} bytes are committed, the next chunk is at {}",
                 first.offset
             ));
@@ -212,8 +216,8 @@ impl Container {
         let mut end = first.offset;
         for chunk in &new {
             if chunk.offset != end {
-                return misfit(format!(
-                    "a chunk is at {}, the one before it ends at {end}",
+                return invalid(format!(
+                    "a chunk is at {}, the previous chunk ends at {end}",
                     chunk.offset
                 ));
             }
@@ -221,52 +225,58 @@ impl Container {
         }
         match end == size {
             true => Ok(new),
-            false => misfit(format!("its chunks end at {end}")),
+            false => invalid(format!("its chunks end at {end}")),
         }
     }
 
-    /// Whether the bytes that `claim` names are here, and with `sync` makes everything of the block
-    /// durable.
-    pub fn hold(&self, local: i64, claim: &Claim, sync: bool) -> OpResult<Held> {
-        self.volume.check_alive()?;
+    /// Checks whether this replica stores the `expected` data. With `sync`, also makes the whole block durable.
+    pub fn check_data(
+        &self,
+        local: i64,
+        expected: &ExpectedData,
+        sync: bool,
+    ) -> OpResult<DataStatus> {
+        self.volume.check_healthy()?;
         let written = self.written_len(local)?;
-        if written < claim.committed {
+        if written < expected.committed {
             let text = format!(
-                "{written} bytes are here of {} committed ones",
-                claim.committed
+                "replica has {written} of {} committed bytes",
+                expected.committed
             );
-            return Ok(Held::No(text));
+            return Ok(DataStatus::Missing(text));
         }
-        let chunks = &claim.chunks;
+        let chunks = &expected.chunks;
         if let Some(from) = self.missing.lock().get(&local) {
-            return Ok(Held::No(format!("bytes from {from} on are being fetched")));
+            return Ok(DataStatus::Missing(format!(
+                "data from offset {from} is being repaired"
+            )));
         }
         let open = self.open.lock().get(&local).cloned();
         let Some(file) = self.file_of(local, open.as_deref())? else {
             return Ok(match chunks.is_empty() {
-                true => Held::Yes,
-                false => Held::No("the block has no file here".to_owned()),
+                true => DataStatus::Present,
+                false => DataStatus::Missing("the block file is missing".to_owned()),
             });
         };
         for chunk in chunks {
             if open.as_ref().is_some_and(|open| open.is_staged(chunk)) {
                 continue;
             }
-            if let Err(why) = self.verify_stored(&*file, chunk) {
-                return Ok(Held::No(why));
+            if let Err(reason) = self.verify_stored(&*file, chunk) {
+                return Ok(DataStatus::Missing(reason));
             }
         }
         if sync {
             let done = match &open {
                 Some(open) => open.sync(&*self.layout),
-                None => file.sync_data().and_then(|()| self.layout.sync_names()),
+                None => file.sync_data().and_then(|()| self.layout.sync_dir()),
             };
             done.map_err(|error| self.sync_failed(&error))?;
         }
-        Ok(Held::Yes)
+        Ok(DataStatus::Present)
     }
 
-    /// Bytes of a block that are written here, committed or not.
+    /// Returns the block length on this replica, including staged chunks.
     fn written_len(&self, local: i64) -> OpResult<u64> {
         if let Some(open) = self.open.lock().get(&local) {
             return Ok(open.end());
@@ -283,7 +293,7 @@ impl Container {
             .map_err(|error| self.io_failed("open block in", &error))
     }
 
-    /// Reads a chunk back and compares. What cannot be read is as good as not here.
+    /// Reads a chunk back and verifies its checksums. Unreadable data counts as missing.
     pub(super) fn verify_stored(&self, file: &dyn DiskFile, chunk: &Chunk) -> Result<(), String> {
         let mut data = vec![0; chunk.len as usize];
         match file.read_exact_at(&mut data, chunk.offset) {
@@ -295,10 +305,10 @@ impl Container {
         }
     }
 
-    /// Makes bytes exist, whether they are here or not. A commit that was applied before changes
-    /// nothing. Not durable by itself: the pipeline's log is.
+    /// Applies a commit, even if this replica is missing the data. Idempotent. Does not fsync: the pipeline's log
+    /// provides durability.
     pub fn commit(&self, commit: &Commit) -> OpResult<Committed> {
-        let changing = self.changing.lock();
+        let rows_guard = self.rows_lock.lock();
         let counters = self.counters();
         let old = self.db().block(self.id, commit.local)?;
         if commit.bcsid <= counters.bcsid {
@@ -307,16 +317,18 @@ impl Container {
                 bcsid: commit.bcsid,
                 flags: 0,
             });
-            let lacking = self.missing.lock().contains_key(&commit.local);
+            let incomplete = self.missing.lock().contains_key(&commit.local);
             return Ok(Committed {
                 length: row.size,
                 bcsid: row.bcsid,
-                lacking,
+                incomplete,
             });
         }
         if !matches!(self.state(), State::Open | State::Closing) {
-            return Err(self.refuse(Code::ContainerNotOpen));
+            return Err(self.state_error(Code::ContainerNotOpen));
         }
+        // A failed volume has missed commits: a higher sequence id would hide them from the replay after a restart.
+        self.volume.check_healthy()?;
         if self.db().was_deleted(self.id, commit.local)? {
             let next = Counters {
                 bcsid: commit.bcsid,
@@ -331,6 +343,11 @@ impl Container {
         let new = self.new_chunks(commit.local, commit.size, &commit.chunks)?;
         let old_size = old.map_or(0, |row| row.size);
         let size = commit.size.max(old_size);
+        debug_assert_eq!(
+            new.last().map_or(old_size, Chunk::end),
+            size,
+            "the chunks must end at the block length"
+        );
         let mut change = Change::new(self.id);
         change.put_block(
             commit.local,
@@ -343,15 +360,19 @@ impl Container {
         for chunk in &new {
             change.put_chunk(commit.local, chunk);
         }
-        let claim = Claim {
+        let expected = ExpectedData {
             committed: old_size,
             chunks: new,
         };
-        let lacking = match self.hold(commit.local, &claim, false)? {
-            Held::Yes => false,
-            Held::No(why) => {
+        let incomplete = match self.check_data(commit.local, &expected, false)? {
+            DataStatus::Present => false,
+            DataStatus::Missing(reason) => {
                 let block = format!("{}/{}", self.id, commit.local);
-                tracing::info!(block, why, "committed bytes are not here, will fetch them");
+                tracing::info!(
+                    block,
+                    reason,
+                    "committed data is missing, scheduling repair"
+                );
                 let from = *self.missing.lock().entry(commit.local).or_insert(old_size);
                 change.put_missing(commit.local, from);
                 true
@@ -364,35 +385,35 @@ impl Container {
         change.counters(&next);
         self.db().write(change, false)?;
         *self.counters.lock() = next;
-        drop(changing);
-        if !lacking && let Some(open) = self.open.lock().get(&commit.local) {
-            open.committed(size);
+        drop(rows_guard);
+        if !incomplete && let Some(open) = self.open.lock().get(&commit.local) {
+            open.mark_committed(size);
         }
         Ok(Committed {
             length: size,
             bcsid: commit.bcsid,
-            lacking,
+            incomplete,
         })
     }
 
-    /// Closes the files of blocks that were not used since the last call and await no commit.
+    /// Closes the files of blocks that have been idle since the last call and have no staged chunks.
     pub fn close_idle_blocks(&self) {
         self.open.lock().retain(|_, block| {
             let stays = block.was_used() || block.has_staged();
             if !stays {
-                block.cut_lent();
+                block.revoke_writer();
             }
             stays
         });
-        self.loans.close_idle_file();
+        self.shared_files.close_idle_file();
     }
 
-    /// The client is done with the block: its file is closed.
+    /// Closes the file of a block whose writer has finished, unless chunks are still staged.
     pub fn finish_block(&self, local: i64) {
         let mut open = self.open.lock();
         if open.get(&local).is_some_and(|block| !block.has_staged()) {
             open.remove(&local);
         }
-        self.loans.writer_is_done(local);
+        self.shared_files.remove_writer(local);
     }
 }

@@ -1,9 +1,9 @@
-//! Freeing blocks: first their rows, then their files.
+//! Block and container deletion: first the rows, then the files.
 //!
-//! Between the two stands a `delete_txns` row, so that a crash leaves no file without an owner. Blocks and the container
-//! that they are in are removed one after the other: files and rows of a container that is gone may be those of one that
-//! came here anew.
+//! A `delete_txns` row bridges the two steps, so a crash leaks no file. Block deletion and container deletion are
+//! mutually exclusive: once a container is deleted, its paths and keys may belong to a new replica with the same id.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,48 +13,49 @@ use super::{Container, State};
 use crate::error::{OpError, OpResult};
 use crate::rows::Change;
 
-/// A copy of a container to another datanode that is under way.
+/// Guard for a running export of a container to another datanode.
 #[derive(Debug)]
-pub struct Copying(Arc<Container>);
+pub struct ExportGuard(Arc<Container>);
 
-impl Drop for Copying {
+impl Drop for ExportGuard {
     fn drop(&mut self) {
-        self.0.copies.fetch_sub(1, Ordering::AcqRel);
+        let previous = self.0.exports.fetch_sub(1, Ordering::AcqRel);
+        debug_assert!(previous > 0, "export count underflow");
     }
 }
 
 impl Container {
-    /// No block is deleted until the guard is dropped. The copy might have it: SCM asks only the datanodes that hold the
-    /// container by then to delete it.
-    pub fn begin_copy(self: &Arc<Self>) -> Copying {
-        let _removing = self.removing.lock();
-        self.copies.fetch_add(1, Ordering::AcqRel);
-        Copying(self.clone())
+    /// Rejects block deletions until the guard is dropped. Otherwise the new replica could keep a deleted block,
+    /// because SCM sends a deletion only to the datanodes that hold the container at that time.
+    pub fn begin_export(self: &Arc<Self>) -> ExportGuard {
+        let _removal_guard = self.removal_lock.lock();
+        self.exports.fetch_add(1, Ordering::AcqRel);
+        ExportGuard(self.clone())
     }
 
-    /// Deletes blocks, committed or not. Returns the bytes of files that were freed. Deleting again
-    /// changes nothing.
+    /// Deletes blocks, committed or not, and returns the number of file bytes freed. Idempotent.
     pub fn delete_blocks(&self, transaction: i64, locals: &[i64]) -> OpResult<u64> {
-        let _removing = self.removing.lock();
-        self.volume.check_alive()?;
-        self.check_here()?;
-        if self.copies.load(Ordering::Acquire) > 0 {
+        let _removal_guard = self.removal_lock.lock();
+        self.volume.check_healthy()?;
+        self.check_not_deleted()?;
+        if self.exports.load(Ordering::Acquire) > 0 {
             let text = format!("container {} is being copied", self.id);
             return Err(OpError::new(Code::InvalidContainerState, text));
         }
-        self.forget_blocks(transaction, locals)?;
+        self.delete_rows(transaction, locals)?;
         self.remove_files(transaction, locals)
     }
 
-    fn forget_blocks(&self, transaction: i64, locals: &[i64]) -> OpResult<()> {
-        let changing = self.changing.lock();
+    fn delete_rows(&self, transaction: i64, locals: &[i64]) -> OpResult<()> {
+        let rows_guard = self.rows_lock.lock();
         let mut next = self.counters();
         let mut change = Change::new(self.id);
         let may_be_committed = matches!(self.state(), State::Open | State::Closing);
-        for &local in locals {
-            // A member that is behind applies a commit of the block after its deletion.
+        // A repeated id must not be subtracted from the counters twice.
+        for &local in BTreeSet::from_iter(locals) {
+            // Leave a tombstone: a lagging member may apply a commit of the block after its deletion.
             if may_be_committed {
-                change.put_deleted(local, transaction);
+                change.put_tombstone(local, transaction);
             }
             let Some(row) = self.db().block(self.id, local)? else {
                 continue;
@@ -68,16 +69,16 @@ impl Container {
         change.counters(&next);
         self.db().write(change, true)?;
         *self.counters.lock() = next;
-        drop(changing);
+        drop(rows_guard);
         let (mut open, mut missing) = (self.open.lock(), self.missing.lock());
-        let (mut damage, mut unexplained) = (self.damage.lock(), self.unexplained.lock());
+        let (mut damage, mut orphan_files) = (self.damage.lock(), self.orphan_files.lock());
         for local in locals {
-            unexplained.remove(local);
+            orphan_files.remove(local);
             open.remove(local);
             missing.remove(local);
             damage.remove(local);
-            self.loans.doubt(*local);
-            self.loans.writer_is_done(*local);
+            self.shared_files.invalidate_verified(*local);
+            self.shared_files.remove_writer(*local);
         }
         Ok(())
     }
@@ -86,11 +87,11 @@ impl Container {
         let mut freed = 0;
         for &local in locals {
             let removed = self.layout.remove_block(local);
-            self.loans.close_file(local);
+            self.shared_files.close_file(local);
             freed += removed.map_err(|error| self.io_failed("remove block from", &error))?;
         }
         self.layout
-            .sync_names()
+            .sync_dir()
             .map_err(|error| self.sync_failed(&error))?;
         let mut change = Change::new(self.id);
         change.delete_deletion(transaction);
@@ -103,7 +104,7 @@ impl Container {
         for (transaction, locals) in self.db().deletions(self.id)? {
             let mut gone = Vec::with_capacity(locals.len());
             for local in locals {
-                // A block that was written anew after its deletion keeps its file.
+                // A block that was rewritten after its deletion keeps its file.
                 if self.block(local)?.is_none() {
                     gone.push(local);
                 }
@@ -113,30 +114,30 @@ impl Container {
         Ok(())
     }
 
-    /// Removes the container with everything in it. One with blocks only by `force`.
+    /// Removes the container and its contents. A non-empty container requires `force`.
     pub(super) fn destroy(&self, force: bool) -> OpResult<()> {
-        let _removing = self.removing.lock();
+        let _removal_guard = self.removal_lock.lock();
         self.mark_deleted(force)?;
         self.open.lock().clear();
         self.erase()
     }
 
-    /// From here on nobody changes its rows or makes files in it.
+    /// Marks the container as deleted, which stops all further row changes and file creation.
     fn mark_deleted(&self, force: bool) -> OpResult<()> {
-        let _changing = self.changing.lock();
-        // What did not go away the last time is tried again.
+        let _rows_guard = self.rows_lock.lock();
+        // An earlier removal failed partway; let the caller retry it.
         if self.state() == State::Deleted {
             return Ok(());
         }
-        let (blocks, files) = (self.counters().blocks, self.unexplained.lock().len());
+        let (blocks, files) = (self.counters().blocks, self.orphan_files.lock().len());
         if !force && (blocks > 0 || files > 0) {
             let text = format!(
-                "container {} has {blocks} blocks, and {files} files of which no row tells",
+                "container {} has {blocks} blocks and {files} block files without metadata",
                 self.id
             );
             return Err(OpError::new(Code::DeleteOnNonEmptyContainer, text));
         }
-        self.set_state(State::Deleted)
+        self.advance_state(State::Deleted)
     }
 
     /// Removes rows and files of a container that is marked as deleted.
@@ -145,18 +146,18 @@ impl Container {
         change.delete_all();
         self.db().write(change, true)?;
         let disk = self.volume.disk();
-        let away = self.volume.layout().outgoing(self.id);
-        let moved = match away.parent() {
+        let trash = self.volume.layout().outgoing(self.id);
+        let moved = match trash.parent() {
             Some(parent) => disk.create_dir_all(parent),
             None => Ok(()),
         };
         let removed = moved
-            .and_then(|()| disk.remove_dir_all(&away))
+            .and_then(|()| disk.remove_dir_all(&trash))
             .and_then(|()| match disk.exists(&self.dir)? {
-                true => disk.rename(&self.dir, &away),
+                true => disk.rename(&self.dir, &trash),
                 false => Ok(()),
             })
-            .and_then(|()| disk.remove_dir_all(&away));
+            .and_then(|()| disk.remove_dir_all(&trash));
         removed.map_err(|error| self.io_failed("remove", &error))?;
         match self.dir.parent() {
             Some(parent) => disk

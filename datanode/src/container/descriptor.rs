@@ -1,7 +1,7 @@
-//! The `.container` file: what a container is, beside its blocks.
+//! The `.container` file, which holds the metadata of a container.
 //!
-//! A YAML mapping of plain values that ends in a SHA-256 over itself. It is replaced as a whole, so
-//! that a crash leaves the old or the new one; anything that does not match its checksum is damage.
+//! The file is a flat YAML mapping that includes its own SHA-256. It is replaced atomically, so a checksum mismatch
+//! always means corruption.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -14,53 +14,50 @@ use sha2::{Digest, Sha256};
 use super::State;
 
 const TAG: &str = "!<KeyValueContainerData>";
-/// Stands for the checksum while the checksum is computed.
+/// Placeholder for the checksum field while the checksum is computed.
 const NO_CHECKSUM: &str = "\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
-/// `layOutVersion` of a container whose blocks are a file each.
+/// `layOutVersion` of a container with one file per block.
 pub const FILE_PER_BLOCK: u32 = 2;
 
-/// Content of the file.
+/// The content of a `.container` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Descriptor {
-    /// The container.
     pub id: i64,
-    /// How its blocks lie in files.
+    /// Block layout version; see [`FILE_PER_BLOCK`].
     pub layout: u32,
-    /// What may be done with it.
     pub state: State,
-    /// Bytes at which it should be closed.
+    /// Target size in bytes.
     pub max_size: u64,
-    /// Pipeline that wrote it.
+    /// The pipeline that wrote the container.
     pub pipeline_id: String,
-    /// Datanode on which it was made.
+    /// The datanode that created the container.
     pub origin_node_id: String,
-    /// When all its data was last verified; milliseconds since 1970.
+    /// Time of the last clean data scan, in milliseconds since the Unix epoch.
     pub data_scan_ms: Option<u64>,
 }
 
-/// A descriptor that cannot be trusted.
+/// Why a descriptor could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum DescriptorError {
-    /// It cannot be read.
     #[error("cannot be read: {0}")]
     Io(#[from] io::Error),
-    /// It is not what was written.
+    /// The file is malformed or fails its checksum.
     #[error("{0}")]
     Damaged(String),
 }
 
 impl Descriptor {
-    /// Reads and checks a file. Blocks.
+    /// Reads and verifies a descriptor file. Blocking.
     pub fn read(disk: &dyn Disk, path: &Path) -> Result<Self, DescriptorError> {
         Self::parse(&disk.read(path)?)
     }
 
-    /// Replaces a file. Blocks.
+    /// Atomically replaces a descriptor file. Blocking.
     pub fn write(&self, disk: &dyn Disk, path: &Path) -> io::Result<()> {
         replace_file(disk, path, self.render().as_bytes())
     }
 
-    /// The text of the file.
+    /// Returns the file content, including the checksum.
     pub fn render(&self) -> String {
         self.render_with(&checksum(&self.render_with(NO_CHECKSUM)))
     }
@@ -90,7 +87,7 @@ impl Descriptor {
         text
     }
 
-    /// Understands and verifies the text of a file.
+    /// Parses the file content and verifies its checksum.
     pub fn parse(bytes: &[u8]) -> Result<Self, DescriptorError> {
         let damaged = |reason: String| DescriptorError::Damaged(reason);
         let text = std::str::from_utf8(bytes).map_err(|_| damaged("is not text".into()))?;
@@ -111,14 +108,14 @@ impl Descriptor {
             let value = get(key)?;
             value
                 .parse::<u64>()
-                .map_err(|_| damaged(format!("{key} is {value:?}, no number")))
+                .map_err(|_| damaged(format!("{key} is {value:?}, expected a number")))
         };
         let state = get("state")?;
         let descriptor = Self {
             id: i64::try_from(number("containerID")?).unwrap_or(i64::MAX),
             layout: u32::try_from(number("layOutVersion")?).unwrap_or(u32::MAX),
             state: State::from_name(state)
-                .ok_or_else(|| damaged(format!("state {state:?} is none")))?,
+                .ok_or_else(|| damaged(format!("unknown state {state:?}")))?,
             max_size: number("maxSize")?,
             pipeline_id: get("originPipelineId")?.to_owned(),
             origin_node_id: get("originNodeId")?.to_owned(),
@@ -133,7 +130,7 @@ impl Descriptor {
         );
         if stored != own {
             return Err(damaged(format!(
-                "checksum is {own}, the file says {stored}"
+                "checksum mismatch: computed {own}, stored {stored}"
             )));
         }
         Ok(descriptor)
@@ -168,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn the_file_round_trips() {
         assert_eq!(
             Descriptor::parse(sample().render().as_bytes()).unwrap(),
             sample()
@@ -182,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn any_change_of_a_value_is_damage() {
+    fn any_modification_is_detected() {
         let text = sample().render();
         for (from, to) in [
             ("CLOSED", "OPEN"),

@@ -1,4 +1,4 @@
-//! How the blocks of a container lie in files.
+//! The mapping from the blocks of a container to files.
 
 use std::fmt::Debug;
 use std::io;
@@ -8,30 +8,30 @@ use std::sync::Arc;
 use ozone_common::disk::{Disk, DiskFile, OpenMode};
 use parking_lot::Mutex;
 
-/// Files of the blocks of one container. All calls block.
+/// The block files of one container. All methods are blocking.
 pub trait ContainerLayout: Send + Sync + Debug {
-    /// Opens the bytes of a block for writing, made if missing.
+    /// Opens a block file for writing, creating it if needed.
     fn create_block(&self, local: i64) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Opens the bytes of a block for reading; none if there are none.
+    /// Opens a block file for reading. Returns `None` if the file does not exist.
     fn open_block(&self, local: i64) -> io::Result<Option<Arc<dyn DiskFile>>>;
 
-    /// Makes `to`, which must not exist, a copy of the bytes of a block.
+    /// Copies a block file to `to`, which must not exist.
     fn copy_block(&self, local: i64, to: &Path) -> io::Result<()>;
 
-    /// Puts the file `from`, of the same filesystem, in the place of the bytes of a block.
+    /// Replaces a block file with `from`, which must be on the same filesystem.
     fn replace_block(&self, local: i64, from: &Path) -> io::Result<()>;
 
-    /// Blocks created so far are found again after a power cut when this returns.
-    fn sync_names(&self) -> io::Result<()>;
+    /// Makes the directory entries of all block files created so far durable.
+    fn sync_dir(&self) -> io::Result<()>;
 
-    /// Removes the bytes of a block; gives back how many there were. Fine when there are none.
+    /// Removes a block file and returns its length, or 0 if the file does not exist.
     fn remove_block(&self, local: i64) -> io::Result<u64>;
 
-    /// Bytes of a block on disk, committed or not; none if it has no file.
+    /// Returns the file length, including uncommitted data, or `None` if the file does not exist.
     fn stored_len(&self, local: i64) -> io::Result<Option<u64>>;
 
-    /// Every block that has bytes here.
+    /// Returns the local ids of all block files.
     fn list_blocks(&self) -> io::Result<Vec<i64>>;
 }
 
@@ -40,16 +40,16 @@ pub trait ContainerLayout: Send + Sync + Debug {
 pub struct FilePerBlock {
     disk: Arc<dyn Disk>,
     chunks: PathBuf,
-    names: SharedSync,
+    dir_sync: GroupSync,
 }
 
 impl FilePerBlock {
-    /// The files in the directory `chunks`.
+    /// Creates the layout over the directory `chunks`.
     pub fn new(disk: Arc<dyn Disk>, chunks: PathBuf) -> Self {
         Self {
             disk,
             chunks,
-            names: SharedSync::default(),
+            dir_sync: GroupSync::default(),
         }
     }
 
@@ -83,8 +83,8 @@ impl ContainerLayout for FilePerBlock {
         self.disk.rename(from, &self.path(local))
     }
 
-    fn sync_names(&self) -> io::Result<()> {
-        self.names.run(|| self.disk.sync_dir(&self.chunks))
+    fn sync_dir(&self) -> io::Result<()> {
+        self.dir_sync.run(|| self.disk.sync_dir(&self.chunks))
     }
 
     fn remove_block(&self, local: i64) -> io::Result<u64> {
@@ -110,27 +110,26 @@ impl ContainerLayout for FilePerBlock {
     }
 }
 
-/// Work that serves everyone who asked before it started, such as the fsync of a directory that
-/// many new files share.
+/// Group commit: one run of an operation, such as a directory fsync, serves all callers that arrived before it started.
 #[derive(Debug, Default)]
-pub struct SharedSync {
-    asked: Mutex<u64>,
+pub struct GroupSync {
+    requested: Mutex<u64>,
     done: Mutex<u64>,
 }
 
-impl SharedSync {
-    /// Returns when `work` has run from start to end after this call, whoever ran it.
+impl GroupSync {
+    /// Returns once `work` has run completely after the start of this call, on this thread or another.
     pub fn run(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let mine = {
-            let mut asked = self.asked.lock();
-            *asked += 1;
-            *asked
+        let ticket = {
+            let mut requested = self.requested.lock();
+            *requested += 1;
+            *requested
         };
         let mut done = self.done.lock();
-        if *done >= mine {
+        if *done >= ticket {
             return Ok(());
         }
-        let covers = *self.asked.lock();
+        let covers = *self.requested.lock();
         work()?;
         *done = covers;
         Ok(())
@@ -154,7 +153,7 @@ mod tests {
         assert!(layout.open_block(5).unwrap().is_none());
         layout.create_block(5).unwrap().write_at(b"abc", 0).unwrap();
         layout.create_block(5).unwrap();
-        layout.sync_names().unwrap();
+        layout.sync_dir().unwrap();
         assert_eq!(layout.stored_len(5).unwrap(), Some(3));
         assert_eq!(layout.list_blocks().unwrap(), [5]);
         assert_eq!(layout.remove_block(5).unwrap(), 3);
@@ -163,8 +162,8 @@ mod tests {
     }
 
     #[test]
-    fn those_who_wait_share_one_run() {
-        let (sync, runs, start) = (SharedSync::default(), AtomicUsize::new(0), Barrier::new(9));
+    fn concurrent_callers_share_one_sync() {
+        let (sync, runs, start) = (GroupSync::default(), AtomicUsize::new(0), Barrier::new(9));
         std::thread::scope(|scope| {
             let first = sync.done.lock();
             for _ in 0..8 {
@@ -178,7 +177,7 @@ mod tests {
                 });
             }
             start.wait();
-            while *sync.asked.lock() < 8 {
+            while *sync.requested.lock() < 8 {
                 std::thread::yield_now();
             }
             drop(first);
@@ -187,8 +186,8 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_run_serves_nobody() {
-        let sync = SharedSync::default();
+    fn the_next_caller_retries_a_failed_sync() {
+        let sync = GroupSync::default();
         assert!(sync.run(|| Err(io::Error::other("no"))).is_err());
         let mut ran = false;
         sync.run(|| {

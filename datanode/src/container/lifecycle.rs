@@ -1,4 +1,4 @@
-//! How a container comes to be and changes its state.
+//! Container creation and state transitions.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,30 +8,29 @@ use ozone_common::disk::create_dir_durably;
 use ozone_proto::hdds::datanode::Result as Code;
 use parking_lot::Mutex;
 
-use super::loan::Loans;
+use super::shared_files::SharedFiles;
 use super::{Container, Descriptor, FILE_PER_BLOCK, FilePerBlock, State};
 use crate::error::{OpError, OpResult};
 use crate::layout::{chunks_dir, descriptor_path};
 use crate::rows::{Change, Counters};
 use crate::volume::Volume;
 
-/// What a new container is told.
+/// Parameters of a new container.
 #[derive(Debug, Clone)]
 pub struct NewContainer {
-    /// Its id.
     pub id: i64,
-    /// Pipeline that writes it.
+    /// The pipeline that writes the container.
     pub pipeline_id: String,
-    /// This datanode.
+    /// UUID of this datanode.
     pub node_id: String,
-    /// Bytes at which it should be closed.
+    /// Target size in bytes.
     pub max_size: u64,
-    /// Room that its volume must have. What the log of a pipeline asks for is made without any.
-    pub margin: u64,
+    /// Free bytes that the volume must have. Zero when a commit of the pipeline requires the container.
+    pub required_space: u64,
 }
 
 impl Container {
-    /// Makes a new container; half of one is never left behind.
+    /// Creates a container, and removes its directory again if that fails partway.
     pub fn create(volume: &Arc<Volume>, new: &NewContainer) -> OpResult<Self> {
         let dir = volume.layout().container(new.id);
         let descriptor = Descriptor {
@@ -45,18 +44,18 @@ impl Container {
         };
         let disk = &**volume.disk();
         let path = descriptor_path(&dir, new.id);
-        let made = path
+        let created = path
             .parent()
             .map_or(Ok(()), |parent| create_dir_durably(disk, parent))
             .and_then(|()| create_dir_durably(disk, &chunks_dir(&dir)))
             .and_then(|()| descriptor.write(disk, &path));
-        if let Err(error) = made {
+        if let Err(error) = created {
             if let Err(left) = disk.remove_dir_all(&dir) {
-                tracing::warn!(dir = %dir.display(), %left, "half a container is left behind");
+                tracing::warn!(dir = %dir.display(), %left, "cannot remove a partially created container");
             }
             return Err(OpError::io("create container", &dir, &error));
         }
-        // Rows of a container of that id that was here before.
+        // Drop the leftover rows of an earlier replica with this id.
         if volume.db().any(new.id)? {
             let mut change = Change::new(new.id);
             change.delete_all();
@@ -65,7 +64,7 @@ impl Container {
         Ok(Self::assemble(volume, descriptor, Counters::default()))
     }
 
-    /// A container whose directory is in its place.
+    /// Builds the in-memory state for an existing container directory.
     pub(super) fn assemble(
         volume: &Arc<Volume>,
         descriptor: Descriptor,
@@ -79,37 +78,39 @@ impl Container {
             volume: volume.clone(),
             layout: Box::new(layout),
             descriptor: Mutex::new(descriptor),
-            describing: Mutex::default(),
-            removing: Mutex::default(),
-            copies: AtomicUsize::new(0),
-            changing: Mutex::default(),
+            descriptor_write_lock: Mutex::default(),
+            removal_lock: Mutex::default(),
+            exports: AtomicUsize::new(0),
+            rows_lock: Mutex::default(),
             counters: Mutex::new(counters),
             open: Mutex::default(),
             missing: Mutex::default(),
             damage: Mutex::default(),
-            unexplained: Mutex::default(),
-            loans: Loans::default(),
+            orphan_files: Mutex::default(),
+            shared_files: SharedFiles::default(),
         }
     }
 
-    /// Changes the state, durably.
-    pub(super) fn set_state(&self, state: State) -> OpResult<()> {
-        self.change_descriptor(|descriptor| descriptor.state = state)
+    /// Advances the state durably. Keeps a later state that a concurrent transition has set since the caller's check.
+    pub(super) fn advance_state(&self, state: State) -> OpResult<()> {
+        self.change_descriptor(|descriptor| descriptor.state = descriptor.state.max(state))
     }
 
-    /// Notes that all data was found good at this moment (milliseconds since 1970).
+    /// Records a clean data scan at `ms`, in milliseconds since the Unix epoch.
     pub fn set_scanned(&self, ms: u64) -> OpResult<()> {
         self.change_descriptor(|descriptor| descriptor.data_scan_ms = Some(ms))
     }
 
     fn change_descriptor(&self, change: impl FnOnce(&mut Descriptor)) -> OpResult<()> {
-        let _describing = self.describing.lock();
+        let _descriptor_guard = self.descriptor_write_lock.lock();
         let mut next = self.descriptor();
         if next.state == State::Deleted {
             let text = format!("container {} is deleted", self.id);
             return Err(OpError::new(Code::ContainerNotFound, text));
         }
+        let previous = next.state;
         change(&mut next);
+        debug_assert!(previous <= next.state, "the state must only advance");
         let path: &Path = &descriptor_path(&self.dir, self.id);
         let written = next.write(&**self.volume.disk(), path);
         written.map_err(|error| OpError::io("write", path, &error))?;
@@ -117,49 +118,53 @@ impl Container {
         Ok(())
     }
 
-    /// Nothing new begins; what is written may still be committed.
+    /// Stops accepting writes. Staged data can still be committed.
     pub fn begin_close(&self) -> OpResult<()> {
         match self.state() {
-            State::Open => self.set_state(State::Closing),
+            State::Open => self.advance_state(State::Closing),
             _ => Ok(()),
         }
     }
 
-    /// Closes for good: `Closed` by the pipeline's word or SCM's, else `QuasiClosed`. What was
-    /// written and not committed is dropped.
+    /// Closes the container and drops uncommitted data. `to` is `Closed` if the pipeline's log or SCM decided the
+    /// close, otherwise `QuasiClosed`.
     pub fn close(&self, to: State) -> OpResult<()> {
+        debug_assert!(
+            matches!(to, State::Closed | State::QuasiClosed),
+            "{to:?} is not a closed state"
+        );
         let from = self.state();
         match (from, to) {
             (State::Closed, _) | (State::QuasiClosed, State::QuasiClosed) => return Ok(()),
             (State::Unhealthy | State::Deleted, _) => {
-                return Err(self.refuse(Code::InvalidContainerState));
+                return Err(self.state_error(Code::InvalidContainerState));
             }
             _ => {}
         }
-        let _changing = self.changing.lock();
-        // Rows first: a closed container takes no commit again that a crash has lost.
+        let _rows_guard = self.rows_lock.lock();
+        // Sync the rows first: a closed container rejects the replay of commits that a crash has lost.
         self.db().sync()?;
-        self.set_state(to)?;
+        self.advance_state(to)?;
         let mut change = Change::new(self.id);
-        change.forget_deleted();
+        change.delete_tombstones();
         self.db().write(change, false)?;
         self.drop_uncommitted()
     }
 
-    /// Bytes beyond what is committed, and blocks that never were. Files that clients still have stay open: what
-    /// comes into them from now on is cut off when nobody can use them any more.
+    /// Truncates open blocks to their committed length and removes blocks without a commit. Files that short-circuit
+    /// writers still hold stay open, so that their late writes are truncated once the block is idle.
     fn drop_uncommitted(&self) -> OpResult<()> {
         let open = std::mem::take(&mut *self.open.lock());
-        let lacking = self.missing.lock().clone();
+        let missing = self.missing.lock().clone();
         for (local, block) in open {
-            if lacking.contains_key(&local) {
+            if missing.contains_key(&local) {
                 continue;
             }
-            let lent = match self.block(local)? {
+            let shared = match self.block(local)? {
                 Some(row) => block.trim(row.size),
                 None => self.layout.remove_block(local).map(|_| false),
             };
-            if lent.map_err(|error| self.io_failed("trim block in", &error))? {
+            if shared.map_err(|error| self.io_failed("trim block in", &error))? {
                 self.open.lock().insert(local, block);
             }
         }

@@ -1,4 +1,4 @@
-//! Finding the containers of a volume again at start, whatever state a crash left them in.
+//! Loads the containers of a volume at startup and recovers them from a crash.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use crate::layout::descriptor_path;
 use crate::rows::{Change, Counters};
 use crate::volume::Volume;
 
-/// Loads every container of a volume. A damaged one is loaded as unhealthy; it never keeps the
-/// others from being served. Blocks.
+/// Loads all containers of a volume. A damaged container is loaded as unhealthy and does not affect the others.
+/// Blocking.
 pub fn load_volume(volume: &Arc<Volume>) -> Result<Vec<Container>, StartError> {
     let disk = volume.disk();
     let current = volume.layout().current();
@@ -29,7 +29,7 @@ pub fn load_volume(volume: &Arc<Volume>) -> Result<Vec<Container>, StartError> {
                 continue;
             };
             if entry.path != volume.layout().container(id) {
-                tracing::warn!(dir = %entry.path.display(), "container directory is out of place");
+                tracing::warn!(dir = %entry.path.display(), "ignoring a container directory at an unexpected path");
                 continue;
             }
             containers.extend(load(volume, id));
@@ -45,17 +45,17 @@ fn load(volume: &Arc<Volume>, id: i64) -> Option<Container> {
         Ok(other) => {
             tracing::error!(
                 container = id,
-                says = other.id,
+                descriptor_id = other.id,
                 layout = other.layout,
-                "descriptor is of another container or layout"
+                "descriptor has the wrong container id or layout, marking the replica unhealthy"
             );
             unhealthy(id)
         }
-        Err(error) if is_half_made(volume, id) => {
-            tracing::info!(container = id, %error, "removing a container that was never finished");
+        Err(error) if is_partially_created(volume, id) => {
+            tracing::info!(container = id, %error, "removing a partially created container");
             let container = Container::assemble(volume, unhealthy(id), Counters::default());
             if let Err(error) = container.erase() {
-                tracing::warn!(container = id, %error, "cannot remove half a container");
+                tracing::warn!(container = id, %error, "cannot remove a partially created container");
             }
             return None;
         }
@@ -83,8 +83,8 @@ fn load(volume: &Arc<Volume>, id: i64) -> Option<Container> {
     Some(container)
 }
 
-/// Neither a descriptor nor rows nor files: a crash came while it was made.
-fn is_half_made(volume: &Arc<Volume>, id: i64) -> bool {
+/// Whether a crash interrupted the creation of the container: it has no descriptor, rows or files.
+fn is_partially_created(volume: &Arc<Volume>, id: i64) -> bool {
     let container = Container::assemble(volume, unhealthy(id), Counters::default());
     let path = descriptor_path(&container.dir, id);
     let no_descriptor = matches!(volume.disk().exists(&path), Ok(false));
@@ -96,7 +96,7 @@ fn is_half_made(volume: &Arc<Volume>, id: i64) -> bool {
     no_descriptor && no_rows && no_files
 }
 
-/// Stands in for a descriptor that cannot be trusted.
+/// Returns a placeholder for an unusable descriptor.
 fn unhealthy(id: i64) -> Descriptor {
     Descriptor {
         id,
@@ -110,7 +110,7 @@ fn unhealthy(id: i64) -> Descriptor {
 }
 
 impl Container {
-    fn look_for_unexplained(&self) -> OpResult<()> {
+    fn find_orphan_files(&self) -> OpResult<()> {
         if self.counters().blocks > 0 {
             return Ok(());
         }
@@ -120,18 +120,18 @@ impl Container {
             tracing::warn!(
                 container = self.id,
                 files = files.len(),
-                "files of blocks of which no row tells"
+                "found block files without metadata, keeping them"
             );
         }
-        *self.unexplained.lock() = files.into_iter().collect();
+        *self.orphan_files.lock() = files.into_iter().collect();
         Ok(())
     }
 
-    /// Finishes deletions and finds committed bytes that the files lack. Only containers that were
-    /// still written can lack any beyond what is noted.
+    /// Finishes pending deletions and detects committed data that is missing from the block files. Only containers that
+    /// were still being written can be missing more than the database records.
     fn recover(&self) -> OpResult<()> {
         self.finish_deletions()?;
-        self.look_for_unexplained()?;
+        self.find_orphan_files()?;
         *self.missing.lock() = self.db().missing(self.id)?.into_iter().collect();
         if self.state() == State::Closed || self.state() == State::Unhealthy {
             return Ok(());
@@ -140,7 +140,7 @@ impl Container {
         let mut short = Vec::new();
         self.db().each_block(self.id, |local, row| {
             let stored = self.layout.stored_len(local);
-            let stored = stored.map_err(|error| self.io_failed("look at block in", &error))?;
+            let stored = stored.map_err(|error| self.io_failed("stat block in", &error))?;
             if stored.unwrap_or(0) < row.size {
                 short.push((local, stored.unwrap_or(0)));
             }
@@ -149,7 +149,7 @@ impl Container {
         for (local, stored) in short {
             let chunks = self.db().chunks(self.id, local, stored, stored + 1)?;
             let from = chunks.first().map_or(stored, |chunk| chunk.offset);
-            tracing::warn!(block = %format!("{}/{local}", self.id), from, "committed bytes are gone");
+            tracing::warn!(block = %format!("{}/{local}", self.id), from, "block file is shorter than its committed length, scheduling repair");
             let from = *self
                 .missing
                 .lock()

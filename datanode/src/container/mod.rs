@@ -1,22 +1,25 @@
-//! A container: a directory of blocks with a descriptor, and their rows in the volume's database.
+//! A container: a directory with block files and a descriptor, plus rows in the volume's database.
 //!
-//! What it promises: a block has exactly the bytes that were committed, whatever was written beside
-//! them; a change of state or rows takes effect as a whole; and everything a crash can leave half
-//! done is finished or forgotten at the next start. All calls block on disk.
+//! Invariants:
+//! - Readers see exactly the committed bytes of a block, regardless of other data in its file.
+//! - Changes of the state and of rows are atomic.
+//! - Startup completes or rolls back every operation that a crash interrupted.
+//!
+//! Methods that access files or rows are blocking.
 
 mod commit;
 mod delete;
 mod descriptor;
-mod incoming;
+mod import;
 mod layout;
 mod lifecycle;
 mod load;
-mod loan;
 mod open_block;
 mod read;
+mod read_ahead;
 mod repair;
 mod set;
-mod stream;
+mod shared_files;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -27,37 +30,37 @@ use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::{ContainerReplica, ReplicaState};
 use parking_lot::Mutex;
 
-pub use commit::{Claim, Commit, Committed, Held};
-pub use delete::Copying;
+pub use commit::{Commit, Committed, DataStatus, ExpectedData};
+pub use delete::ExportGuard;
 pub use descriptor::{Descriptor, DescriptorError, FILE_PER_BLOCK};
-pub use incoming::Incoming;
-pub use layout::{ContainerLayout, FilePerBlock, SharedSync};
+pub use import::ContainerImport;
+pub use layout::{ContainerLayout, FilePerBlock, GroupSync};
 pub use lifecycle::NewContainer;
 pub use load::load_volume;
-pub use loan::{NotLent, Wanted};
 pub use open_block::OpenBlock;
 pub use read::{Piece, ReadPlan};
 pub use set::ContainerSet;
+pub use shared_files::{ShareError, ShareRequest};
 
 use crate::error::{OpError, OpResult};
 use crate::rows::{BlockDb, BlockRow, Counters};
 use crate::volume::Volume;
-use loan::Loans;
+use shared_files::SharedFiles;
 
-/// What may be done with a container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The lifecycle state of a container replica. A replica only moves forward, in declaration order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// Blocks are written.
+    /// Accepts writes and commits.
     Open,
-    /// What is written may be committed, nothing new begins.
+    /// Accepts commits of staged data, but no writes.
     Closing,
-    /// Closed without the pipeline's word: replicas may differ.
+    /// Closed outside the pipeline's log, so replicas may differ.
     QuasiClosed,
-    /// Closed at the same point on every replica.
+    /// Closed at the same commit on every replica.
     Closed,
-    /// Damaged: not to be trusted, kept for what can be read of it.
+    /// Damaged; kept only to salvage data.
     Unhealthy,
-    /// On its way out.
+    /// Being removed.
     Deleted,
 }
 
@@ -79,7 +82,7 @@ const STATES: [(State, &str, ReplicaState); 6] = [
 ];
 
 impl State {
-    /// The name in descriptors and messages.
+    /// Returns the name used in descriptors and messages.
     pub fn name(self) -> &'static str {
         STATES
             .iter()
@@ -87,7 +90,7 @@ impl State {
             .map_or("", |(_, name, _)| name)
     }
 
-    /// The state of that name.
+    /// The inverse of [`Self::name`].
     pub fn from_name(name: &str) -> Option<Self> {
         STATES
             .iter()
@@ -101,10 +104,10 @@ impl State {
     }
 }
 
-/// One container on this datanode.
+/// A container replica on this datanode.
 ///
-/// Reports and async code read `descriptor`, `counters` and `missing`, so no lock on these is held across I/O: a disk that
-/// hangs would stop the heartbeats. Writers exclude one another by `changing` and `describing`.
+/// Reports and async code read `descriptor`, `counters` and `missing`, so these locks are never held across I/O: a
+/// stalled disk would stop the heartbeats. `rows_lock` and `descriptor_write_lock` serialize writers.
 #[derive(Debug)]
 pub struct Container {
     id: i64,
@@ -112,81 +115,76 @@ pub struct Container {
     volume: Arc<Volume>,
     layout: Box<dyn ContainerLayout>,
     descriptor: Mutex<Descriptor>,
-    /// Held while the descriptor is written to disk. Locked after `changing`.
-    describing: Mutex<()>,
+    /// Held while the descriptor is written to disk. Locked after `rows_lock`.
+    descriptor_write_lock: Mutex<()>,
     /// Held while blocks or the container itself are removed. Locked before all others.
-    removing: Mutex<()>,
-    /// Copies to other datanodes that are under way.
-    copies: AtomicUsize,
+    removal_lock: Mutex<()>,
+    /// Number of running exports to other datanodes.
+    exports: AtomicUsize,
     /// Held while rows change, so that counters and rows agree.
-    changing: Mutex<()>,
+    rows_lock: Mutex<()>,
     counters: Mutex<Counters>,
     open: Mutex<HashMap<i64, Arc<OpenBlock>>>,
-    /// Committed blocks that lack bytes here, and from where on.
+    /// Blocks with missing committed data: local id → offset of the first missing byte.
     missing: Mutex<HashMap<i64, u64>>,
-    /// What is wrong with those of them that were here and turned out damaged.
+    /// The verification errors of the `missing` blocks that were found corrupt.
     damage: Mutex<HashMap<i64, String>>,
-    /// Blocks that had bytes here at the start, while no row told of any block.
-    unexplained: Mutex<BTreeSet<i64>>,
-    /// Blocks that clients of this machine read by themselves. Locked after `open`.
-    loans: Loans,
+    /// Block files found at startup although the container had no block rows.
+    orphan_files: Mutex<BTreeSet<i64>>,
+    /// Block files shared with clients on this host. Locked after `open`.
+    shared_files: SharedFiles,
 }
 
 impl Container {
-    /// Its id.
     pub fn id(&self) -> i64 {
         self.id
     }
 
-    /// The volume that holds it.
     pub fn volume(&self) -> &Arc<Volume> {
         &self.volume
     }
 
-    /// What may be done with it now.
     pub fn state(&self) -> State {
         self.descriptor.lock().state
     }
 
-    /// A copy of its descriptor.
     pub fn descriptor(&self) -> Descriptor {
         self.descriptor.lock().clone()
     }
 
-    /// The pipeline that writes or wrote it.
+    /// Returns the id of the pipeline that writes or wrote the container.
     pub fn pipeline_id(&self) -> String {
         self.descriptor.lock().pipeline_id.clone()
     }
 
-    /// What it holds.
     pub fn counters(&self) -> Counters {
         *self.counters.lock()
     }
 
-    /// Whether it has grown to where it should be closed.
+    /// Whether the container has reached 90% of its target size and should be closed.
     pub fn is_full(&self) -> bool {
         let used = self.counters.lock().bytes;
         used >= self.descriptor.lock().max_size / 10 * 9
     }
 
-    /// The row of a block.
+    /// Returns the row of a committed block.
     pub fn block(&self, local: i64) -> OpResult<Option<BlockRow>> {
         self.db().block(self.id, local)
     }
 
-    /// Up to `limit` committed blocks from `start` on.
+    /// Returns up to `limit` committed blocks, starting at local id `start`.
     pub fn blocks(&self, start: i64, limit: usize) -> OpResult<Vec<(i64, BlockRow)>> {
         self.db().blocks(self.id, start, limit)
     }
 
-    /// What SCM is told. A replica that lacks committed bytes is no good one until it has them.
+    /// Returns the replica report for SCM. A closed replica is unhealthy while it is missing committed data.
     pub fn report(&self) -> ContainerReplica {
         let descriptor = self.descriptor.lock().clone();
         let counters = *self.counters.lock();
         let closed = matches!(descriptor.state, State::Closed | State::QuasiClosed);
-        let lacks = closed && !self.missing.lock().is_empty();
+        let is_missing_data = closed && !self.missing.lock().is_empty();
         let failed = self.volume.failure().is_some();
-        let state = if lacks || failed {
+        let state = if is_missing_data || failed {
             State::Unhealthy
         } else {
             descriptor.state
@@ -203,45 +201,45 @@ impl Container {
         }
     }
 
-    /// Whether it may go. Bytes without rows are of blocks that nobody committed, or rows were lost: they stay until
-    /// their deletion is asked for.
+    /// Whether the container is safe to delete. Files without rows were either never committed or lost their rows, so
+    /// they count as content until they are deleted explicitly.
     fn is_empty(&self) -> bool {
-        self.counters.lock().blocks == 0 && self.unexplained.lock().is_empty()
+        self.counters.lock().blocks == 0 && self.orphan_files.lock().is_empty()
     }
 
     fn db(&self) -> &BlockDb {
         self.volume.db()
     }
 
-    /// Refuses writes to a container that is no longer written.
+    /// Fails unless the container is open and its volume is healthy.
     pub fn check_writable(&self) -> OpResult<()> {
-        self.volume.check_alive()?;
+        self.volume.check_healthy()?;
         match self.state() {
             State::Open => Ok(()),
-            State::Unhealthy => Err(self.refuse(Code::ContainerUnhealthy)),
-            _ => Err(self.refuse(Code::ContainerNotOpen)),
+            State::Unhealthy => Err(self.state_error(Code::ContainerUnhealthy)),
+            _ => Err(self.state_error(Code::ContainerNotOpen)),
         }
     }
 
-    /// Refuses reads of a container that is gone or of no use.
+    /// Fails if the container is deleted or unhealthy, or if its volume has failed.
     pub fn check_readable(&self) -> OpResult<()> {
-        self.volume.check_alive()?;
+        self.volume.check_healthy()?;
         match self.state() {
-            State::Unhealthy => Err(self.refuse(Code::ContainerUnhealthy)),
-            State::Deleted => Err(self.refuse(Code::ContainerNotFound)),
+            State::Unhealthy => Err(self.state_error(Code::ContainerUnhealthy)),
+            State::Deleted => Err(self.state_error(Code::ContainerNotFound)),
             _ => Ok(()),
         }
     }
 
-    /// Refuses changes of a container that is gone. What is in its place may be another one by now.
-    fn check_here(&self) -> OpResult<()> {
+    /// Fails if the container is deleted: its paths and keys may already belong to a new replica.
+    fn check_not_deleted(&self) -> OpResult<()> {
         match self.state() {
-            State::Deleted => Err(self.refuse(Code::ContainerNotFound)),
+            State::Deleted => Err(self.state_error(Code::ContainerNotFound)),
             _ => Ok(()),
         }
     }
 
-    fn refuse(&self, code: Code) -> OpError {
+    fn state_error(&self, code: Code) -> OpError {
         let text = format!("container {} is {}", self.id, self.state().name());
         OpError::new(code, text)
     }
@@ -250,11 +248,11 @@ impl Container {
         OpError::io(action, &self.dir, cause)
     }
 
-    /// A failed fsync: nobody knows what is on the disk, so all of it is out of service. Unless the container was
-    /// deleted meanwhile: then there is nothing to make durable.
+    /// Fails the whole volume, because the on-disk state is unknown after a failed fsync. The exception is a
+    /// concurrently deleted container, which has nothing to make durable.
     fn sync_failed(&self, cause: &std::io::Error) -> OpError {
         if cause.kind() == std::io::ErrorKind::NotFound && self.state() == State::Deleted {
-            return self.refuse(Code::ContainerNotFound);
+            return self.state_error(Code::ContainerNotFound);
         }
         self.volume
             .fail(&format!("fsync in {}: {cause}", self.dir.display()));
@@ -262,9 +260,5 @@ impl Container {
     }
 }
 
-#[cfg(test)]
-mod hostile_test;
-#[cfg(test)]
-mod loan_test;
 #[cfg(test)]
 mod tests;

@@ -1,14 +1,14 @@
-//! A block that is being written: its open file, and the chunks that are written but not committed.
+//! A block that is open for writing: its file and its staged (written but uncommitted) chunks.
 //!
-//! Staged chunks live in memory alone. After a crash the bytes behind them mean nothing and are
-//! overwritten; the client still has them.
+//! Staged chunks are tracked only in memory. After a crash their data is garbage and gets overwritten; the client still
+//! has a copy.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ozone_common::disk::{DiskFile, PAST_CACHE_FROM};
+use ozone_common::disk::{DiskFile, UNCACHED_WRITE_OFFSET};
 use parking_lot::Mutex;
 
 use super::ContainerLayout;
@@ -17,9 +17,8 @@ use crate::chunk::Chunk;
 /// Why a chunk could not be written.
 #[derive(Debug)]
 pub(super) enum WriteFailure {
-    /// It begins behind the end, or its bytes differ from those that are there.
+    /// The chunk would leave a hole, or conflicts with existing data.
     Misplaced(String),
-    /// The disk refused.
     Io(io::Error),
 }
 
@@ -31,29 +30,48 @@ impl From<io::Error> for WriteFailure {
 
 #[derive(Debug)]
 struct Tail {
-    /// Bytes that are committed or staged.
+    /// End offset of the committed and staged data.
     end: u64,
-    /// Bytes of the file beyond `end`, which mean nothing, are still there.
+    /// The file still contains garbage beyond `end`.
     stale: bool,
     staged: BTreeMap<u64, Chunk>,
-    /// Fsynced up to here.
+    /// End offset of the fsynced data.
     synced: u64,
-    /// The file's name is durable.
-    named: bool,
-    /// A client may write behind `end`: nothing there was cut off since it was lent the file.
-    lent: bool,
+    /// The file's directory entry is durable.
+    dir_synced: bool,
+    /// A short-circuit writer may write beyond `end`: the file has not been truncated since it was shared.
+    shared: bool,
 }
 
 impl Tail {
-    /// The block ends with this chunk now.
+    /// Makes `chunk` the last chunk of the block.
     fn stage(&mut self, chunk: &Chunk) {
+        debug_assert!(
+            (chunk.offset..chunk.end()).contains(&self.end),
+            "a staged chunk must extend the block without a hole"
+        );
         self.staged.retain(|offset, _| *offset < chunk.offset);
         self.staged.insert(chunk.offset, chunk.clone());
         self.end = chunk.end();
+        self.check_invariants();
+    }
+
+    fn check_invariants(&self) {
+        debug_assert!(self.synced <= self.end, "synced beyond the end");
+        debug_assert!(
+            self.staged
+                .last_key_value()
+                .is_none_or(|(_, last)| last.end() == self.end),
+            "the last staged chunk must end the block"
+        );
+        debug_assert!(
+            !(self.stale && self.shared),
+            "truncating stale data would destroy direct writes"
+        );
     }
 }
 
-/// A block that is being written.
+/// A block that is open for writing.
 #[derive(Debug)]
 pub struct OpenBlock {
     file: Arc<dyn DiskFile>,
@@ -62,7 +80,7 @@ pub struct OpenBlock {
 }
 
 impl OpenBlock {
-    /// A block of which the first `end` bytes count.
+    /// Wraps a file whose first `end` bytes are valid.
     pub(super) fn new(file: Arc<dyn DiskFile>, end: u64) -> io::Result<Self> {
         let stale = file.len()? > end;
         let tail = Tail {
@@ -70,8 +88,8 @@ impl OpenBlock {
             stale,
             staged: BTreeMap::new(),
             synced: 0,
-            named: false,
-            lent: false,
+            dir_synced: false,
+            shared: false,
         };
         Ok(Self {
             file,
@@ -89,17 +107,16 @@ impl OpenBlock {
         self.used.swap(false, Ordering::Relaxed)
     }
 
-    /// Bytes that are committed or staged.
+    /// Returns the end offset of the committed and staged data.
     pub(super) fn end(&self) -> u64 {
         self.tail.lock().end
     }
 
-    /// Whether chunks wait for their commit.
     pub(super) fn has_staged(&self) -> bool {
         !self.tail.lock().staged.is_empty()
     }
 
-    /// Writes the next chunk, or finds that it is there already. The caller has verified `data`.
+    /// Writes the next chunk. Idempotent. The caller has verified `data`.
     pub(super) fn write(&self, chunk: &Chunk, data: &[u8]) -> Result<(), WriteFailure> {
         self.used.store(true, Ordering::Relaxed);
         let mut tail = self.tail.lock();
@@ -113,23 +130,23 @@ impl OpenBlock {
             );
             return Err(WriteFailure::Misplaced(text));
         }
-        let there = usize::try_from(tail.end - chunk.offset)
+        let existing = usize::try_from(tail.end - chunk.offset)
             .unwrap_or(usize::MAX)
             .min(data.len());
-        if there > 0 {
-            self.compare(&data[..there], chunk.offset)?;
+        if existing > 0 {
+            self.compare(&data[..existing], chunk.offset)?;
         }
-        if there == data.len() {
+        if existing == data.len() {
             return Ok(());
         }
-        self.cut_stale(&mut tail)?;
-        let rest = &data[there..];
-        let written = match tail.end < PAST_CACHE_FROM {
+        self.truncate_stale(&mut tail)?;
+        let rest = &data[existing..];
+        let written = match tail.end < UNCACHED_WRITE_OFFSET {
             true => self.file.write_at(rest, tail.end),
-            false => self.file.write_past_cache(rest, tail.end),
+            false => self.file.write_uncached(rest, tail.end),
         };
         if let Err(error) = written {
-            tail.lent = false;
+            tail.shared = false;
             tail.stale = self.file.set_len(tail.end).is_err();
             return Err(error.into());
         }
@@ -137,30 +154,31 @@ impl OpenBlock {
         Ok(())
     }
 
-    /// The file, for a client that puts the next chunks into it by itself.
-    pub(super) fn lend_to_write(&self) -> io::Result<Arc<dyn DiskFile>> {
+    /// Returns the file for a short-circuit writer, which writes the following chunks directly.
+    pub(super) fn share_for_write(&self) -> io::Result<Arc<dyn DiskFile>> {
         self.used.store(true, Ordering::Relaxed);
         let mut tail = self.tail.lock();
-        self.cut_stale(&mut tail)?;
-        tail.lent = true;
+        self.truncate_stale(&mut tail)?;
+        tail.shared = true;
+        tail.check_invariants();
         Ok(self.file.clone())
     }
 
-    /// Takes in the next chunk, which the client has put into the file; false if it was written here. What is in it
-    /// was not verified: a client that lies harms its own block, and readers verify.
-    pub(super) fn placed(&self, chunk: &Chunk) -> Result<bool, WriteFailure> {
+    /// Stages the next chunk, which the client wrote directly to the file. Returns false if the chunk is already
+    /// staged. The data is not verified: a faulty client harms only its own block, and readers verify checksums.
+    pub(super) fn stage_direct(&self, chunk: &Chunk) -> Result<bool, WriteFailure> {
         self.used.store(true, Ordering::Relaxed);
         let mut tail = self.tail.lock();
         if tail.staged.get(&chunk.offset) == Some(chunk) {
             return Ok(false);
         }
         let misplaced = |text: String| Err(WriteFailure::Misplaced(text));
-        if !tail.lent {
-            return misplaced("its file is not lent to be written to any more".to_owned());
+        if !tail.shared {
+            return misplaced("the block file is not shared for writing".to_owned());
         }
         if chunk.offset != tail.end {
             let text = format!(
-                "chunk in place begins at {}, the block ends at {}",
+                "directly written chunk begins at {}, the block ends at {}",
                 chunk.offset, tail.end
             );
             return misplaced(text);
@@ -168,7 +186,7 @@ impl OpenBlock {
         let length = self.file.len()?;
         if length < chunk.end() {
             let text = format!(
-                "chunk in place ends at {}, the file at {length}",
+                "directly written chunk ends at {}, the file at {length}",
                 chunk.end()
             );
             return misplaced(text);
@@ -177,35 +195,36 @@ impl OpenBlock {
         Ok(true)
     }
 
-    /// The client that was lent the file may be gone: what it put behind the end is cut off. It is lent no longer.
-    pub(super) fn cut_lent(&self) {
+    /// Stops accepting direct writes from a short-circuit writer that may have died, and truncates its unstaged data.
+    pub(super) fn revoke_writer(&self) {
         let mut tail = self.tail.lock();
-        if !std::mem::take(&mut tail.lent) {
+        if !std::mem::take(&mut tail.shared) {
             return;
         }
-        let cut = self.file.len().and_then(|length| match length > tail.end {
+        let truncated = self.file.len().and_then(|length| match length > tail.end {
             true => self.file.set_len(tail.end),
             false => Ok(()),
         });
-        if let Err(error) = cut {
-            tracing::debug!(%error, "bytes behind the end of a block stay until it is written to");
+        if let Err(error) = truncated {
+            tracing::debug!(%error, "cannot truncate uncommitted data: it remains until the next write");
         }
     }
 
-    /// The block ends after `size` bytes for good: the rest is dropped. Whether a client may go on putting bytes there,
-    /// who was lent the file.
+    /// Truncates the block to its final `size`. Returns whether a short-circuit writer may still append to the file.
     pub(super) fn trim(&self, size: u64) -> io::Result<bool> {
         self.used.store(true, Ordering::Relaxed);
         let mut tail = self.tail.lock();
         tail.staged.clear();
         tail.end = size;
+        tail.synced = tail.synced.min(size);
+        tail.check_invariants();
         if self.file.len().map_or(true, |length| length > size) {
             self.file.set_len(size)?;
         }
-        Ok(tail.lent)
+        Ok(tail.shared)
     }
 
-    fn cut_stale(&self, tail: &mut Tail) -> io::Result<()> {
+    fn truncate_stale(&self, tail: &mut Tail) -> io::Result<()> {
         if tail.stale {
             self.file.set_len(tail.end)?;
             tail.stale = false;
@@ -214,13 +233,13 @@ impl OpenBlock {
     }
 
     fn compare(&self, data: &[u8], offset: u64) -> Result<(), WriteFailure> {
-        let mut there = vec![0; data.len()];
-        self.file.read_exact_at(&mut there, offset)?;
-        if there == data {
+        let mut existing = vec![0; data.len()];
+        self.file.read_exact_at(&mut existing, offset)?;
+        if existing == data {
             return Ok(());
         }
         let text = format!(
-            "{} bytes at {offset} are written already, with other content",
+            "{} bytes at {offset} were already written with different content",
             data.len()
         );
         Err(WriteFailure::Misplaced(text))
@@ -231,29 +250,32 @@ impl OpenBlock {
         self.tail.lock().staged.get(&chunk.offset) == Some(chunk)
     }
 
-    /// Everything written before the call is durable when this returns.
+    /// Makes all earlier writes durable.
     pub(super) fn sync(&self, layout: &dyn ContainerLayout) -> io::Result<()> {
-        let (end, synced, named) = {
+        let (end, synced, dir_synced) = {
             let tail = self.tail.lock();
-            (tail.end, tail.synced, tail.named)
+            (tail.end, tail.synced, tail.dir_synced)
         };
-        if synced < end || !named {
+        if synced < end || !dir_synced {
             self.file.sync_data()?;
         }
-        if !named {
-            layout.sync_names()?;
+        if !dir_synced {
+            layout.sync_dir()?;
         }
         let mut tail = self.tail.lock();
-        tail.synced = tail.synced.max(end);
-        tail.named = true;
+        // A concurrent `trim` may have shortened the block.
+        tail.synced = tail.synced.max(end).min(tail.end);
+        tail.dir_synced = true;
+        tail.check_invariants();
         Ok(())
     }
 
-    /// The first `size` bytes are committed and here.
-    pub(super) fn committed(&self, size: u64) {
+    /// Records that the first `size` bytes are committed and stored on this replica.
+    pub(super) fn mark_committed(&self, size: u64) {
         let mut tail = self.tail.lock();
         tail.staged.retain(|_, chunk| chunk.end() > size);
         tail.end = tail.end.max(size);
+        tail.check_invariants();
     }
 }
 
@@ -298,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_is_fine_and_other_bytes_are_not() {
+    fn retries_are_idempotent_and_conflicting_data_is_rejected() {
         let (_dir, block) = block(&RealDisk, b"", 0);
         write(&block, 0, b"abcdef").unwrap();
         write(&block, 0, b"abcdef").unwrap();
@@ -311,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_last_chunk_may_be_sent_again_longer() {
+    fn the_last_chunk_can_be_extended() {
         let (_dir, block) = block(&RealDisk, b"", 0);
         write(&block, 0, b"abc").unwrap();
         write(&block, 0, b"abcdef").unwrap();
@@ -320,40 +342,40 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_puts_in_place_is_taken_in_in_order() {
+    fn direct_writes_are_staged_in_order() {
         let (_dir, block) = block(&RealDisk, b"", 0);
         write(&block, 0, b"abc").unwrap();
-        let put = |offset, data: &[u8]| block.placed(&chunk_of(offset, data));
-        assert!(put(3, b"def").is_err(), "it was not lent");
-        let lent = block.lend_to_write().unwrap();
-        lent.write_at(b"defghi", 3).unwrap();
-        assert!(put(6, b"ghi").is_err(), "there is one before it");
+        let put = |offset, data: &[u8]| block.stage_direct(&chunk_of(offset, data));
+        assert!(put(3, b"def").is_err(), "the file is not shared");
+        let shared = block.share_for_write().unwrap();
+        shared.write_at(b"defghi", 3).unwrap();
+        assert!(put(6, b"ghi").is_err(), "out of order");
         assert!(put(3, b"def").unwrap());
-        assert!(!put(3, b"def").unwrap(), "it was taken in before");
+        assert!(!put(3, b"def").unwrap(), "already staged");
         assert!(put(6, b"ghi").unwrap());
-        assert!(put(9, b"jkl").is_err(), "the file ends before it");
+        assert!(put(9, b"jkl").is_err(), "beyond the end of the file");
         assert_eq!((block.end(), content(&block)), (9, b"abcdefghi".to_vec()));
     }
 
     #[test]
-    fn a_file_that_was_cut_is_to_be_lent_anew() {
+    fn a_truncated_file_must_be_shared_again() {
         let disk = FaultyDisk::new(Arc::new(RealDisk));
         let (_dir, block) = block(&*disk, b"", 0);
-        let lent = block.lend_to_write().unwrap();
-        disk.limit_room(Some(1));
+        let shared = block.share_for_write().unwrap();
+        disk.limit_free_space(Some(1));
         assert!(write(&block, 0, b"abc").is_err());
-        disk.limit_room(None);
-        lent.write_at(b"abc", 0).unwrap();
-        assert!(block.placed(&chunk_of(0, b"abc")).is_err());
-        block.lend_to_write().unwrap();
-        lent.write_at(b"abc", 0).unwrap();
-        assert!(block.placed(&chunk_of(0, b"abc")).unwrap());
+        disk.limit_free_space(None);
+        shared.write_at(b"abc", 0).unwrap();
+        assert!(block.stage_direct(&chunk_of(0, b"abc")).is_err());
+        block.share_for_write().unwrap();
+        shared.write_at(b"abc", 0).unwrap();
+        assert!(block.stage_direct(&chunk_of(0, b"abc")).unwrap());
     }
 
     #[test]
-    fn a_file_is_lent_without_bytes_that_mean_nothing() {
+    fn stale_data_is_truncated_before_sharing() {
         let (_dir, block) = block(&RealDisk, b"goodJUNK-JUNK", 4);
-        block.lend_to_write().unwrap();
+        block.share_for_write().unwrap();
         assert_eq!(content(&block), b"good");
     }
 
@@ -365,23 +387,33 @@ mod tests {
     }
 
     #[test]
+    fn trimmed_data_no_longer_counts_as_synced() {
+        let (dir, block) = block(&RealDisk, b"", 0);
+        let layout = super::super::FilePerBlock::new(Arc::new(RealDisk), dir.path().to_path_buf());
+        write(&block, 0, b"abcdef").unwrap();
+        block.sync(&layout).unwrap();
+        block.trim(3).unwrap();
+        assert_eq!(block.tail.lock().synced, 3);
+    }
+
+    #[test]
     fn a_full_disk_leaves_the_block_as_it_was() {
         let disk = FaultyDisk::new(Arc::new(RealDisk));
         let (_dir, block) = block(&*disk, b"", 0);
         write(&block, 0, b"abc").unwrap();
-        disk.limit_room(Some(2));
+        disk.limit_free_space(Some(2));
         assert!(matches!(
             write(&block, 3, b"defg"),
             Err(WriteFailure::Io(_))
         ));
         assert_eq!((block.end(), content(&block)), (3, b"abc".to_vec()));
-        disk.limit_room(None);
+        disk.limit_free_space(None);
         write(&block, 3, b"defg").unwrap();
         assert_eq!(content(&block), b"abcdefg");
     }
 
     #[test]
-    fn only_the_first_sync_of_the_same_bytes_costs_anything() {
+    fn sync_skips_data_that_is_already_durable() {
         let disk = FaultyDisk::new(Arc::new(RealDisk));
         let (dir, block) = block(&*disk, b"", 0);
         let layout = super::super::FilePerBlock::new(disk.clone(), dir.path().to_path_buf());

@@ -1,4 +1,4 @@
-//! Reading what is committed: nothing else exists.
+//! The read path of a container. Clients see only committed data.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use ozone_common::disk::DiskFile;
 use ozone_proto::hdds::datanode::{ChecksumData, Result as Code};
 
 use super::Container;
-use super::loan::{LEND_FROM, Stored};
+use super::shared_files::{BlockReader, MIN_SHARED_LEN};
 use crate::chunk::Chunk;
 use crate::error::{OpError, OpResult};
 use crate::rows::BlockRow;
 
-/// Whole checksum windows of one chunk, to be read in one go.
+/// Consecutive checksum windows of one chunk that are read together.
 #[derive(Debug, Clone)]
 struct Run {
     chunk: Chunk,
@@ -21,7 +21,7 @@ struct Run {
 }
 
 impl Run {
-    /// Its bytes in the block.
+    /// Returns the start and end offsets in the block.
     fn range(&self) -> (u64, u64) {
         let window = u64::from(self.chunk.window);
         let at = |index: usize| self.chunk.offset + index as u64 * window;
@@ -29,36 +29,36 @@ impl Run {
     }
 }
 
-/// What must be read to answer for a range.
+/// The disk reads needed to serve a byte range.
 #[derive(Debug)]
 pub struct ReadPlan {
-    file: Option<Stored>,
+    file: Option<BlockReader>,
     local: i64,
-    /// Whether it is worth while to remember what was verified.
-    lendable: bool,
+    /// Whether the block is long enough to be shared, so that verified ranges are worth tracking.
+    shareable: bool,
     runs: Vec<Run>,
 }
 
-/// Bytes with the checksums of their windows.
+/// Block data with its checksums.
 #[derive(Debug, Clone)]
 pub struct Piece {
-    /// Where `data` begins in the block.
+    /// Offset of `data` in the block.
     pub offset: u64,
-    /// Whole windows.
+    /// Whole checksum windows.
     pub data: Bytes,
-    /// Of `data`, from its first byte.
+    /// One checksum for each window of `data`.
     pub checksums: ChecksumData,
 }
 
 impl Container {
-    /// The row of a committed block that a client may see, when this replica is as new as the
-    /// client asks (`bcsid`, 0 for any) and has the bytes.
+    /// Returns the row of a committed block. Fails if the replica or the block is older than `bcsid`; 0 accepts any
+    /// commit.
     pub fn readable_block(&self, local: i64, bcsid: u64) -> OpResult<BlockRow> {
         self.check_readable()?;
         let newest = self.counters().bcsid;
         if bcsid > newest {
             let text = format!(
-                "container {} is at commit {newest}, {bcsid} is asked for",
+                "container {} is at commit {newest}, requested {bcsid}",
                 self.id
             );
             return Err(OpError::new(Code::UnknownBcsid, text));
@@ -69,7 +69,7 @@ impl Container {
         };
         if row.bcsid < bcsid {
             let text = format!(
-                "block {}/{local} is at commit {}, {bcsid} is asked for",
+                "block {}/{local} is at commit {}, requested {bcsid}",
                 self.id, row.bcsid
             );
             return Err(OpError::new(Code::BcsidMismatch, text));
@@ -77,13 +77,13 @@ impl Container {
         Ok(row)
     }
 
-    /// All chunks of a block.
+    /// Returns all committed chunks of a block, in order.
     pub fn chunks(&self, local: i64) -> OpResult<Vec<Chunk>> {
         self.db().chunks(self.id, local, 0, u64::MAX)
     }
 
-    /// Plans the read of `len` bytes at `offset` (`None`: up to the end), in pieces of at most
-    /// about `piece` bytes. A range that is not committed is refused.
+    /// Plans a read of `range` (offset and length; `None` reads to the end) in pieces of up to about `piece` bytes.
+    /// Fails if part of the range is uncommitted or missing.
     pub fn plan_read(
         &self,
         local: i64,
@@ -95,7 +95,7 @@ impl Container {
         let end = len.map_or(Some(row.size.max(offset)), |len| offset.checked_add(len));
         let Some(end) = end.filter(|end| *end <= row.size) else {
             let text = format!(
-                "block {}/{local} has {} committed bytes, {:?} from {offset} on are asked for",
+                "block {}/{local} has {} committed bytes, requested length {:?} at offset {offset}",
                 self.id, row.size, len
             );
             return Err(OpError::new(Code::BlockNotCommitted, text));
@@ -107,13 +107,13 @@ impl Container {
             .copied()
             .filter(|from| *from < end)
         {
-            return Err(self.lacks(local, from));
+            return Err(self.missing_data_error(local, from));
         }
         if offset == end {
             return Ok(ReadPlan {
                 file: None,
                 local,
-                lendable: false,
+                shareable: false,
                 runs: Vec::new(),
             });
         }
@@ -130,20 +130,20 @@ impl Container {
             let text = format!("block {}/{local}: no chunk holds byte {at}", self.id);
             return Err(OpError::new(Code::UnableToFindChunk, text));
         }
-        let file = self.open_stored(local)?;
+        let file = self.open_for_read(local)?;
         if file.is_none() {
-            return Err(self.no_file(local, Code::UnableToFindChunk));
+            return Err(self.no_file_error(local, Code::UnableToFindChunk));
         }
         Ok(ReadPlan {
             file,
             local,
-            lendable: row.size >= LEND_FROM,
+            shareable: row.size >= MIN_SHARED_LEN,
             runs,
         })
     }
 }
 
-/// Adds the windows of `chunk` that hold any byte of `range`.
+/// Adds the windows of `chunk` that overlap `range`.
 fn add_runs(runs: &mut Vec<Run>, chunk: &Chunk, range: (u64, u64), piece: u64) {
     let window = u64::from(chunk.window);
     let per_run = usize::try_from(piece / window).unwrap_or(usize::MAX).max(1);
@@ -163,26 +163,25 @@ fn add_runs(runs: &mut Vec<Run>, chunk: &Chunk, range: (u64, u64), piece: u64) {
 }
 
 impl ReadPlan {
-    /// Number of pieces.
+    /// Returns the number of pieces.
     pub fn len(&self) -> usize {
         self.runs.len()
     }
 
-    /// Nothing to read: the range is empty.
     pub fn is_empty(&self) -> bool {
         self.runs.is_empty()
     }
 
-    /// The chunk that a piece is of.
+    /// Returns the chunk that contains piece `index`.
     pub fn chunk(&self, index: usize) -> Option<&Chunk> {
         self.runs.get(index).map(|run| &run.chunk)
     }
 
-    /// Brings one piece into memory, for a reader that has the file. Gives its length, and all of it but its bytes.
-    pub fn prepare(&self, index: usize) -> OpResult<(u64, Piece)> {
+    /// Prefetches a piece for a short-circuit reader. Returns its length, and the piece without data.
+    pub fn prefetch(&self, index: usize) -> OpResult<(u64, Piece)> {
         let (run, file) = self.piece(index)?;
         let (offset, end) = run.range();
-        file.bring_in(offset, end);
+        file.prefetch(offset, end);
         let piece = Piece {
             offset,
             data: Bytes::new(),
@@ -191,27 +190,28 @@ impl ReadPlan {
         Ok((end - offset, piece))
     }
 
-    fn piece(&self, index: usize) -> OpResult<(&Run, &Stored)> {
+    fn piece(&self, index: usize) -> OpResult<(&Run, &BlockReader)> {
         match (self.runs.get(index), &self.file) {
             (Some(run), Some(file)) => Ok((run, file)),
             _ => Err(OpError::internal(format!("read plan has no piece {index}"))),
         }
     }
 
-    /// Reads one piece from the container that made the plan. What the disk has lost or changed is an error.
+    /// Reads and verifies a piece. `container` must be the container that created the plan. Fails on lost or corrupt
+    /// data.
     pub fn read(&self, container: &Container, index: usize) -> OpResult<Piece> {
         let (run, file) = self.piece(index)?;
         let (offset, end) = run.range();
         let mut data = vec![0; usize::try_from(end - offset).unwrap_or(usize::MAX)];
-        file.bring_in(offset, end);
+        file.prefetch(offset, end);
         let read = file.file().read_exact_at(&mut data, offset);
         read.map_err(|error| {
             let text = format!("bytes {offset} to {end} of the block cannot be read: {error}");
             OpError::new(Code::UnableToFindChunk, text)
         })?;
         run.chunk.verify_windows(run.first, &data)?;
-        if self.lendable {
-            container.note_verified(self.local, offset..end);
+        if self.shareable {
+            container.record_verified(self.local, offset..end);
         }
         let checksums = run.chunk.checksums(run.first, run.end);
         Ok(Piece {
@@ -223,38 +223,37 @@ impl ReadPlan {
 }
 
 impl Container {
-    /// The file of a committed block, for a reader that verifies what it reads.
-    pub fn lend_to_read(&self, local: i64) -> OpResult<Arc<dyn DiskFile>> {
+    /// Returns the file of a committed block for a short-circuit reader, which verifies the checksums itself.
+    pub fn share_for_read(&self, local: i64) -> OpResult<Arc<dyn DiskFile>> {
         self.readable_block(local, 0)?;
         let opened = self.layout.open_block(local);
         let file = opened.map_err(|error| self.io_failed("open block in", &error))?;
-        file.ok_or_else(|| self.no_file(local, Code::NoSuchBlock))
+        file.ok_or_else(|| self.no_file_error(local, Code::NoSuchBlock))
     }
 
-    /// Why bytes that are committed are not served from here.
-    fn lacks(&self, local: i64, from: u64) -> OpError {
+    /// Builds the error for committed data that is missing or damaged on this replica.
+    fn missing_data_error(&self, local: i64, from: u64) -> OpError {
         let block = format!("block {}/{local}", self.id);
         let text = match self.damage.lock().get(&local) {
-            Some(why) => format!(
-                "bytes of {block} from {from} on are damaged on this replica and wait to be fetched from another: {why}"
+            Some(reason) => format!(
+                "{block} is damaged on this replica from offset {from} and awaits repair: {reason}"
             ),
-            None => format!(
-                "this replica lacks bytes of {block} from {from} on, they wait to be fetched from another"
-            ),
+            None => {
+                format!("{block} is missing on this replica from offset {from} and awaits repair")
+            }
         };
         OpError::new(Code::UnableToFindChunk, text)
     }
 
-    fn no_file(&self, local: i64, code: Code) -> OpError {
+    fn no_file_error(&self, local: i64, code: Code) -> OpError {
         OpError::new(code, format!("block {}/{local} has no file", self.id))
     }
 
-    /// Bytes of a block as the file has them, committed or not, for a member that knows their
-    /// checksums.
+    /// Reads unverified bytes, committed or not, for a pipeline member that knows their checksums.
     pub fn raw_bytes(&self, local: i64, offset: u64, len: u64) -> OpResult<Vec<u8>> {
-        self.volume.check_alive()?;
-        let Some(stored) = self.open_stored(local)? else {
-            return Err(self.no_file(local, Code::NoSuchBlock));
+        self.volume.check_healthy()?;
+        let Some(stored) = self.open_for_read(local)? else {
+            return Err(self.no_file_error(local, Code::NoSuchBlock));
         };
         let mut data = vec![0; usize::try_from(len).unwrap_or(usize::MAX)];
         let read = stored.file().read_exact_at(&mut data, offset);

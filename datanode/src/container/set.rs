@@ -18,15 +18,15 @@ use crate::volume::{Volume, VolumeSet};
 #[derive(Debug, Default)]
 pub struct ContainerSet {
     all: DashMap<i64, Arc<Container>>,
-    /// Held while a container is made or removed, so that none is made twice.
-    making: IdLocks,
-    /// Containers on their way in.
+    /// Serializes the creation and removal of each container.
+    id_locks: IdLocks,
+    /// Ids of the containers that are being imported.
     importing: Mutex<HashSet<i64>>,
     changes: Mutex<Changes>,
     wake: watch::Sender<u64>,
 }
 
-/// A lock for each container: work on a disk that hangs holds up no other container.
+/// One lock per container, so that I/O on a stalled disk delays no other container.
 #[derive(Debug, Default)]
 struct IdLocks(Mutex<HashMap<i64, Arc<Mutex<()>>>>);
 
@@ -34,9 +34,9 @@ impl IdLocks {
     /// Runs `work` while no other call with the same `id` runs.
     fn run<T>(&self, id: i64, work: impl FnOnce() -> T) -> T {
         let lock = self.0.lock().entry(id).or_default().clone();
-        let held = lock.lock();
+        let guard = lock.lock();
         let done = work();
-        drop(held);
+        drop(guard);
         let mut locks = self.0.lock();
         // The map has one reference, this call the other.
         if Arc::strong_count(&lock) == 2 {
@@ -46,7 +46,7 @@ impl IdLocks {
     }
 }
 
-/// Which container changed when, by a count of changes.
+/// A change counter, and its value at the latest change of each container.
 #[derive(Debug, Default)]
 struct Changes {
     count: u64,
@@ -54,12 +54,12 @@ struct Changes {
 }
 
 impl ContainerSet {
-    /// Says when a container changes in a way that SCM should hear of.
+    /// Subscribes to container changes that must be reported to SCM.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.wake.subscribe()
     }
 
-    /// The container `id`.
+    /// Returns the container, or fails with `CONTAINER_NOT_FOUND`.
     pub fn get(&self, id: i64) -> OpResult<Arc<Container>> {
         self.find(id).ok_or_else(|| {
             let text = format!("container {id} is not on this datanode");
@@ -67,77 +67,78 @@ impl ContainerSet {
         })
     }
 
-    /// The container `id`, if it is here.
     pub fn find(&self, id: i64) -> Option<Arc<Container>> {
         self.all.get(&id).map(|entry| entry.value().clone())
     }
 
-    /// All of them, by id.
+    /// Returns all containers, sorted by id.
     pub fn list(&self) -> Vec<Arc<Container>> {
         let mut all: Vec<_> = self.all.iter().map(|entry| entry.value().clone()).collect();
         all.sort_unstable_by_key(|container| container.id);
         all
     }
 
-    /// Makes a container that is not here yet. Blocks.
+    /// Creates a container, or fails with `CONTAINER_EXISTS`. Blocking.
     pub fn create(&self, volumes: &VolumeSet, new: &NewContainer) -> OpResult<Arc<Container>> {
-        self.making.run(new.id, || self.create_alone(volumes, new))
+        self.id_locks
+            .run(new.id, || self.create_locked(volumes, new))
     }
 
-    fn create_alone(&self, volumes: &VolumeSet, new: &NewContainer) -> OpResult<Arc<Container>> {
+    fn create_locked(&self, volumes: &VolumeSet, new: &NewContainer) -> OpResult<Arc<Container>> {
         if self.all.contains_key(&new.id) || self.importing.lock().contains(&new.id) {
-            let text = format!("container {} is on this datanode already", new.id);
+            let text = format!("container {} already exists on this datanode", new.id);
             return Err(OpError::new(Code::ContainerExists, text));
         }
-        let volume = volumes.choose(new.margin)?;
-        let container = Arc::new(Container::create(&volume, new)?);
+        let volume = volumes.choose(new.required_space)?;
+        let create = || Container::create(&volume, new);
+        let container = Arc::new(volume.creations().watch(create)?);
         self.all.insert(new.id, container.clone());
         tracing::info!(container = new.id, volume = %volume.dir().display(), "container created");
-        self.note_change(new.id);
+        self.mark_changed(new.id);
         Ok(container)
     }
 
-    /// Announces a container that is on its way in. Until the guard is dropped no other copy of it
-    /// begins. Blocks.
-    pub fn begin_import(self: &Arc<Self>, id: i64) -> OpResult<Importing> {
-        let begun = self.making.run(id, || {
+    /// Reserves a container id for an import until the guard is dropped. Blocking.
+    pub fn begin_import(self: &Arc<Self>, id: i64) -> OpResult<ImportGuard> {
+        let begun = self.id_locks.run(id, || {
             !self.all.contains_key(&id) && self.importing.lock().insert(id)
         });
         if !begun {
-            let text = format!("container {id} is on this datanode already, or on its way");
+            let text =
+                format!("container {id} already exists on this datanode or is being imported");
             return Err(OpError::new(Code::ContainerExists, text));
         }
-        Ok(Importing {
+        Ok(ImportGuard {
             set: self.clone(),
             id,
         })
     }
 
-    /// Takes in a container that was loaded or imported. Of two copies the better one stays:
-    /// closed before others, then the later commit.
+    /// Adds a loaded or imported container. Of two replicas with the same id, a closed replica wins, then the higher
+    /// commit sequence id.
     pub fn adopt(&self, container: Container) {
         let rank = |c: &Container| (c.state() == State::Closed, c.counters().bcsid);
         let id = container.id;
         match self.all.entry(id) {
-            Entry::Occupied(there) if rank(there.get()) >= rank(&container) => {
-                tracing::warn!(container = id, dir = %container.dir.display(), "ignoring a second copy");
+            Entry::Occupied(existing) if rank(existing.get()) >= rank(&container) => {
+                tracing::warn!(container = id, dir = %container.dir.display(), "ignoring a duplicate replica");
             }
-            Entry::Occupied(mut there) => {
-                there.insert(Arc::new(container));
+            Entry::Occupied(mut existing) => {
+                existing.insert(Arc::new(container));
             }
-            Entry::Vacant(place) => {
-                place.insert(Arc::new(container));
+            Entry::Vacant(slot) => {
+                slot.insert(Arc::new(container));
             }
         }
-        self.note_change(id);
+        self.mark_changed(id);
     }
 
-    /// Removes a container from this datanode. Blocks.
+    /// Removes a container from this datanode. Blocking.
     pub fn delete(&self, id: i64, force: bool) -> OpResult<()> {
-        self.making.run(id, || self.delete_alone(id, force))
+        self.id_locks.run(id, || self.delete_locked(id, force))
     }
 
-    fn delete_alone(&self, id: i64, force: bool) -> OpResult<()> {
+    fn delete_locked(&self, id: i64, force: bool) -> OpResult<()> {
         let container = self.get(id)?;
         if container.state() == State::Open && !force {
             let text = format!("container {id} is OPEN");
@@ -146,11 +147,11 @@ impl ContainerSet {
         container.destroy(force)?;
         self.all.remove(&id);
         tracing::info!(container = id, force, "container deleted");
-        self.note_change(id);
+        self.mark_changed(id);
         Ok(())
     }
 
-    /// Bytes of the containers on a volume.
+    /// Returns the committed bytes of all containers on a volume.
     pub fn used_on(&self, volume: &Volume) -> u64 {
         let here = self
             .all
@@ -159,7 +160,7 @@ impl ContainerSet {
         here.map(|container| container.counters().bytes).sum()
     }
 
-    /// What SCM is told in full.
+    /// Returns the full container report for SCM.
     pub fn report_all(&self) -> Vec<ContainerReplica> {
         self.list()
             .iter()
@@ -167,8 +168,8 @@ impl ContainerSet {
             .collect()
     }
 
-    /// Notes a change that SCM should hear of.
-    pub fn note_change(&self, id: i64) {
+    /// Records a change that must be reported to SCM.
+    pub fn mark_changed(&self, id: i64) {
         let mut changes = self.changes.lock();
         changes.count += 1;
         let count = changes.count;
@@ -176,8 +177,8 @@ impl ContainerSet {
         self.wake.send_replace(count);
     }
 
-    /// What changed after the first `seen` changes, and how many there are by now. A container that
-    /// is gone is reported as deleted.
+    /// Returns reports of the containers that changed after counter value `seen`, and the current value. A removed
+    /// container is reported as deleted.
     pub fn changes_since(&self, seen: u64) -> (Vec<ContainerReplica>, u64) {
         let (ids, count) = {
             let changes = self.changes.lock();
@@ -197,15 +198,16 @@ impl ContainerSet {
     }
 }
 
-/// A container on its way in.
+/// Reserves a container id during an import.
 #[derive(Debug)]
-pub struct Importing {
+pub struct ImportGuard {
     set: Arc<ContainerSet>,
     id: i64,
 }
 
-impl Drop for Importing {
+impl Drop for ImportGuard {
     fn drop(&mut self) {
-        self.set.importing.lock().remove(&self.id);
+        let was_reserved = self.set.importing.lock().remove(&self.id);
+        debug_assert!(was_reserved, "an import must own its container id");
     }
 }

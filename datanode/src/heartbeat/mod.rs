@@ -1,7 +1,7 @@
-//! Talking to SCM: registration, heartbeats, and the commands that come back.
+//! Communication with SCM: registration, heartbeats, and the commands in their responses.
 //!
-//! Every SCM (and whoever else listens) is told the same, each by a task of its own, at intervals
-//! and at once when there is news. What SCM knows of a datanode comes from here alone.
+//! One task per SCM (or other heartbeat receiver) sends the same reports, periodically and immediately after a change.
+//! These reports are SCM's only source of datanode state.
 
 mod commands;
 mod report;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
 use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest};
@@ -19,42 +20,39 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use self::commands::Commands;
-use self::report::Disks;
+use self::report::StorageReporter;
 use crate::error::StartError;
 use crate::join::Join;
 use crate::layout::LAYOUT_VERSION;
 use crate::node::Node;
 
-/// How long an SCM has for an answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// Pause after an SCM did not answer; doubles each time.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// Pause after an SCM refused this datanode.
-const REFUSED_PAUSE: Duration = Duration::from_secs(10);
-/// Between two complaints about an SCM that does not answer.
-const COMPLAINT_INTERVAL: Duration = Duration::from_secs(60);
-/// Least time between two heartbeats, however much news there is.
-const LEAST_INTERVAL: Duration = Duration::from_millis(20);
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+/// Initial backoff after a failed call; doubles with each failure.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Retry delay after an SCM rejected this datanode.
+const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Minimum time between warnings about an unreachable SCM.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Rate limit for heartbeats that changes trigger.
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Whether this datanode is in its cluster.
+/// The registration state of this datanode.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Membership {
-    /// No SCM has answered yet.
+    /// No SCM has responded yet.
     #[default]
     Unknown,
-    /// An SCM has accepted it.
     Registered,
-    /// An SCM does not want it, or its data is of no use there.
+    /// An SCM rejected this datanode, or its data cannot be used in that cluster.
     Refused {
         /// Address of the SCM.
         scm: String,
-        /// Why.
         reason: String,
     },
 }
 
-/// What all heartbeat tasks share.
+/// State shared by all heartbeat tasks.
 pub(crate) struct Heartbeats {
     pub(crate) node: Arc<Node>,
     pub(crate) join: Arc<Join>,
@@ -64,107 +62,107 @@ pub(crate) struct Heartbeats {
     pub(crate) full_report_interval: Duration,
     pub(crate) replication_limit: usize,
     pub(crate) membership: watch::Sender<Membership>,
-    /// The highest leader term of any SCM: older leaders are not obeyed.
+    /// The highest SCM leader term seen. Used for fencing: commands from older terms are ignored.
     pub(crate) term: AtomicU64,
 }
 
 impl Heartbeats {
-    /// Talks to the SCM at `address` until shutdown.
+    /// Sends heartbeats to the SCM at `address` until shutdown.
     pub(crate) async fn run(self: Arc<Self>, address: String) {
         let commands = Commands::new(self.node.clone(), self.replication_limit);
         let mut endpoint = Endpoint {
             shared: self.clone(),
             address,
             commands,
-            disks: Disks::default(),
+            disks: StorageReporter::default(),
             registered: false,
             accepted: false,
             keys_version: 0,
             seen_changes: 0,
             seen_failures: 0,
             full_report_at: None,
-            complained_at: None,
+            warned_at: None,
             incarnation: self.node.rng.u64() | 1,
             sent: 0,
         };
-        let mut pause = FIRST_PAUSE;
-        let mut news = self.node.news.subscribe();
+        let mut pause = INITIAL_BACKOFF;
+        let mut heartbeat_trigger = self.node.heartbeat_trigger.subscribe();
         let mut containers = self.node.containers.watch();
         loop {
-            news.borrow_and_update();
+            heartbeat_trigger.borrow_and_update();
             containers.borrow_and_update();
-            let next = match endpoint.talk().await {
+            let next = match endpoint.run_once().await {
                 Ok(next) => {
-                    endpoint.complained_at = None;
-                    pause = FIRST_PAUSE;
+                    endpoint.warned_at = None;
+                    pause = INITIAL_BACKOFF;
                     next
                 }
                 Err(Failure::Refused(reason)) => {
-                    endpoint.refused(reason);
-                    REFUSED_PAUSE
+                    endpoint.record_refusal(reason);
+                    REFUSED_RETRY_DELAY
                 }
-                Err(Failure::NoAnswer(why)) => {
-                    endpoint.unanswered(&why);
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                Err(Failure::Unreachable(cause)) => {
+                    endpoint.warn_unreachable(&cause);
+                    pause = (pause * 2).min(MAX_BACKOFF);
                     self.sleep(pause).await;
                     continue;
                 }
             };
-            self.sleep(LEAST_INTERVAL.min(next)).await;
+            self.sleep(MIN_INTERVAL.min(next)).await;
             tokio::select! {
-                () = self.node.gate.cancelled() => return,
-                _ = news.changed() => {}
+                () = self.node.shutdown.cancelled() => return,
+                _ = heartbeat_trigger.changed() => {}
                 _ = containers.changed() => {}
-                () = self.node.clock.sleep(next.saturating_sub(LEAST_INTERVAL)) => {}
+                () = self.node.clock.sleep(next.saturating_sub(MIN_INTERVAL)) => {}
             }
         }
     }
 
     async fn sleep(&self, pause: Duration) {
         tokio::select! {
-            () = self.node.gate.cancelled() => {}
+            () = self.node.shutdown.cancelled() => {}
             () = self.node.clock.sleep(pause) => {}
         }
     }
 }
 
 enum Failure {
-    NoAnswer(String),
+    Unreachable(String),
     Refused(String),
 }
 
 impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
-        Self::NoAnswer(describe(&status))
+        Self::Unreachable(describe(&status))
     }
 }
 
-/// One SCM.
+/// The heartbeat state for one SCM.
 struct Endpoint {
     shared: Arc<Heartbeats>,
     address: String,
     commands: Commands,
-    disks: Disks,
+    disks: StorageReporter,
     registered: bool,
-    /// Has accepted this datanode once.
+    /// Whether this SCM has ever accepted the datanode.
     accepted: bool,
     keys_version: u64,
     seen_changes: u64,
     seen_failures: usize,
     /// When the next full report is due, in monotonic time.
     full_report_at: Option<Duration>,
-    /// When it was last said that this SCM does not answer; none while it does.
-    complained_at: Option<Duration>,
-    /// Tells this process from earlier ones of the datanode.
+    /// Time of the last warning that this SCM is unreachable; `None` while it responds.
+    warned_at: Option<Duration>,
+    /// Distinguishes this process from earlier runs of the datanode.
     incarnation: u64,
-    /// Registrations and heartbeats so far.
+    /// Number of registrations and heartbeats sent.
     sent: u64,
 }
 
 impl Endpoint {
-    /// One round; says when the next is due at the latest.
-    async fn talk(&mut self) -> Result<Duration, Failure> {
-        if self.shared.node.gate.is_cancelled() {
+    /// Registers if needed and sends a heartbeat. Returns the maximum delay until the next heartbeat.
+    async fn run_once(&mut self) -> Result<Duration, Failure> {
+        if self.shared.node.shutdown.is_cancelled() {
             return Ok(Duration::ZERO);
         }
         if !self.registered {
@@ -180,7 +178,7 @@ impl Endpoint {
 
     fn client(&self) -> Result<ScmDatanodeServiceClient<Channel>, Failure> {
         let channel = self.shared.channels.get(&self.address);
-        let channel = channel.map_err(|error| Failure::NoAnswer(error.to_string()))?;
+        let channel = channel.map_err(|error| Failure::Unreachable(error.to_string()))?;
         Ok(ScmDatanodeServiceClient::new(channel)
             .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
             .max_encoding_message_size(ozone_rpc::MAX_MESSAGE))
@@ -203,16 +201,16 @@ impl Endpoint {
             containers,
             pipelines: node.pipelines.report(),
             incarnation: self.incarnation,
-            number: self.next_number(),
+            sequence: self.next_number(),
         };
         let mut client = self.client()?;
-        let answer = limited(client.register(request)).await?;
-        if !answer.accepted {
-            return Err(Failure::Refused(answer.refusal));
+        let response = with_timeout(client.register(request)).await?;
+        if !response.accepted {
+            return Err(Failure::Refused(response.error));
         }
-        node.tokens.learn(&answer.secret_keys);
-        let c_time = u64::try_from(answer.c_time).unwrap_or(0);
-        let joined = shared.join.join(node, &answer.cluster_id, c_time).await;
+        node.tokens.update_keys(&response.secret_keys);
+        let c_time = u64::try_from(response.c_time).unwrap_or(0);
+        let joined = shared.join.join(node, &response.cluster_id, c_time).await;
         joined.map_err(|error: StartError| Failure::Refused(error.to_string()))?;
         (self.registered, self.accepted) = (true, true);
         self.keys_version = 0;
@@ -220,7 +218,7 @@ impl Endpoint {
         self.full_report_at = None;
         tracing::info!(
             scm = self.address,
-            cluster = answer.cluster_id,
+            cluster = response.cluster_id,
             "registered with SCM"
         );
         shared.membership.send_replace(Membership::Registered);
@@ -231,7 +229,7 @@ impl Endpoint {
         let shared = self.shared.clone();
         let node = &shared.node;
         let now = node.clock.monotonic();
-        // A volume that failed takes its containers with it: SCM is told of all of them.
+        // A volume failure affects all containers on the volume, so it triggers a full report.
         let failures = node
             .volumes
             .get()
@@ -253,76 +251,76 @@ impl Endpoint {
             pipelines: node.pipelines.report(),
             command_status: statuses.clone(),
             pipeline_actions: node.pipelines.actions(),
-            close_containers: report::to_close(node),
+            close_containers: report::full_containers(node),
             known_secret_keys_version: self.keys_version,
             incarnation: self.incarnation,
-            number: self.next_number(),
+            sequence: self.next_number(),
         };
         let mut client = self.client()?;
-        let answer = match limited(client.heartbeat(request)).await {
-            Ok(answer) => answer,
+        let response = match with_timeout(client.heartbeat(request)).await {
+            Ok(response) => response,
             Err(status) => {
-                self.commands.put_back(statuses);
+                self.commands.requeue_statuses(statuses);
                 return Err(status.into());
             }
         };
-        metrics::counter!("datanode_heartbeats_total").increment(1);
+        metrics::counter!(metric::DATANODE_HEARTBEATS).increment(1);
         self.seen_changes = changes;
         self.seen_failures = failures;
         if full_report {
             self.full_report_at = Some(now + shared.full_report_interval);
         }
-        Ok(self.obey(answer))
+        Ok(self.handle_response(response))
     }
 
-    fn obey(&mut self, answer: HeartbeatResponse) -> Duration {
+    fn handle_response(&mut self, response: HeartbeatResponse) -> Duration {
         let shared = self.shared.clone();
-        if answer.reregister {
+        if response.reregister {
             self.registered = false;
             return Duration::ZERO;
         }
-        shared.node.tokens.learn(&answer.secret_keys);
-        self.keys_version = answer.secret_keys_version;
+        shared.node.tokens.update_keys(&response.secret_keys);
+        self.keys_version = response.secret_keys_version;
         let newest = shared
             .term
-            .fetch_max(answer.term, Ordering::Relaxed)
-            .max(answer.term);
-        if answer.term < newest && !answer.commands.is_empty() {
+            .fetch_max(response.term, Ordering::Relaxed)
+            .max(response.term);
+        if response.term < newest && !response.commands.is_empty() {
             tracing::warn!(
                 scm = self.address,
-                term = answer.term,
+                term = response.term,
                 newest,
-                "ignoring commands of an SCM that no longer leads"
+                "ignoring commands from a stale SCM leader"
             );
         } else {
-            self.commands.start(answer.commands);
+            self.commands.start(response.commands);
         }
-        match answer.next_heartbeat_ms {
+        match response.next_heartbeat_ms {
             0 => shared.interval,
             ms => shared.interval.min(Duration::from_millis(ms)),
         }
     }
 
-    /// Says that there is no answer, and again as long as there is none.
-    fn unanswered(&mut self, why: &str) {
+    /// Logs a rate-limited warning that the SCM is unreachable.
+    fn warn_unreachable(&mut self, cause: &str) {
         let now = self.shared.node.clock.monotonic();
-        let silent = |at| now < at + COMPLAINT_INTERVAL;
-        if self.complained_at.is_some_and(silent) {
+        let is_recent = |at| now < at + WARNING_INTERVAL;
+        if self.warned_at.is_some_and(is_recent) {
             return;
         }
-        self.complained_at = Some(now);
+        self.warned_at = Some(now);
         tracing::warn!(
             scm = self.address,
-            why,
-            "no answer from SCM: does it run, and is ozone.scm.datanode.address right?"
+            cause,
+            "no response from SCM: check that it is running and that ozone.scm.datanode.address is correct"
         );
     }
 
-    fn refused(&mut self, reason: String) {
+    fn record_refusal(&mut self, reason: String) {
         tracing::error!(scm = self.address, reason, "SCM refused this datanode");
         let (scm, accepted) = (self.address.clone(), self.accepted);
         self.shared.membership.send_if_modified(|membership| {
-            // Another SCM may have accepted it.
+            // Another SCM may have accepted the datanode.
             let counts = accepted || !matches!(membership, Membership::Registered);
             if counts {
                 *membership = Membership::Refused { scm, reason };
@@ -332,13 +330,13 @@ impl Endpoint {
     }
 }
 
-async fn limited<T>(
+async fn with_timeout<T>(
     call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<T, tonic::Status> {
-    match tokio::time::timeout(ANSWER_LIMIT, call).await {
-        Ok(answer) => answer.map(tonic::Response::into_inner),
+    match tokio::time::timeout(RPC_TIMEOUT, call).await {
+        Ok(response) => response.map(tonic::Response::into_inner),
         Err(_) => Err(tonic::Status::deadline_exceeded(
-            "no answer from SCM in time",
+            "the call to SCM timed out",
         )),
     }
 }

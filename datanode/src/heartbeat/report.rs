@@ -1,4 +1,4 @@
-//! What a heartbeat tells SCM.
+//! The storage and container reports of a heartbeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,25 +8,25 @@ use futures::future::BoxFuture;
 use ozone_proto::scm::{ContainerReplica, StorageReport};
 
 use crate::container::State;
-use crate::node::{Node, off_thread};
+use crate::node::{Node, run_blocking};
 
-/// How long a heartbeat waits for the disks to say how full they are.
-const DISKS_LIMIT: Duration = Duration::from_millis(500);
+/// How long a heartbeat waits for disk usage.
+const STORAGE_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Reports of the disks. While one of them does not answer, the previous reports are sent again.
+/// Collects storage reports. While a disk is stalled, the previous reports are sent again.
 #[derive(Default)]
-pub(super) struct Disks {
+pub(super) struct StorageReporter {
     last: Vec<StorageReport>,
-    /// At most one: each holds a thread until the disk answers.
-    asking: Option<BoxFuture<'static, Vec<StorageReport>>>,
+    /// The running query. There is at most one, because each occupies a thread until the disk responds.
+    pending: Option<BoxFuture<'static, Vec<StorageReport>>>,
 }
 
-impl Disks {
+impl StorageReporter {
     pub(super) async fn report(&mut self, node: &Arc<Node>) -> Vec<StorageReport> {
-        let ask = || storage(node.clone()).boxed();
-        let asking = self.asking.get_or_insert_with(ask);
-        if let Ok(reports) = tokio::time::timeout(DISKS_LIMIT, asking).await {
-            self.asking = None;
+        let query = || storage(node.clone()).boxed();
+        let pending = self.pending.get_or_insert_with(query);
+        if let Ok(reports) = tokio::time::timeout(STORAGE_REPORT_TIMEOUT, pending).await {
+            self.pending = None;
             self.last = reports;
         }
         self.last.clone()
@@ -34,24 +34,24 @@ impl Disks {
 }
 
 async fn storage(node: Arc<Node>) -> Vec<StorageReport> {
-    let reports = off_thread(move || {
+    let reports = run_blocking(move || {
         let Some(volumes) = node.volumes.get() else {
             return Ok(Vec::new());
         };
         let working = volumes.iter().map(|v| v.report(node.containers.used_on(v)));
         Ok(working.chain(volumes.broken_reports()).collect())
     });
-    // Only a shutdown gives no report; then nobody needs one.
+    // Fails only at shutdown, when no report is needed.
     reports.await.unwrap_or_default()
 }
 
-/// All containers, and how many changes that takes in.
+/// Returns the change counter and reports of all containers.
 pub(super) async fn all_containers(node: &Arc<Node>) -> (u64, Vec<ContainerReplica>) {
     let (_, count) = node.containers.changes_since(u64::MAX);
     (count, node.containers.report_all())
 }
 
-/// Containers that changed after the first `seen` changes, and all that are being written.
+/// Returns the change counter, and reports of the containers that are open or changed after `seen`.
 pub(super) async fn changed_containers(
     node: &Arc<Node>,
     seen: u64,
@@ -68,8 +68,8 @@ pub(super) async fn changed_containers(
     (count, reports)
 }
 
-/// Containers that have grown to where they should be closed.
-pub(super) fn to_close(node: &Arc<Node>) -> Vec<i64> {
+/// Returns the open containers that are full.
+pub(super) fn full_containers(node: &Arc<Node>) -> Vec<i64> {
     let all = node.containers.list();
     let full = all
         .iter()

@@ -1,5 +1,5 @@
-//! CloseContainer: through the log of the pipeline while there is one, so that all replicas close at
-//! the same point.
+//! CloseContainer: closes a container through its pipeline's log, if any, so that all replicas close at the same
+//! commit.
 
 use ozone_proto::hdds::datanode::CloseContainerResponseProto;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
@@ -9,11 +9,11 @@ use crate::error::OpResult;
 use crate::tokens::Access;
 
 pub(super) async fn run(call: &Call) -> OpResult<Response> {
-    call.allow_container(Access::Write(0))?;
+    call.authorize_container(Access::Write(0))?;
     crate::lifecycle::close(&call.node, call.container, false).await?;
-    let answer = CloseContainerResponseProto {
+    let response = CloseContainerResponseProto {
         hash: None,
         container_id: Some(call.container),
     };
-    Ok(Response::CloseContainer(answer))
+    Ok(Response::CloseContainer(response))
 }

@@ -1,4 +1,4 @@
-//! GetBlock: what a block consists of, with all checksums.
+//! GetBlock: returns the chunks of a block with their checksums.
 
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{BlockData, GetBlockRequestProto, GetBlockResponseProto};
@@ -13,7 +13,7 @@ use crate::tokens::Access;
 
 pub(super) async fn run(call: &Call, request: GetBlockRequestProto) -> OpResult<Response> {
     let block = request.block_id;
-    call.allow(&block, Access::Read)?;
+    call.authorize_block(&block, Access::Read)?;
     let container = call.node.containers.get(call.container)?;
     let bcsid = block.block_commit_sequence_id();
     let block_data = on_container(&container, Lane::Read, move |container| {
@@ -24,7 +24,7 @@ pub(super) async fn run(call: &Call, request: GetBlockRequestProto) -> OpResult<
     Ok(Response::GetBlock(GetBlockResponseProto { block_data }))
 }
 
-/// A block as answers carry it. Blocks.
+/// Builds the wire format of a block. Blocking.
 pub(super) fn describe(container: &Container, local: i64, row: BlockRow) -> OpResult<BlockData> {
     let chunks = container.chunks(local)?;
     Ok(BlockData {

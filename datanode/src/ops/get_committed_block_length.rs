@@ -1,4 +1,4 @@
-//! GetCommittedBlockLength: how much of a block exists, as far as this replica knows.
+//! GetCommittedBlockLength: returns the committed length of a block on this replica.
 
 use ozone_proto::hdds::datanode::GetCommittedBlockLengthRequestProto;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
@@ -14,7 +14,7 @@ pub(super) async fn run(
     request: GetCommittedBlockLengthRequestProto,
 ) -> OpResult<Response> {
     let block = request.block_id;
-    call.allow(&block, Access::Read)?;
+    call.authorize_block(&block, Access::Read)?;
     let container = call.node.containers.get(call.container)?;
     let bcsid = block.block_commit_sequence_id();
     let work = move |c: &crate::container::Container| c.readable_block(block.local_id, bcsid);

@@ -1,7 +1,6 @@
-//! The container commands, one file each, and the registry that leads to them.
+//! The container commands, one per file, and their dispatcher.
 //!
-//! A command is checked in this order: does it make sense, does its token allow it, does the
-//! container's state allow it. Only then anything is touched.
+//! Before it has any effect, a command checks the request, then the token, then the container's state.
 
 mod close_container;
 mod create_container;
@@ -18,6 +17,7 @@ mod write_chunk;
 
 use std::sync::Arc;
 
+use ozone_common::metric;
 use ozone_common::request::proceed;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
@@ -32,23 +32,22 @@ use crate::node::Node;
 use crate::sequence::Turn;
 use crate::tokens::Access;
 
-/// Where answers go.
-pub(crate) type Answers = mpsc::Sender<Result<ContainerCommandResponseProto, tonic::Status>>;
+pub(crate) type ResponseSender = mpsc::Sender<Result<ContainerCommandResponseProto, tonic::Status>>;
 
-/// What every command is given beside its own message.
+/// The context of one command.
 pub(crate) struct Call {
     pub(crate) node: Arc<Node>,
     pub(crate) container: i64,
     pub(crate) pipeline: String,
     pub(crate) token: Option<String>,
-    /// Everything of the answer but its result and body.
+    /// The response template, without result and body.
     head: ContainerCommandResponseProto,
-    answers: Answers,
+    responses: ResponseSender,
 }
 
 impl Call {
-    /// Refuses the command unless its token allows this access to the block.
-    pub(crate) fn allow(&self, block: &DatanodeBlockId, access: Access) -> OpResult<()> {
+    /// Fails unless the block is in the request's container and the token grants `access` to the block.
+    pub(crate) fn authorize_block(&self, block: &DatanodeBlockId, access: Access) -> OpResult<()> {
         if block.container_id != self.container || block.local_id < 0 || block.container_id < 0 {
             let text = format!(
                 "request for container {} names block {}/{}",
@@ -62,11 +61,11 @@ impl Call {
             .check_block(token, block.container_id, block.local_id, access)
     }
 
-    /// Refuses the command unless its token allows this access to the container.
-    pub(crate) fn allow_container(&self, access: Access) -> OpResult<()> {
+    /// Fails unless the token grants `access` to the container.
+    pub(crate) fn authorize_container(&self, access: Access) -> OpResult<()> {
         if self.container < 0 {
             return Err(OpError::malformed(format!(
-                "container {} is none",
+                "invalid container id {}",
                 self.container
             )));
         }
@@ -75,33 +74,33 @@ impl Call {
             .check_container(self.token.as_deref(), self.container, access)
     }
 
-    /// Sends a part of the answer; the rest follows. False if nobody listens any more.
+    /// Sends a non-final part of the response. Returns false if the client has disconnected.
     pub(crate) async fn send_part(&self, body: Response) -> bool {
         let mut part = self.head.clone();
         part.set_result(Code::Success);
         part.body = Some(body);
-        self.answers.send(Ok(part)).await.is_ok()
+        self.responses.send(Ok(part)).await.is_ok()
     }
 }
 
-/// Carries out one command and sends its answer, or all parts of it.
+/// Executes one command and sends its response.
 pub(crate) async fn handle(
     node: Arc<Node>,
     request: ContainerCommandRequestProto,
     turn: Turn,
-    answers: Answers,
+    responses: ResponseSender,
 ) {
     let name = name(request.cmd_type);
     let id = request.trace_id.clone();
-    let work = carry_out(name, node, request, (turn, answers));
+    let work = execute(name, node, request, (turn, responses));
     proceed(name, id.as_deref(), work).await;
 }
 
-async fn carry_out(
+async fn execute(
     name: &'static str,
     node: Arc<Node>,
     request: ContainerCommandRequestProto,
-    (turn, answers): (Turn, Answers),
+    (turn, responses): (Turn, ResponseSender),
 ) {
     let started = node.clock.monotonic();
     let head = ContainerCommandResponseProto {
@@ -117,43 +116,43 @@ async fn carry_out(
         pipeline: request.pipeline_id.unwrap_or_default(),
         token: request.encoded_token,
         head,
-        answers,
+        responses,
     };
     let outcome = match request.body {
-        Some(body) if reads(&body) => {
+        Some(body) if is_read(&body) => {
             let read = run(&call, body, turn).await;
-            read.map_err(|error| not_yet(&call, error))
+            read.map_err(|error| check_pending_replay(&call, error))
         }
         Some(body) => run(&call, body, turn).await,
         None => Err(OpError::new(
             Code::UnsupportedRequest,
-            format!("command {name} is not supported, or came without its body"),
+            format!("command {name} is not supported, or has no body"),
         )),
     };
     let took = call.node.clock.monotonic().saturating_sub(started);
-    let mut answer = call.head;
+    let mut response = call.head;
     match outcome {
         Ok(body) => {
             tracing::debug!(container = call.container, ?took, "command done");
-            answer.set_result(Code::Success);
-            answer.body = Some(body);
+            response.set_result(Code::Success);
+            response.body = Some(body);
         }
         Err(error) => {
             tracing::debug!(container = call.container, ?took, %error, "command failed");
             let code = error.code.as_str_name();
-            metrics::counter!("datanode_op_failures_total", "op" => name, "code" => code)
+            metrics::counter!(metric::DATANODE_REQUEST_FAILURES, "op" => name, "code" => code)
                 .increment(1);
-            answer.set_result(error.code);
-            answer.message = Some(error.message);
-            answer.leader_uuid = error.leader;
+            response.set_result(error.code);
+            response.message = Some(error.message);
+            response.leader_uuid = error.leader;
         }
     }
-    metrics::histogram!("datanode_op_seconds", "op" => name).record(took.as_secs_f64());
-    // Nobody may be waiting any more; the command has had its effect.
-    let _ = call.answers.send(Ok(answer)).await;
+    metrics::histogram!(metric::DATANODE_REQUEST_SECONDS, "op" => name).record(took.as_secs_f64());
+    // The client may have disconnected; the command has taken effect regardless.
+    let _ = call.responses.send(Ok(response)).await;
 }
 
-fn reads(body: &Request) -> bool {
+fn is_read(body: &Request) -> bool {
     match body {
         Request::GetBlock(_)
         | Request::ReadBlock(_)
@@ -170,13 +169,13 @@ fn reads(body: &Request) -> bool {
     }
 }
 
-/// What is not here may be in a log that is still read again.
-fn not_yet(call: &Call, error: OpError) -> OpError {
-    let lacks = matches!(
+/// Turns a not-found error into `LOG_NOT_REPLAYED` while a pending log replay could still supply the data.
+fn check_pending_replay(call: &Call, error: OpError) -> OpError {
+    let not_found = matches!(
         error.code,
         Code::ContainerNotFound | Code::NoSuchBlock | Code::UnknownBcsid | Code::BcsidMismatch
     );
-    if !lacks {
+    if !not_found {
         return error;
     }
     let container = call.node.containers.find(call.container);
@@ -207,7 +206,6 @@ async fn run(call: &Call, body: Request, turn: Turn) -> OpResult<Response> {
     }
 }
 
-/// The id of a block as answers carry it.
 pub(crate) fn block_id(container: i64, local: i64, bcsid: u64) -> DatanodeBlockId {
     DatanodeBlockId {
         container_id: container,
@@ -217,7 +215,6 @@ pub(crate) fn block_id(container: i64, local: i64, bcsid: u64) -> DatanodeBlockI
     }
 }
 
-/// The committed length as answers carry it.
 pub(crate) fn committed_length(
     container: i64,
     local: i64,

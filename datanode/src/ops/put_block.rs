@@ -1,5 +1,6 @@
-//! PutBlock: makes the bytes written so far exist.
+//! PutBlock: commits the data written so far.
 
+use ozone_common::metric;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
     GetCommittedBlockLengthResponseProto, PutBlockRequestProto, PutBlockResponseProto,
@@ -20,7 +21,7 @@ pub(super) async fn run(
     turn: Turn,
 ) -> OpResult<Response> {
     let mut turn = turn;
-    // The chunks that came before are on their way to the other members as well.
+    // Earlier chunks may still be in flight to the other members.
     turn.wait_for_all().await;
     let committed_block_length = commit(call, request).await?;
     Ok(Response::PutBlock(PutBlockResponseProto {
@@ -28,7 +29,7 @@ pub(super) async fn run(
     }))
 }
 
-/// Commits a block, whether it came alone or with its last chunk.
+/// Commits a block, for a PutBlock on its own or piggybacked on a WriteChunk.
 pub(super) async fn commit(
     call: &Call,
     request: PutBlockRequestProto,
@@ -37,16 +38,16 @@ pub(super) async fn commit(
     let block = data.block_id;
     let ends = data.chunks.iter().map(|c| c.offset.saturating_add(c.len));
     let size = data.size.and_then(|size| u64::try_from(size).ok());
-    let reach = ends.chain(size).max().unwrap_or(0);
-    call.allow(&block, Access::Write(reach))?;
+    let max_offset = ends.chain(size).max().unwrap_or(0);
+    call.authorize_block(&block, Access::Write(max_offset))?;
     let chunks: Vec<Chunk> = data
         .chunks
         .iter()
         .map(Chunk::from_info)
         .collect::<OpResult<_>>()?;
     let end = chunks.last().map_or(0, Chunk::end);
-    if request.in_place == Some(true) {
-        take_in(call, block.local_id, chunks.clone()).await?;
+    if request.short_circuit == Some(true) {
+        stage_direct_writes(call, block.local_id, chunks.clone()).await?;
     }
     let proposal = Proposal {
         pipeline: call.pipeline.clone(),
@@ -67,14 +68,14 @@ pub(super) async fn commit(
     ))
 }
 
-/// Takes in the chunks that the client has put into the file.
-async fn take_in(call: &Call, local: i64, chunks: Vec<Chunk>) -> OpResult<()> {
+/// Stages the chunks that a short-circuit writer wrote directly to the block file.
+async fn stage_direct_writes(call: &Call, local: i64, chunks: Vec<Chunk>) -> OpResult<()> {
     let container = call.node.containers.get(call.container)?;
-    let taken = on_container(&container, Lane::Write, move |container| {
-        container.take_in_placed(local, &chunks)
+    let staged = on_container(&container, Lane::Write, move |container| {
+        container.stage_direct_writes(local, &chunks)
     });
-    let bytes = taken.await?;
-    metrics::counter!("datanode_write_bytes_total").increment(bytes);
-    metrics::counter!("datanode_placed_bytes_total").increment(bytes);
+    let bytes = staged.await?;
+    metrics::counter!(metric::DATANODE_WRITE_BYTES).increment(bytes);
+    metrics::counter!(metric::DATANODE_SHORT_CIRCUIT_WRITE_BYTES).increment(bytes);
     Ok(())
 }

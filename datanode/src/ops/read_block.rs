@@ -1,7 +1,8 @@
-//! ReadBlock: a range of a block, in pieces of whole checksum windows. The reader verifies them.
+//! ReadBlock: streams a range of a block in pieces of whole checksum windows, which the client verifies.
 
 use std::sync::Arc;
 
+use ozone_common::metric;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
     ChecksumData, ChecksumType, ReadBlockRequestProto, ReadBlockResponseProto, Result as Code,
@@ -14,21 +15,21 @@ use crate::io::Lane;
 use crate::node::on_container;
 use crate::tokens::Access;
 
-/// Bytes of a piece, unless the reader asks for other ones.
-const PIECE: u64 = 1 << 20;
-const SMALLEST: u64 = 64 << 10;
-const LARGEST: u64 = 16 << 20;
+/// Piece size in bytes, unless the request sets one.
+const DEFAULT_PIECE_BYTES: u64 = 1 << 20;
+const MIN_PIECE_BYTES: u64 = 64 << 10;
+const MAX_PIECE_BYTES: u64 = 16 << 20;
 
 pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult<Response> {
     let block = request.block_id;
-    call.allow(&block, Access::Read)?;
+    call.authorize_block(&block, Access::Read)?;
     let container = call.node.containers.get(call.container)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let range = (request.offset, request.length);
     let piece = request
         .response_data_size
-        .map_or(PIECE, u64::from)
-        .clamp(SMALLEST, LARGEST);
+        .map_or(DEFAULT_PIECE_BYTES, u64::from)
+        .clamp(MIN_PIECE_BYTES, MAX_PIECE_BYTES);
     let plan = on_container(&container, Lane::Read, move |container| {
         let row = container.readable_block(local, bcsid)?;
         container.plan_read(local, row, range, piece)
@@ -39,18 +40,18 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
         container,
         local,
         plan: Arc::new(plan),
-        in_place: request.in_place(),
+        in_place: request.short_circuit(),
     };
     let Some(last) = reader.plan.len().checked_sub(1) else {
         return Ok(empty(request.offset));
     };
     for index in 0..last {
-        let part = reader.answer(index, false).await?;
+        let part = reader.response(index, false).await?;
         if !call.send_part(part).await {
-            return Err(OpError::new(Code::IoException, "the reader is gone"));
+            return Err(OpError::new(Code::IoException, "the client disconnected"));
         }
     }
-    reader.answer(last, true).await
+    reader.response(last, true).await
 }
 
 struct Reader<'a> {
@@ -62,16 +63,16 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// A piece, or where it is.
-    async fn answer(&self, index: usize, last: bool) -> OpResult<Response> {
+    /// Builds the response for a piece. A short-circuit reader gets only its position and checksums.
+    async fn response(&self, index: usize, last: bool) -> OpResult<Response> {
         if !self.in_place {
-            return Ok(answer(self.piece(index).await?, last, None));
+            return Ok(response(self.piece(index).await?, last, None));
         }
         let plan = self.plan.clone();
-        let prepare = move |_: &Container| plan.prepare(index);
-        let (length, piece) = on_container(&self.container, Lane::Read, prepare).await?;
-        metrics::counter!("datanode_read_in_place_bytes_total").increment(length);
-        Ok(answer(piece, last, Some(length)))
+        let prefetch = move |_: &Container| plan.prefetch(index);
+        let (length, piece) = on_container(&self.container, Lane::Read, prefetch).await?;
+        metrics::counter!(metric::DATANODE_SHORT_CIRCUIT_READ_BYTES).increment(length);
+        Ok(response(piece, last, Some(length)))
     }
 
     async fn piece(&self, index: usize) -> OpResult<Piece> {
@@ -82,35 +83,35 @@ impl Reader<'_> {
         .await;
         match &read {
             Ok(piece) => {
-                metrics::counter!("datanode_read_bytes_total").increment(piece.data.len() as u64);
+                metrics::counter!(metric::DATANODE_READ_BYTES).increment(piece.data.len() as u64);
             }
-            Err(_) => self.doubt(index).await?,
+            Err(_) => self.check_for_damage(index).await?,
         }
         read
     }
 
-    /// What cannot be read is verified at once: if it is damaged, it is fetched anew.
-    async fn doubt(&self, index: usize) -> OpResult<()> {
+    /// Verifies a chunk after a failed read, and triggers a repair if it is damaged.
+    async fn check_for_damage(&self, index: usize) -> OpResult<()> {
         let Some(chunk) = self.plan.chunk(index).cloned() else {
             return Ok(());
         };
         let local = self.local;
         let check = move |container: &Container| container.check_chunk(local, &chunk);
         if !on_container(&self.container, Lane::Read, check).await? {
-            self.call.node.containers.note_change(self.container.id());
-            self.call.node.note_lacking();
+            self.call.node.containers.mark_changed(self.container.id());
+            self.call.node.trigger_repair();
         }
         Ok(())
     }
 }
 
-fn answer(piece: Piece, last: bool, length_in_place: Option<u64>) -> Response {
+fn response(piece: Piece, last: bool, short_circuit_length: Option<u64>) -> Response {
     Response::ReadBlock(ReadBlockResponseProto {
         checksum_data: piece.checksums,
         offset: piece.offset,
         data: piece.data,
         last: Some(last),
-        length_in_place,
+        short_circuit_length,
     })
 }
 
@@ -120,7 +121,7 @@ fn empty(offset: u64) -> Response {
         bytes_per_checksum: 0,
         checksums: Vec::new(),
     };
-    answer(
+    response(
         Piece {
             offset,
             data: bytes::Bytes::new(),

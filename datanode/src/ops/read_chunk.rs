@@ -1,6 +1,7 @@
-//! ReadChunk: the bytes of one range in one answer.
+//! ReadChunk: returns a byte range in a single response.
 
 use bytes::{Bytes, BytesMut};
+use ozone_common::metric;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{ReadChunkRequestProto, ReadChunkResponseProto};
 
@@ -14,18 +15,18 @@ use crate::tokens::Access;
 
 pub(super) async fn run(call: &Call, request: ReadChunkRequestProto) -> OpResult<Response> {
     let block = request.block_id;
-    call.allow(&block, Access::Read)?;
+    call.authorize_block(&block, Access::Read)?;
     let (offset, len) = (request.chunk_data.offset, request.chunk_data.len);
     if len > MAX_CHUNK {
         return Err(OpError::malformed(format!(
-            "chunk of {len} bytes, at most {MAX_CHUNK}"
+            "chunk length {len} exceeds the maximum of {MAX_CHUNK} bytes"
         )));
     }
     let container = call.node.containers.get(call.container)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let work = move |container: &Container| read(container, local, bcsid, (offset, len));
     let data = on_container(&container, Lane::Read, work).await?;
-    metrics::counter!("datanode_read_bytes_total").increment(data.len() as u64);
+    metrics::counter!(metric::DATANODE_READ_BYTES).increment(data.len() as u64);
     Ok(Response::ReadChunk(ReadChunkResponseProto {
         block_id: block,
         chunk_data: request.chunk_data,

@@ -1,4 +1,4 @@
-//! ReadContainer: the state of a container and what it holds.
+//! ReadContainer: returns the state and counters of a container.
 
 use ozone_proto::hdds::datanode::ReadContainerResponseProto;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
@@ -8,7 +8,7 @@ use crate::error::OpResult;
 use crate::tokens::Access;
 
 pub(super) fn run(call: &Call) -> OpResult<Response> {
-    call.allow_container(Access::Read)?;
+    call.authorize_container(Access::Read)?;
     let container = call.node.containers.get(call.container)?;
     let counters = container.counters();
     Ok(Response::ReadContainer(ReadContainerResponseProto {

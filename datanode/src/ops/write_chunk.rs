@@ -1,17 +1,20 @@
-//! WriteChunk: stores bytes, here and on the members that the client names, without making them
-//! exist.
+//! WriteChunk: stores uncommitted data on this datanode and on the members that the client lists.
 //!
-//! The checksums are verified first. Then, in the order in which the chunks of the block came, the
-//! chunk is handed to the next member and written to the file here, both at the same time. A member
-//! that fails is left out of the answer; whether enough are left is for the client to say.
+//! The checksums are verified first. The chunk is then forwarded to the next member and written locally in parallel, in
+//! arrival order per block. The response omits members that failed; the client decides whether enough remain.
+//!
+//! A member with a stalled disk skips its write if the others form a quorum, and fetches the data later. Otherwise it
+//! waits, so that slow disks on all members cause a delay and not an error.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
-    DatanodeBlockId, WriteChunkRequestProto, WriteChunkResponseProto,
+    DatanodeBlockId, Result as Code, WriteChunkRequestProto, WriteChunkResponseProto,
 };
 
 use super::Call;
@@ -19,13 +22,14 @@ use crate::chunk::Chunk;
 use crate::container::Container;
 use crate::error::{OpError, OpResult};
 use crate::io::Lane;
-use crate::node::{off_thread, on_container};
+use crate::node::{on_container, run_blocking};
 use crate::peer::Forward;
+use crate::pipeline::Pipeline;
 use crate::sequence::Turn;
 use crate::tokens::Access;
 
-/// Less is verified where it is received.
-const SMALL: usize = 64 << 10;
+/// Chunks up to this size are verified on the async thread.
+const MAX_INLINE_VERIFY_BYTES: usize = 64 << 10;
 
 pub(super) async fn run(
     call: &Call,
@@ -36,16 +40,17 @@ pub(super) async fn run(
     let info = request
         .chunk_data
         .ok_or_else(|| OpError::malformed("no chunk"))?;
-    call.allow(&block, Access::Write(info.offset.saturating_add(info.len)))?;
+    call.authorize_block(&block, Access::Write(info.offset.saturating_add(info.len)))?;
     let data = request
         .data
         .ok_or_else(|| OpError::malformed("chunk without data"))?;
     let chunk = verified(Chunk::from_info(&info)?, &data).await?;
-    let container = container(call, request.container_auto_create).await?;
+    let pipeline = pipeline(call, request.container_auto_create)?;
+    let upstream = request.upstream.unwrap_or(0);
 
     let mut turn = turn;
     turn.wait().await;
-    let next = next_members(call, request.forward);
+    let next = next_members(call, pipeline.as_deref(), &request.forward);
     let forward = Forward {
         node: call.node.clone(),
         container: call.container,
@@ -54,16 +59,19 @@ pub(super) async fn run(
         block,
         chunk: info,
         data: data.clone(),
+        upstream: upstream.saturating_add(1),
     };
-    let elsewhere = forward.start(next).await;
-    let here = write(&container, block, chunk, data).await;
-    turn.pass_on();
-    let mut stored = elsewhere.stored().await;
-    match here {
+    let downstream = forward.start(next).await;
+    let quorum = pipeline.map_or(usize::MAX, |pipeline| pipeline.quorum());
+    let needed = quorum.saturating_sub(upstream as usize);
+    let local_write = write(call, block, chunk, data);
+    let (local_write, mut stored) =
+        store(call, local_write, (downstream.stored(), needed), &mut turn).await;
+    match local_write {
         Ok(()) => stored.insert(0, call.node.uuid.to_string()),
         Err(error) if stored.is_empty() => return Err(error),
         Err(error) => {
-            tracing::warn!(container = call.container, %error, "a chunk is stored elsewhere only");
+            tracing::warn!(container = call.container, %error, "local chunk write failed, but other members stored the chunk");
         }
     }
     let committed_block_length = match request.block {
@@ -80,44 +88,82 @@ pub(super) async fn run(
 }
 
 async fn verified(chunk: Chunk, data: &Bytes) -> OpResult<Chunk> {
-    if data.len() <= SMALL {
+    if data.len() <= MAX_INLINE_VERIFY_BYTES {
         chunk.verify(data)?;
         return Ok(chunk);
     }
     let data = data.clone();
-    off_thread(move || chunk.verify(&data).map(|()| chunk)).await
+    run_blocking(move || chunk.verify(&data).map(|()| chunk)).await
 }
 
-async fn container(call: &Call, create: Option<bool>) -> OpResult<Arc<Container>> {
+/// Waits for the local write and the downstream members. Skips a stalled disk if `needed` downstream members have the
+/// chunk.
+async fn store(
+    call: &Call,
+    local_write: impl Future<Output = OpResult<()>>,
+    (downstream, needed): (impl Future<Output = Vec<String>>, usize),
+    turn: &mut Turn,
+) -> (OpResult<()>, Vec<String>) {
+    let mut local_write = pin!(local_write);
+    tokio::select! {
+        // Never start a write on a disk that is already stalled.
+        biased;
+        () = call.node.wait_write_stall(call.container) => {}
+        written = &mut local_write => {
+            turn.release();
+            return (written, downstream.await);
+        }
+    }
+    let stored = downstream.await;
+    let written = match stored.len() >= needed {
+        true => {
+            metrics::counter!(metric::DATANODE_CHUNKS_SKIPPED).increment(1);
+            Err(OpError::new(Code::IoException, "the disk is stalled"))
+        }
+        false => local_write.await,
+    };
+    turn.release();
+    (written, stored)
+}
+
+/// Returns the request's pipeline, or `None` if it is not open here. Fails if the container is missing and must not be
+/// created.
+fn pipeline(call: &Call, create: Option<bool>) -> OpResult<Option<Arc<Pipeline>>> {
+    let pipeline = call.node.pipelines.get(&call.pipeline);
+    match call.node.containers.get(call.container) {
+        Ok(_) => Ok(pipeline.ok()),
+        Err(missing) if create == Some(false) => Err(missing),
+        // A container on a datanode outside the pipeline would look like a valid replica.
+        Err(_) => pipeline.map(Some),
+    }
+}
+
+/// Returns the other pipeline members in `named`, deduplicated and with the addresses from SCM. A client must not be
+/// able to make this datanode connect to an arbitrary host or forward a chunk in a loop.
+fn next_members(
+    call: &Call,
+    pipeline: Option<&Pipeline>,
+    named: &[DatanodeDetailsProto],
+) -> Vec<DatanodeDetailsProto> {
+    let members = pipeline.into_iter().flat_map(|pipeline| &pipeline.members);
+    let mut others: Vec<_> = members.filter(|m| m.uuid != call.node.uuid).collect();
+    let take = |named: &DatanodeDetailsProto| {
+        let at = others.iter().position(|m| m.details.uuid == named.uuid)?;
+        Some(others.swap_remove(at).details.clone())
+    };
+    named.iter().filter_map(take).collect()
+}
+
+async fn write(call: &Call, block: DatanodeBlockId, chunk: Chunk, data: Bytes) -> OpResult<()> {
     let id = call.container;
-    if let Some(container) = call.node.containers.find(id) {
-        return Ok(container);
-    }
-    if create == Some(false) {
-        return call.node.containers.get(id);
-    }
-    // What a datanode outside of the pipeline makes would pass for a replica of it.
-    call.node.pipelines.get(&call.pipeline)?;
-    let (node, pipeline) = (call.node.clone(), call.pipeline.clone());
-    off_thread(move || node.container_for(id, &pipeline, 1)).await
-}
-
-/// Those named, without this datanode itself.
-fn next_members(call: &Call, named: Vec<DatanodeDetailsProto>) -> Vec<DatanodeDetailsProto> {
-    let own = call.node.uuid.to_string();
-    named
-        .into_iter()
-        .filter(|member| member.uuid() != own)
-        .collect()
-}
-
-async fn write(
-    container: &Arc<Container>,
-    block: DatanodeBlockId,
-    chunk: Chunk,
-    data: Bytes,
-) -> OpResult<()> {
-    metrics::counter!("datanode_write_bytes_total").increment(data.len() as u64);
+    let container = match call.node.containers.find(id) {
+        Some(container) => container,
+        None => {
+            let (node, pipeline) = (call.node.clone(), call.pipeline.clone());
+            run_blocking(move || node.get_or_create_container(id, &pipeline, 1)).await?
+        }
+    };
+    metrics::counter!(metric::DATANODE_WRITE_BYTES).increment(data.len() as u64);
     let work = move |container: &Container| container.write_chunk(block.local_id, &chunk, &data);
-    on_container(container, Lane::Write, work).await
+    on_container(&container, Lane::Write, work).await
 }

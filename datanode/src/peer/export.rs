@@ -1,4 +1,4 @@
-//! Sending a container to another datanode.
+//! Exports a container replica to another datanode.
 
 use std::sync::Arc;
 
@@ -13,42 +13,43 @@ use crate::chunk::Chunk;
 use crate::container::{Container, State};
 use crate::error::{OpError, OpResult};
 use crate::io::Lane;
-use crate::node::{Node, off_thread, on_container};
+use crate::node::{Node, on_container, run_blocking};
 use crate::rows::BlockRow;
 
-/// Blocks looked up at a time.
-const PAGE: usize = 256;
-/// Parts that wait for the network.
-const QUEUE: usize = 4;
+/// Blocks per database scan.
+const PAGE_SIZE: usize = 256;
+/// Capacity of the send queue, in parts.
+const QUEUE_CAPACITY: usize = 4;
 
 type Parts = mpsc::Sender<ImportContainerPart>;
 
-/// Copies a closed container to the datanode whose peer service is at `address`. Every chunk is
-/// verified here before it leaves, and there before it is kept.
+/// Copies a closed container to the datanode whose peer service is at `address`. Both ends verify every chunk.
 pub(crate) async fn export_container(node: &Arc<Node>, id: i64, address: &str) -> OpResult<()> {
     let container = node.containers.get(id)?;
     let state = container.state();
-    if !matches!(state, State::Closed | State::QuasiClosed) || !container.lacking().is_empty() {
+    if !matches!(state, State::Closed | State::QuasiClosed)
+        || !container.incomplete_blocks().is_empty()
+    {
         let text = format!(
-            "container {id} is {} or lacks bytes, it is not copied",
+            "cannot export container {id} ({}): it must be closed and have no missing data",
             state.name()
         );
         return Err(OpError::new(Code::UnclosedContainerIo, text));
     }
     let copied = container.clone();
-    let _copying = off_thread(move || Ok(copied.begin_copy())).await?;
-    let (parts, outgoing) = mpsc::channel(QUEUE);
+    let _export_guard = run_blocking(move || Ok(copied.begin_export())).await?;
+    let (parts, outgoing) = mpsc::channel(QUEUE_CAPACITY);
     let mut client = node.peers.client(address)?;
     let sending = send(&container, parts);
     let importing =
         client.import_container(node.peers.request((id, 0), ReceiverStream::new(outgoing)));
     let (sent, imported) = tokio::join!(sending, importing);
     if sent.is_err() {
-        // What was found damaged is reported, and fetched anew where it can be.
-        node.containers.note_change(id);
-        node.note_lacking();
+        // The export may have found damage: report it and trigger a repair.
+        node.containers.mark_changed(id);
+        node.trigger_repair();
     }
-    // A refusal of the other end says more than that it stopped listening.
+    // If the receiver closed the stream, its status has the reason.
     match imported {
         Ok(_) => sent,
         Err(status) => {
@@ -73,12 +74,12 @@ async fn send(container: &Arc<Container>, parts: Parts) -> OpResult<()> {
         delete_transaction_id: counters.delete_tx,
         block_count: counters.blocks,
     };
-    if !give(&parts, Part::Header(header)).await {
+    if !send_part(&parts, Part::Header(header)).await {
         return Ok(());
     }
     let mut start = 0;
     loop {
-        let page = on_container(container, Lane::Read, move |c| c.blocks(start, PAGE)).await?;
+        let page = on_container(container, Lane::Read, move |c| c.blocks(start, PAGE_SIZE)).await?;
         let Some((last, _)) = page.last().copied() else {
             return Ok(());
         };
@@ -94,7 +95,7 @@ async fn send(container: &Arc<Container>, parts: Parts) -> OpResult<()> {
     }
 }
 
-/// False when the other end stopped listening.
+/// Returns false if the receiver closed the stream.
 async fn send_block(
     container: &Arc<Container>,
     parts: &Parts,
@@ -109,7 +110,7 @@ async fn send_block(
         flags: row.flags,
         chunks: chunks.iter().map(Chunk::to_stored).collect(),
     };
-    if !give(parts, Part::Block(block)).await {
+    if !send_part(parts, Part::Block(block)).await {
         return Ok(false);
     }
     for chunk in chunks {
@@ -121,14 +122,14 @@ async fn send_block(
             }
             Ok(Bytes::from(data))
         });
-        if !give(parts, Part::Data(read.await?)).await {
+        if !send_part(parts, Part::Data(read.await?)).await {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-async fn give(parts: &Parts, part: Part) -> bool {
+async fn send_part(parts: &Parts, part: Part) -> bool {
     parts
         .send(ImportContainerPart { part: Some(part) })
         .await

@@ -1,7 +1,7 @@
-//! Passing a chunk on: each member hands it to the next while it writes it itself.
+//! Chain replication of chunks: each member forwards a chunk to the next member while writing it locally.
 //!
-//! A member that is out of reach is skipped, so that the chunk still gets to those behind it. What
-//! counts in the end is the list of those that have it.
+//! An unreachable member is skipped, so the chunk still reaches the members downstream. The result lists the members
+//! that stored the chunk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +18,13 @@ use ozone_proto::hdds::datanode::{
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::link::{Link, Reply};
-use super::{ANSWER_LIMIT, CLIENT_PORT, address};
+use super::{CLIENT_PORT, RPC_TIMEOUT, address};
 use crate::node::Node;
 
-/// Pause before a chunk that came too early is sent again.
-const TOO_EARLY: Duration = Duration::from_millis(20);
+/// Delay before resending a chunk that arrived out of order.
+const RESEND_DELAY: Duration = Duration::from_millis(20);
 
-/// A chunk on its way to other members.
+/// A chunk to forward.
 pub(crate) struct Forward {
     pub(crate) node: Arc<Node>,
     pub(crate) container: i64,
@@ -33,76 +33,73 @@ pub(crate) struct Forward {
     pub(crate) block: DatanodeBlockId,
     pub(crate) chunk: ChunkInfo,
     pub(crate) data: Bytes,
+    /// Number of members upstream of the receiver, including this datanode.
+    pub(crate) upstream: u32,
 }
 
-/// A chunk that was handed to the first of its members, or to none.
-pub(crate) struct Sent {
+/// A forwarded chunk that awaits its response. `to` is `None` if no member was reachable.
+pub(crate) struct PendingForward {
     forward: Forward,
     to: Option<(String, Reply)>,
     rest: Vec<DatanodeDetailsProto>,
 }
 
 impl Forward {
-    /// Hands the chunk to the first member that takes it. Chunks arrive there in the order of these
-    /// calls.
-    pub(crate) async fn start(self, members: Vec<DatanodeDetailsProto>) -> Sent {
+    /// Sends the chunk to the first reachable member. Chunks arrive in call order.
+    pub(crate) async fn start(self, members: Vec<DatanodeDetailsProto>) -> PendingForward {
         let mut rest = members;
         while !rest.is_empty() {
             let member = rest.remove(0);
             let Ok(address) = address(&member, CLIENT_PORT) else {
                 continue;
             };
-            if self.node.peers.is_suspect(&address) {
+            if self.node.peers.is_excluded(&address) {
                 continue;
             }
             let request = self.request(&member, rest.clone());
-            let asked = Instant::now();
-            let handed = tokio::select! {
+            let sent_at = Instant::now();
+            let queued = tokio::select! {
                 biased;
-                handed = timeout(ANSWER_LIMIT, self.hand_over(&address, request)) => handed,
-                () = self.node.peers.silence(&address, asked) => Ok(None),
+                queued = timeout(RPC_TIMEOUT, self.send(&address, request)) => queued,
+                () = self.node.peers.wait_unresponsive(&address, sent_at) => Ok(None),
             };
-            match handed {
+            match queued {
                 Ok(Some(reply)) => {
-                    return Sent {
+                    return PendingForward {
                         forward: self,
                         to: Some((address, reply)),
                         rest,
                     };
                 }
-                _ => self.node.peers.suspect(&address, "it takes no chunks"),
+                _ => self.node.peers.exclude(&address, "cannot send the chunk"),
             }
         }
-        Sent {
+        PendingForward {
             forward: self,
             to: None,
             rest: Vec::new(),
         }
     }
 
-    /// The answer of the member at `address`, asked then; or why there is none.
-    async fn answer(
+    /// Waits for the response to a request sent at `sent_at`. The error is the reason why none arrived.
+    async fn response(
         &self,
         address: &str,
         reply: Reply,
-        asked: Instant,
+        sent_at: Instant,
     ) -> Result<ContainerCommandResponseProto, &'static str> {
         tokio::select! {
             biased;
-            answer = timeout_at(asked + ANSWER_LIMIT, reply) => match answer {
-                Ok(Ok(answer)) => Ok(answer),
+            response = timeout_at(sent_at + RPC_TIMEOUT, reply) => match response {
+                Ok(Ok(response)) => Ok(response),
                 Ok(Err(_)) => Err("stream broke"),
-                Err(_) => Err("no answer in time"),
+                Err(_) => Err("timed out"),
             },
-            () = self.node.peers.silence(address, asked) => Err("it stands still"),
+            () = self.node.peers.wait_unresponsive(address, sent_at) => Err("liveness probe failed"),
         }
     }
 
-    async fn hand_over(
-        &self,
-        address: &str,
-        request: ContainerCommandRequestProto,
-    ) -> Option<Reply> {
+    async fn send(&self, address: &str, request: ContainerCommandRequestProto) -> Option<Reply> {
         let peers = &self.node.peers;
         let alive = peers
             .links
@@ -137,6 +134,7 @@ impl Forward {
                 chunk_data: Some(self.chunk.clone()),
                 data: Some(self.data.clone()),
                 forward,
+                upstream: Some(self.upstream),
                 ..WriteChunkRequestProto::default()
             })),
             ..ContainerCommandRequestProto::default()
@@ -144,54 +142,62 @@ impl Forward {
     }
 }
 
-impl Sent {
-    /// Waits for those that the chunk was passed to; gives their uuids.
+impl PendingForward {
+    /// Waits for the downstream members and returns the UUIDs of all that stored the chunk.
     pub(crate) async fn stored(self) -> Vec<String> {
-        let (mut sent, mut asked) = (self, Instant::now());
+        let (mut sent, mut sent_at) = (self, Instant::now());
         while let Some((address, reply)) = sent.to {
-            let Sent { forward, rest, .. } = sent;
-            match forward.answer(&address, reply, asked).await {
-                Ok(answer) => {
-                    if let Some(stored) = stored(&answer) {
+            let PendingForward { forward, rest, .. } = sent;
+            match forward.response(&address, reply, sent_at).await {
+                Ok(response) => {
+                    if let Some(stored) = stored(&response) {
                         return stored;
                     }
-                    if too_early(&forward, &answer, asked) {
-                        tokio::time::sleep(TOO_EARLY).await;
+                    if is_out_of_order(&forward, &response, sent_at) {
+                        tokio::time::sleep(RESEND_DELAY).await;
                         let again = resend(&forward, &address, &rest).await;
                         let to = again.map(|reply| (address, reply));
-                        sent = Sent { forward, to, rest };
+                        sent = PendingForward { forward, to, rest };
                         continue;
                     }
-                    let message = answer.message();
-                    tracing::info!(address, message, "a member did not take a chunk");
+                    let message = response.message();
+                    tracing::info!(
+                        address,
+                        message,
+                        "a pipeline member rejected a forwarded chunk"
+                    );
                 }
-                Err(why) => forward.node.peers.suspect(&address, why),
+                Err(reason) => forward.node.peers.exclude(&address, reason),
             }
-            // Those behind it may have the chunk, or not: they are asked directly.
+            // The members after the failed member may not have the chunk, so send it to them directly.
             sent = forward.start(rest).await;
-            asked = Instant::now();
+            sent_at = Instant::now();
         }
         Vec::new()
     }
 }
 
-fn stored(answer: &ContainerCommandResponseProto) -> Option<Vec<String>> {
-    match (&answer.body, answer.result()) {
+fn stored(response: &ContainerCommandResponseProto) -> Option<Vec<String>> {
+    match (&response.body, response.result()) {
         (Some(Response::WriteChunk(write)), Code::Success) => Some(write.stored.clone()),
         _ => None,
     }
 }
 
-/// After a member dropped out, chunks reach those behind it by another road and may overtake those
-/// that are sent again.
-fn too_early(forward: &Forward, answer: &ContainerCommandResponseProto, asked: Instant) -> bool {
-    answer.result() == Code::ChunkFileInconsistency
+/// Whether to retry a chunk that arrived out of order. After a member fails, new chunks take another route and can
+/// overtake resent chunks.
+fn is_out_of_order(
+    forward: &Forward,
+    response: &ContainerCommandResponseProto,
+    sent_at: Instant,
+) -> bool {
+    response.result() == Code::ChunkFileInconsistency
         && forward.node.peers.is_rerouted()
-        && asked.elapsed() + TOO_EARLY < ANSWER_LIMIT
+        && sent_at.elapsed() + RESEND_DELAY < RPC_TIMEOUT
 }
 
 async fn resend(forward: &Forward, address: &str, rest: &[DatanodeDetailsProto]) -> Option<Reply> {
-    // The receiver looks at no uuid: the address says who is meant.
+    // The receiver ignores the UUID; the address identifies it.
     let request = forward.request(&DatanodeDetailsProto::default(), rest.to_vec());
-    forward.hand_over(address, request).await
+    forward.send(address, request).await
 }

@@ -1,4 +1,4 @@
-//! Taking in a container that another datanode sends.
+//! Imports a container replica from another datanode.
 
 use std::sync::Arc;
 
@@ -7,38 +7,40 @@ use ozone_proto::scm::import_container_part::Part;
 use ozone_proto::scm::{ImportContainerPart, ImportContainerResponse};
 use tonic::Streaming;
 
-use crate::container::Incoming;
+use crate::container::ContainerImport;
 use crate::error::{OpError, OpResult};
 use crate::io::Lane;
-use crate::node::{Node, off_thread};
+use crate::node::{Node, run_blocking};
 use crate::tokens::Access;
 use crate::volume::Volume;
 
-/// Receives a whole container, which the token allows, and adopts it; nothing of it stays when that fails.
+/// Checks the token, receives a whole container and adds it to this datanode. Cleans up after a failure.
 pub(super) async fn import_container(
     node: &Arc<Node>,
     token: Option<String>,
     mut parts: Streaming<ImportContainerPart>,
 ) -> OpResult<ImportContainerResponse> {
     let Some(Part::Header(header)) = next(&mut parts).await? else {
-        return Err(OpError::malformed("a copy begins with its header"));
+        return Err(OpError::malformed(
+            "a container import must start with a header",
+        ));
     };
     let id = header.container_id;
     node.tokens
         .check_container(token.as_deref(), id, Access::Copy)?;
     let containers = node.containers.clone();
-    let importing = off_thread(move || containers.begin_import(id)).await?;
+    let importing = run_blocking(move || containers.begin_import(id)).await?;
     let volume = node.volumes()?.choose(1)?;
     let begun = volume.clone();
     let received = async {
-        let incoming = off_thread(move || Incoming::begin(begun, &header)).await?;
+        let incoming = run_blocking(move || ContainerImport::begin(begun, &header)).await?;
         receive(&volume, incoming, parts).await
     };
     let container = match received.await {
         Ok(container) => container,
         Err(error) => {
-            off_thread(move || {
-                Incoming::abandon(&volume, id);
+            run_blocking(move || {
+                ContainerImport::abandon(&volume, id);
                 Ok(())
             })
             .await?;
@@ -51,7 +53,7 @@ pub(super) async fn import_container(
     tracing::info!(
         container = id,
         blocks = counters.blocks,
-        "container copied here"
+        "container imported"
     );
     Ok(ImportContainerResponse {
         blocks: counters.blocks,
@@ -70,13 +72,13 @@ async fn next(parts: &mut Streaming<ImportContainerPart>) -> OpResult<Option<Par
 
 async fn receive(
     volume: &Arc<Volume>,
-    mut incoming: Incoming,
+    mut incoming: ContainerImport,
     mut parts: Streaming<ImportContainerPart>,
 ) -> OpResult<crate::container::Container> {
     while let Some(part) = next(&mut parts).await? {
         let work = move || {
             match part {
-                Part::Header(_) => return Err(OpError::malformed("a second header")),
+                Part::Header(_) => return Err(OpError::malformed("duplicate import header")),
                 Part::Block(block) => incoming.block(&block)?,
                 Part::Data(data) => incoming.data(&data)?,
             }

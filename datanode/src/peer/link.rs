@@ -1,4 +1,4 @@
-//! One stream of commands to another datanode, shared by everything that is passed on to it.
+//! A multiplexed command stream to another datanode, shared by all chunks forwarded to it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-/// Commands that wait for the network.
-const QUEUE: usize = 8;
+/// Capacity of the send queue, in commands.
+const QUEUE_CAPACITY: usize = 8;
 
 type Waiting = HashMap<u64, oneshot::Sender<ContainerCommandResponseProto>>;
 
-/// Answers that are still to come; none once the stream is over.
+/// Outstanding calls by call id; `None` once the stream has ended.
 type Pending = Arc<Mutex<Option<Waiting>>>;
 
 /// A stream to one datanode.
@@ -27,13 +27,13 @@ pub(super) struct Link {
     next: AtomicU64,
 }
 
-/// An answer that is still to come. An error when the stream breaks first.
+/// A pending response. Resolves to an error if the stream breaks first.
 pub(super) type Reply = oneshot::Receiver<ContainerCommandResponseProto>;
 
 impl Link {
-    /// Opens a stream; what is sent waits until it is connected.
+    /// Opens a stream. Requests are queued until it connects.
     pub(super) fn open(channel: Channel) -> Arc<Self> {
-        let (requests, outgoing) = mpsc::channel(QUEUE);
+        let (requests, outgoing) = mpsc::channel(QUEUE_CAPACITY);
         let pending: Pending = Arc::new(Mutex::new(Some(Waiting::new())));
         tokio::spawn(run(channel, outgoing, pending.clone()));
         Arc::new(Self {
@@ -48,13 +48,12 @@ impl Link {
         self.pending.lock().is_some()
     }
 
-    /// Hands over a request. Requests arrive in the order of these calls. None when the stream is
-    /// broken.
+    /// Queues a request. Requests arrive in call order. Returns `None` if the stream is broken.
     pub(super) async fn send(&self, mut request: ContainerCommandRequestProto) -> Option<Reply> {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         request.call_id = Some(id);
-        let (answer, reply) = oneshot::channel();
-        self.pending.lock().as_mut()?.insert(id, answer);
+        let (response, reply) = oneshot::channel();
+        self.pending.lock().as_mut()?.insert(id, response);
         match self.requests.send(request).await {
             Ok(()) => Some(reply),
             Err(_) => None,
@@ -71,22 +70,22 @@ async fn run(
         .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
         .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
     match client.send(ReceiverStream::new(outgoing)).await {
-        Ok(answers) => {
-            let mut answers = answers.into_inner();
-            while let Ok(Some(answer)) = answers.message().await {
-                let id = answer.call_id.unwrap_or_default();
+        Ok(responses) => {
+            let mut responses = responses.into_inner();
+            while let Ok(Some(response)) = responses.message().await {
+                let id = response.call_id.unwrap_or_default();
                 let waiting = pending
                     .lock()
                     .as_mut()
                     .and_then(|waiting| waiting.remove(&id));
                 if let Some(waiting) = waiting {
-                    // Whoever waited may have given up.
-                    let _ = waiting.send(answer);
+                    // The caller may have timed out.
+                    let _ = waiting.send(response);
                 }
             }
         }
         Err(status) => tracing::debug!(%status, "cannot open a stream to a datanode"),
     }
-    // Those who wait learn that no answer comes.
+    // Fails all outstanding calls.
     pending.lock().take();
 }

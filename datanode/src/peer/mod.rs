@@ -1,5 +1,5 @@
-//! The other datanodes: passing chunks on to them, asking what they have, fetching from them, and
-//! the service that answers when they ask.
+//! Calls between datanodes, client and server side: chunk forwarding, data checks before a commit, repair and container
+//! replication.
 
 mod export;
 mod forward;
@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use ozone_common::clock::Clock;
+use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::datanode_peer_service_client::DatanodePeerServiceClient;
 use ozone_rpc::channel::Channels;
@@ -25,26 +26,28 @@ pub(crate) use export::export_container;
 pub(crate) use forward::Forward;
 pub(crate) use service::PeerService;
 
-pub(crate) use ozone_proto::place::{CLIENT_PORT, PEER_PORT};
+pub(crate) use ozone_proto::address::{CLIENT_PORT, PEER_PORT};
 
 use self::link::Link;
 use crate::chunk::Chunk;
-use crate::container::{Claim, Held};
+use crate::container::{DataStatus, ExpectedData};
 use crate::error::{OpError, OpResult};
 use crate::tokens::{Tokens, block_of};
 
-/// How long another datanode has for an answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// For how long one that did not answer is left out.
-const SUSPICION: Duration = Duration::from_secs(5);
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an unresponsive datanode is excluded from forwarding.
+const EXCLUDE_DURATION: Duration = Duration::from_secs(5);
 
-/// Where a call to another datanode carries its token.
-const TOKEN: &str = "ozone-block-token";
+/// The gRPC metadata key that carries the block token.
+const TOKEN_METADATA_KEY: &str = "ozone-block-token";
 
-/// `host:port` of a datanode's port of that name.
+/// Returns `host:port` for a named port of a datanode.
 pub(crate) fn address(member: &DatanodeDetailsProto, port: &str) -> OpResult<String> {
     member.address(port).ok_or_else(|| {
-        OpError::malformed(format!("datanode {} names no port {port}", member.uuid()))
+        OpError::malformed(format!(
+            "datanode {} advertises no {port} port",
+            member.uuid()
+        ))
     })
 }
 
@@ -52,16 +55,16 @@ pub(crate) fn address(member: &DatanodeDetailsProto, port: &str) -> OpResult<Str
 pub(crate) struct Peers {
     channels: Channels,
     links: DashMap<String, Arc<Link>>,
-    /// Whether others stand still, by the address that was asked.
+    /// Liveness probes by address.
     liveness: DashMap<String, Arc<Liveness>>,
-    /// Address → until when it is left out, in monotonic time.
-    suspects: DashMap<String, Duration>,
-    /// Until then chunks may be on their way by several roads, and so out of order.
-    rerouted: Mutex<Duration>,
+    /// The exclude list: address → expiry in monotonic time.
+    excluded: DashMap<String, Duration>,
+    /// Until this monotonic time, chunks may take different routes and arrive out of order.
+    rerouted_until: Mutex<Duration>,
     clock: Arc<dyn Clock>,
     tokens: Arc<Tokens>,
-    /// This datanode, as its tokens name it.
-    own: String,
+    /// The owner name in this datanode's tokens.
+    own_id: String,
 }
 
 impl Peers {
@@ -69,21 +72,21 @@ impl Peers {
         channels: Channels,
         clock: Arc<dyn Clock>,
         tokens: Arc<Tokens>,
-        own: String,
+        own_id: String,
     ) -> Self {
         Self {
             tokens,
-            own,
+            own_id,
             channels,
             links: DashMap::new(),
             liveness: DashMap::new(),
-            suspects: DashMap::new(),
-            rerouted: Mutex::default(),
+            excluded: DashMap::new(),
+            rerouted_until: Mutex::default(),
             clock,
         }
     }
 
-    /// A client of the peer service at `address`.
+    /// Returns a client of the peer service at `address`.
     pub(crate) fn client(&self, address: &str) -> OpResult<DatanodePeerServiceClient<Channel>> {
         let channel = self
             .channels
@@ -94,56 +97,60 @@ impl Peers {
             .max_encoding_message_size(ozone_rpc::MAX_MESSAGE))
     }
 
-    /// A call about a block (local id 0: a container) that shows the other datanode who asks.
+    /// Builds a request with a peer token for `block`. Local id 0 stands for the whole container.
     pub(crate) fn request<T>(&self, block: (i64, i64), message: T) -> Request<T> {
         let mut request = Request::new(message);
-        let token = self.tokens.for_peer(&self.own, block_of(block.0, block.1));
-        // Its text form is one that metadata can hold.
+        let token = self
+            .tokens
+            .peer_token(&self.own_id, block_of(block.0, block.1));
+        // The text form of a token is always valid metadata.
         if let Some(token) = token.and_then(|token| token.parse().ok()) {
-            request.metadata_mut().insert(TOKEN, token);
+            request.metadata_mut().insert(TOKEN_METADATA_KEY, token);
         }
         request
     }
 
-    /// Whether the datanode at `address` has the bytes of this claim.
-    pub(crate) async fn holds(
+    /// Checks whether the datanode at `address` stores the `expected` data. With `sync`, it also fsyncs the data.
+    pub(crate) async fn check_data(
         &self,
         address: &str,
         block: (i64, i64),
-        claim: &Claim,
+        expected: &ExpectedData,
         sync: bool,
-    ) -> OpResult<Held> {
+    ) -> OpResult<DataStatus> {
         let request = ozone_proto::scm::SyncBlockRequest {
             container_id: block.0,
             local_id: block.1,
-            chunks: claim.chunks.iter().map(Chunk::to_stored).collect(),
+            chunks: expected.chunks.iter().map(Chunk::to_stored).collect(),
             sync,
-            committed: claim.committed,
+            committed: expected.committed,
         };
         let mut client = self.client(address)?;
-        let asking = client.sync_block(self.request(block, request));
-        let answer = tokio::select! {
+        let pending = client.sync_block(self.request(block, request));
+        let response = tokio::select! {
             biased;
-            answer = tokio::time::timeout(ANSWER_LIMIT, asking) => answer,
-            () = self.silence(address, Instant::now()) => {
-                return Ok(Held::No("it stands still".to_owned()));
+            response = tokio::time::timeout(RPC_TIMEOUT, pending) => response,
+            () = self.wait_unresponsive(address, Instant::now()) => {
+                return Ok(DataStatus::Missing("liveness probe failed".to_owned()));
             }
         };
-        match answer {
-            Ok(Ok(answer)) => {
-                let answer = answer.into_inner();
-                Ok(if answer.holds {
-                    Held::Yes
+        match response {
+            Ok(Ok(response)) => {
+                let response = response.into_inner();
+                Ok(if response.has_data {
+                    DataStatus::Present
                 } else {
-                    Held::No(answer.reason)
+                    DataStatus::Missing(response.reason)
                 })
             }
-            Ok(Err(status)) => Ok(Held::No(status.to_string())),
-            Err(_) => Ok(Held::No(format!("no answer within {ANSWER_LIMIT:?}"))),
+            Ok(Err(status)) => Ok(DataStatus::Missing(status.to_string())),
+            Err(_) => Ok(DataStatus::Missing(format!(
+                "no response within {RPC_TIMEOUT:?}"
+            ))),
         }
     }
 
-    /// The bytes of one chunk, as the datanode at `address` has them; not verified.
+    /// Fetches the data of a chunk from the datanode at `address`, without verifying it.
     pub(crate) async fn fetch(
         &self,
         address: &str,
@@ -168,20 +175,20 @@ impl Peers {
             while let Some(part) = parts.message().await.map_err(failed)? {
                 if data.len() + part.data.len() > chunk.len as usize {
                     return Err(OpError::internal(format!(
-                        "{address} sent more than was asked for"
+                        "{address} sent more data than requested"
                     )));
                 }
                 data.extend_from_slice(&part.data);
             }
             Ok(data)
         };
-        let late = |_| OpError::internal(format!("{address}: no answer within {ANSWER_LIMIT:?}"));
-        tokio::time::timeout(ANSWER_LIMIT, fetching)
+        let late = |_| OpError::internal(format!("{address}: no response within {RPC_TIMEOUT:?}"));
+        tokio::time::timeout(RPC_TIMEOUT, fetching)
             .await
             .map_err(late)?
     }
 
-    /// Tells whether the datanode at `address` stands still.
+    /// Returns the liveness probe of the datanode at `address`.
     fn liveness(&self, address: &str) -> OpResult<Arc<Liveness>> {
         if let Some(known) = self.liveness.get(address) {
             return Ok(known.clone());
@@ -192,39 +199,46 @@ impl Peers {
         Ok(fresh.or_insert_with(|| Liveness::new(channel)).clone())
     }
 
-    /// Returns once the datanode at `address` stands still that owes an answer since `asked`.
-    async fn silence(&self, address: &str, asked: Instant) {
+    /// Resolves when the datanode at `address` fails its liveness probe with a request pending since `sent_at`.
+    async fn wait_unresponsive(&self, address: &str, sent_at: Instant) {
         match self.liveness(address) {
-            Ok(liveness) => liveness.silence(asked).await,
+            Ok(liveness) => liveness.wait_unresponsive(sent_at).await,
             Err(_) => std::future::pending().await,
         }
     }
 
-    /// Leaves `address` out: for a while, or as long as it stands still.
-    fn suspect(&self, address: &str, why: &str) {
+    /// Excludes `address` from forwarding: for as long as it fails its liveness probe, or else for a fixed time.
+    fn exclude(&self, address: &str, reason: &str) {
         tracing::warn!(
             address,
-            why,
-            "datanode does not take chunks, leaving it out for a while"
+            reason,
+            "cannot forward chunks to a datanode, excluding it temporarily"
         );
-        metrics::counter!("datanode_forward_failures_total").increment(1);
-        let until = self.clock.monotonic() + SUSPICION;
-        *self.rerouted.lock() = until;
+        metrics::counter!(metric::DATANODE_FORWARD_FAILURES).increment(1);
+        let until = self.clock.monotonic() + EXCLUDE_DURATION;
+        *self.rerouted_until.lock() = until;
         let liveness = self.liveness.get(address);
-        if !liveness.is_some_and(|liveness| liveness.is_silent()) {
-            self.suspects.insert(address.to_owned(), until);
+        if !liveness.is_some_and(|liveness| liveness.is_unresponsive()) {
+            self.excluded.insert(address.to_owned(), until);
         }
         self.links.remove(address);
     }
 
-    fn is_suspect(&self, address: &str) -> bool {
+    fn is_excluded(&self, address: &str) -> bool {
         let now = self.clock.monotonic();
         let liveness = self.liveness.get(address);
-        liveness.is_some_and(|liveness| liveness.is_silent())
-            || self.suspects.get(address).is_some_and(|until| now < *until)
+        liveness.is_some_and(|liveness| liveness.is_unresponsive())
+            || self.excluded.get(address).is_some_and(|until| now < *until)
+    }
+
+    /// Whether forwarding currently bypasses `member`.
+    pub(crate) fn is_member_excluded(&self, member: &DatanodeDetailsProto) -> bool {
+        member
+            .address(CLIENT_PORT)
+            .is_none_or(|address| self.is_excluded(&address))
     }
 
     fn is_rerouted(&self) -> bool {
-        self.clock.monotonic() < *self.rerouted.lock()
+        self.clock.monotonic() < *self.rerouted_until.lock()
     }
 }

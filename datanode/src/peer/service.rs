@@ -1,4 +1,4 @@
-//! What a datanode answers to other datanodes: to whoever shows a token that one of them has signed.
+//! The gRPC service for other datanodes. Every call requires a token signed by a datanode.
 
 use std::sync::Arc;
 
@@ -13,19 +13,18 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::TOKEN;
+use super::TOKEN_METADATA_KEY;
 use super::import::import_container;
 use crate::chunk::{Chunk, MAX_CHUNK};
-use crate::container::{Claim, Held};
+use crate::container::{DataStatus, ExpectedData};
 use crate::error::{OpError, OpResult};
 use crate::io::Lane;
 use crate::node::{Node, on_container};
 use crate::tokens::Access;
 
-/// Bytes of one part of an answer.
-const PART: u64 = 1 << 20;
+/// Bytes per message of a streamed response.
+const PART_BYTES: u64 = 1 << 20;
 
-/// The service on a datanode.
 #[derive(Clone)]
 pub(crate) struct PeerService {
     node: Arc<Node>,
@@ -36,10 +35,10 @@ impl PeerService {
         Self { node }
     }
 
-    /// Refuses a caller without the token of a datanode for this block.
-    // A tonic service has this error.
+    /// Rejects a caller without a peer token for this block.
+    // tonic dictates the error type.
     #[allow(clippy::result_large_err)]
-    fn allow<T>(&self, request: &Request<T>, block: (i64, i64)) -> Result<(), Status> {
+    fn authorize<T>(&self, request: &Request<T>, block: (i64, i64)) -> Result<(), Status> {
         let allowed =
             self.node
                 .tokens
@@ -47,23 +46,26 @@ impl PeerService {
         allowed.map_err(|error| status(&error))
     }
 
-    async fn hold(&self, request: &SyncBlockRequest) -> OpResult<Held> {
+    async fn check_data(&self, request: &SyncBlockRequest) -> OpResult<DataStatus> {
         let Some(container) = self.node.containers.find(request.container_id) else {
-            return Ok(Held::No("the container is not here".to_owned()));
+            return Ok(DataStatus::Missing("container not found".to_owned()));
         };
         let chunks = request.chunks.iter().map(Chunk::from_stored);
-        let claim = Claim {
+        let expected = ExpectedData {
             committed: request.committed,
             chunks: chunks.collect::<OpResult<_>>()?,
         };
         let (local, sync) = (request.local_id, request.sync);
         let lane = if sync { Lane::Sync } else { Lane::Read };
-        on_container(&container, lane, move |c| c.hold(local, &claim, sync)).await
+        on_container(&container, lane, move |c| {
+            c.check_data(local, &expected, sync)
+        })
+        .await
     }
 }
 
 fn token_of<T>(request: &Request<T>) -> Option<&str> {
-    request.metadata().get(TOKEN)?.to_str().ok()
+    request.metadata().get(TOKEN_METADATA_KEY)?.to_str().ok()
 }
 
 fn status(error: &OpError) -> Status {
@@ -79,15 +81,18 @@ impl DatanodePeerService for PeerService {
         &self,
         request: Request<SyncBlockRequest>,
     ) -> Result<Response<SyncBlockResponse>, Status> {
-        let asked = request.get_ref();
-        self.allow(&request, (asked.container_id, asked.local_id))?;
-        let held = self.hold(asked).await;
-        let (holds, reason) = match held {
-            Ok(Held::Yes) => (true, String::new()),
-            Ok(Held::No(reason)) => (false, reason),
+        let message = request.get_ref();
+        self.authorize(&request, (message.container_id, message.local_id))?;
+        let data_status = self.check_data(message).await;
+        let (holds, reason) = match data_status {
+            Ok(DataStatus::Present) => (true, String::new()),
+            Ok(DataStatus::Missing(reason)) => (false, reason),
             Err(error) => (false, error.to_string()),
         };
-        Ok(Response::new(SyncBlockResponse { holds, reason }))
+        Ok(Response::new(SyncBlockResponse {
+            has_data: holds,
+            reason,
+        }))
     }
 
     type FetchBlockStream = ReceiverStream<Result<FetchBlockResponse, Status>>;
@@ -96,12 +101,12 @@ impl DatanodePeerService for PeerService {
         &self,
         request: Request<FetchBlockRequest>,
     ) -> Result<Response<Self::FetchBlockStream>, Status> {
-        let asked = request.get_ref();
-        self.allow(&request, (asked.container_id, asked.local_id))?;
+        let message = request.get_ref();
+        self.authorize(&request, (message.container_id, message.local_id))?;
         let request = request.into_inner();
         if request.length > MAX_CHUNK {
             return Err(Status::invalid_argument(format!(
-                "at most {MAX_CHUNK} bytes at a time"
+                "fetch length exceeds the maximum of {MAX_CHUNK} bytes"
             )));
         }
         let container = self
@@ -114,7 +119,7 @@ impl DatanodePeerService for PeerService {
             let mut offset = request.offset;
             let end = request.offset.saturating_add(request.length);
             while offset < end {
-                let len = PART.min(end - offset);
+                let len = PART_BYTES.min(end - offset);
                 let read = on_container(&container, Lane::Read, move |c| {
                     c.raw_bytes(request.local_id, offset, len).map(Bytes::from)
                 });

@@ -1,4 +1,5 @@
-//! Committing a block: the bytes first, on a majority, then the entry that makes them exist.
+//! The commit protocol: the leader confirms that a quorum stores the data, then proposes the log entry that makes it
+//! visible.
 
 use std::sync::Arc;
 
@@ -14,12 +15,12 @@ use prost::Message;
 use super::machine::ENTRY_VERSION;
 use super::{Member, Pipeline};
 use crate::chunk::Chunk;
-use crate::container::{Claim, Committed, Container, Held, State};
+use crate::container::{Committed, Container, DataStatus, ExpectedData, State};
 use crate::error::{OpError, OpResult};
 use crate::io::Lane;
-use crate::node::{Node, off_thread, on_container};
+use crate::node::{Node, on_container, run_blocking};
 
-/// What a client wants to exist.
+/// A client's request to commit a block.
 #[derive(Debug, Clone)]
 pub(crate) struct Proposal {
     pub(crate) pipeline: String,
@@ -29,21 +30,29 @@ pub(crate) struct Proposal {
     pub(crate) flags: i64,
     /// All chunks of the block, or those since its last commit.
     pub(crate) chunks: Vec<Chunk>,
-    /// Fsynced on a majority before the answer.
+    /// Whether a quorum must fsync the data before the response.
     pub(crate) sync: bool,
     pub(crate) eof: bool,
 }
 
-/// Makes the bytes of a block exist on every member of its pipeline.
+/// Commits a block through its pipeline's log. Fails with `PIPELINE_NOT_LEADER` on a follower.
 pub(crate) async fn commit_block(node: &Arc<Node>, proposal: Proposal) -> OpResult<Committed> {
     let container = container_of(node, &proposal).await?;
     let pipeline = match proposal.pipeline.is_empty() {
         true => node.pipelines.get(&container.pipeline_id())?,
         false => node.pipelines.get(&proposal.pipeline)?,
     };
-    if let Some(why) = pipeline.fault() {
-        // It will never lead again: the client is to take another pipeline, SCM to close this one.
-        let text = format!("pipeline {} has stopped: {why}", pipeline.id);
+    if pipeline.id.to_string() != container.pipeline_id() {
+        // A higher sequence id from another log would make the container skip commits from its own log.
+        let text = format!(
+            "container {} is not written by pipeline {}",
+            proposal.container, pipeline.id
+        );
+        return Err(OpError::new(Code::InvalidContainerState, text));
+    }
+    if let Some(reason) = pipeline.fault() {
+        // This member will never lead again. The client must switch pipelines, and SCM closes this pipeline.
+        let text = format!("pipeline {} has stopped: {reason}", pipeline.id);
         return Err(OpError::new(Code::PipelineNotFound, text));
     }
     if !pipeline.group.is_leader() {
@@ -56,23 +65,35 @@ pub(crate) async fn commit_block(node: &Arc<Node>, proposal: Proposal) -> OpResu
             return Err(OpError::new(Code::ContainerNotOpen, text));
         }
     }
+    let commit = commit_as_leader(node, &pipeline, &container, &proposal);
+    pipeline
+        .transfer_if_stalled(node, proposal.container, commit)
+        .await
+}
+
+async fn commit_as_leader(
+    node: &Arc<Node>,
+    pipeline: &Pipeline,
+    container: &Arc<Container>,
+    proposal: &Proposal,
+) -> OpResult<Committed> {
     let (local, size) = (proposal.local, proposal.size);
     let chunks = proposal.chunks.clone();
-    let (new, row) = on_container(&container, Lane::Read, move |container| {
+    let (new, row) = on_container(container, Lane::Read, move |container| {
         Ok((
             container.new_chunks(local, size, &chunks)?,
             container.block(local)?,
         ))
     })
     .await?;
-    let claim = Claim {
+    let expected = ExpectedData {
         committed: row.map_or(0, |row| row.size),
         chunks: new.clone(),
     };
-    let replicas = gather(node, &pipeline, &container, &proposal, &claim).await?;
+    let replicas = await_quorum(node, pipeline, container, proposal, &expected).await?;
     if let (Some(row), true) = (row, new.is_empty()) {
         if proposal.eof {
-            on_container(&container, Lane::Read, move |container| {
+            on_container(container, Lane::Read, move |container| {
                 container.finish_block(local);
                 Ok(())
             })
@@ -81,7 +102,7 @@ pub(crate) async fn commit_block(node: &Arc<Node>, proposal: Proposal) -> OpResu
         return Ok(Committed {
             length: row.size,
             bcsid: row.bcsid,
-            lacking: false,
+            incomplete: false,
         });
     }
     let entry = Entry::CommitBlock(CommitBlock {
@@ -93,11 +114,13 @@ pub(crate) async fn commit_block(node: &Arc<Node>, proposal: Proposal) -> OpResu
         replicas,
         eof: proposal.eof,
     });
-    let reply = pipeline.lead(node, propose(&pipeline, entry)).await?;
+    let reply = pipeline
+        .transfer_if_slow(node, propose(pipeline, entry))
+        .await?;
     Ok(Committed {
         length: reply.length,
         bcsid: reply.bcsid,
-        lacking: false,
+        incomplete: false,
     })
 }
 
@@ -105,34 +128,46 @@ async fn container_of(node: &Arc<Node>, proposal: &Proposal) -> OpResult<Arc<Con
     if let Some(container) = node.containers.find(proposal.container) {
         return Ok(container);
     }
-    // This member may have been left out of every chunk so far, and lead all the same.
+    // The leader may have been bypassed by every chunk so far.
     let pipeline = node.pipelines.get(&proposal.pipeline)?;
+    if !pipeline.group.is_leader() {
+        return Err(not_leader(pipeline.group.leader()));
+    }
     let (shared, id, name) = (node.clone(), proposal.container, proposal.pipeline.clone());
-    let made = off_thread(move || shared.container_for(id, &name, 0));
-    pipeline.lead(node, made).await
+    let created = run_blocking(move || shared.get_or_create_container(id, &name, 0));
+    pipeline
+        .transfer_if_stalled(node, id, pipeline.transfer_if_slow(node, created))
+        .await
 }
 
-/// The members that have the bytes, once they are a majority.
-async fn gather(
+/// Waits until a quorum stores the data, and returns the UUIDs of these members.
+async fn await_quorum(
     node: &Arc<Node>,
     pipeline: &Pipeline,
     container: &Arc<Container>,
     proposal: &Proposal,
-    claim: &Claim,
+    expected: &ExpectedData,
 ) -> OpResult<Vec<String>> {
-    let needed = pipeline.members.len() / 2 + 1;
-    let mut asked: FuturesUnordered<_> = pipeline
+    let needed = pipeline.quorum();
+    let mut checks: FuturesUnordered<_> = pipeline
         .members
         .iter()
-        .map(|member| async move { (member, ask(node, member, container, proposal, claim).await) })
+        .map(|member| async move {
+            (
+                member,
+                check_member(node, member, container, proposal, expected).await,
+            )
+        })
         .collect();
     let mut have = Vec::new();
-    let mut lacking = Vec::new();
-    while let Some((member, held)) = asked.next().await {
-        match held {
-            Ok(Held::Yes) => have.push(member.uuid.to_string()),
-            Ok(Held::No(why)) => lacking.push(format!("{}: {why}", member.uuid)),
-            Err(error) => lacking.push(format!("{}: {error}", member.uuid)),
+    let mut incomplete = Vec::new();
+    while let Some((member, data_status)) = checks.next().await {
+        match data_status {
+            Ok(DataStatus::Present) => have.push(member.uuid.to_string()),
+            Ok(DataStatus::Missing(reason)) => {
+                incomplete.push(format!("{}: {reason}", member.uuid))
+            }
+            Err(error) => incomplete.push(format!("{}: {error}", member.uuid)),
         }
         if have.len() >= needed {
             return Ok(have);
@@ -144,34 +179,34 @@ async fn gather(
         proposal.local,
         have.len(),
         pipeline.members.len(),
-        lacking.join("; ")
+        incomplete.join("; ")
     );
     Err(OpError::new(Code::IoException, text))
 }
 
-async fn ask(
+async fn check_member(
     node: &Arc<Node>,
     member: &Member,
     container: &Arc<Container>,
     proposal: &Proposal,
-    claim: &Claim,
-) -> OpResult<Held> {
+    expected: &ExpectedData,
+) -> OpResult<DataStatus> {
     let (local, sync) = (proposal.local, proposal.sync);
     if member.uuid != node.uuid {
         return node
             .peers
-            .holds(&member.address, (proposal.container, local), claim, sync)
+            .check_data(&member.address, (proposal.container, local), expected, sync)
             .await;
     }
-    let claim = claim.clone();
+    let expected = expected.clone();
     let lane = if sync { Lane::Sync } else { Lane::Read };
     on_container(container, lane, move |container| {
-        container.hold(local, &claim, sync)
+        container.check_data(local, &expected, sync)
     })
     .await
 }
 
-/// Closes a container at the same point on every member.
+/// Closes a container at the same log position on every member.
 pub(crate) async fn close_in_log(pipeline: &Pipeline, container: i64) -> OpResult<()> {
     let entry = Entry::CommitClose(CommitClose {
         container_id: container,
@@ -188,9 +223,9 @@ async fn propose(pipeline: &Pipeline, command: Entry) -> OpResult<CommitReply> {
         .group
         .propose(Bytes::from(entry.encode_to_vec()))
         .await;
-    let reply = reply.map_err(|error| refused(pipeline, error))?;
+    let reply = reply.map_err(|error| propose_error(pipeline, error))?;
     let reply = CommitReply::decode(reply)
-        .map_err(|error| OpError::internal(format!("reply of the pipeline's log: {error}")))?;
+        .map_err(|error| OpError::internal(format!("cannot decode the commit reply: {error}")))?;
     let code = i32::try_from(reply.result)
         .ok()
         .and_then(|code| Code::try_from(code).ok());
@@ -201,7 +236,7 @@ async fn propose(pipeline: &Pipeline, command: Entry) -> OpResult<CommitReply> {
     }
 }
 
-fn refused(pipeline: &Pipeline, error: RaftError) -> OpError {
+fn propose_error(pipeline: &Pipeline, error: RaftError) -> OpError {
     match error {
         RaftError::NotLeader { leader } | RaftError::LeaderChanged { leader } => not_leader(leader),
         RaftError::ShuttingDown => OpError::new(
@@ -218,7 +253,7 @@ fn refused(pipeline: &Pipeline, error: RaftError) -> OpError {
 pub(super) fn not_leader(leader: Option<ozone_raft::Peer>) -> OpError {
     let text = match &leader {
         Some(peer) => format!("datanode {} leads this pipeline", peer.id),
-        None => "this datanode does not lead the pipeline, and knows no leader".to_owned(),
+        None => "this datanode is not the pipeline leader, and the leader is unknown".to_owned(),
     };
     let leader = leader.map(|peer| peer.id.to_string());
     OpError {

@@ -1,9 +1,11 @@
-//! What the log of a pipeline does to this datanode: it makes blocks exist and closes containers.
+//! The state machine of a pipeline: commits blocks and closes containers.
 //!
-//! Rows are written to the databases of the volumes, which replay cannot confuse: a commit that a
-//! container has seen is passed over. So the position is written only when the rows before it are
-//! durable, and after a crash the log is read again from there. Each flush of rows has a number, which is in the volumes'
-//! databases and beside the position: a database with a lower number has lost rows since, and the whole log is applied again.
+//! Rows go to the databases of the volumes. Replay is idempotent, because a container skips commits that it has already
+//! applied. The applied position is persisted only after the rows before it are durable, and replay after a crash
+//! starts there.
+//!
+//! Each flush has a sequence number, stored both in the volumes' databases and with the position. A database with a
+//! lower number has lost rows, and the whole log is replayed.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,28 +26,28 @@ use crate::container::{Commit, Container, State};
 use crate::error::{OpError, OpResult};
 use crate::node::Node;
 
-/// Version of the entries that this software writes; it understands those up to it.
+/// The version of new log entries, and the highest supported version.
 pub(super) const ENTRY_VERSION: u32 = 1;
 
-/// Bits of a commit sequence id that are for the place in the log.
+/// Number of low bits of a commit sequence id that hold the log index.
 const INDEX_BITS: u32 = 40;
 
 /// The state machine of one pipeline on this datanode.
-pub(super) struct Machine {
+pub(super) struct PipelineStateMachine {
     node: Weak<Node>,
     id: Uuid,
     store: Arc<PipelineStore>,
     position: Mutex<Option<Vec<u8>>>,
-    /// Number of the last flush of rows.
-    flushes: Mutex<u64>,
+    /// Sequence number of the latest flush.
+    flush_sequence: Mutex<u64>,
     fault: Mutex<Option<String>>,
     replayed: AtomicBool,
-    /// Entries behind this one may not have been committed.
-    certain: AtomicU64,
+    /// Entries after this index may be uncommitted. `u64::MAX` until [`Self::abandon`].
+    commit_bound: AtomicU64,
 }
 
-impl Machine {
-    /// `replayed`: there is no log from before.
+impl PipelineStateMachine {
+    /// `replayed` is true if there is no existing log to replay.
     pub(super) fn new(
         node: &Arc<Node>,
         id: Uuid,
@@ -57,26 +59,26 @@ impl Machine {
             id,
             store,
             position: Mutex::default(),
-            flushes: Mutex::default(),
+            flush_sequence: Mutex::default(),
             fault: Mutex::default(),
             replayed: replayed.into(),
-            certain: AtomicU64::new(u64::MAX),
+            commit_bound: AtomicU64::new(u64::MAX),
         }
     }
 
-    /// The log is applied to its end from here on, and entries behind `committed` may not have been committed. Commits of
-    /// blocks do no harm then: no file refers to what was not acknowledged, and their [`sequence`] is less than that of
-    /// what was committed in their place. A container is not closed for good by them: SCM compares the replicas.
+    /// Prepares to apply the whole log, although entries after `committed` may be uncommitted. Such block commits are
+    /// harmless: no file refers to unacknowledged data, and their sequence id is lower than that of the entries
+    /// committed in their place. Such closes only quasi-close a container, so that SCM compares the replicas.
     pub(super) fn abandon(&self, committed: u64) {
-        self.certain.store(committed, Ordering::Release);
+        self.commit_bound.store(committed, Ordering::Release);
     }
 
-    /// Whether everything that was committed before this process began has been applied, or is with all others.
+    /// Whether all entries committed before this process started have been applied, here or by all other members.
     pub(super) fn is_replayed(&self) -> bool {
         self.replayed.load(Ordering::Acquire)
     }
 
-    pub(super) fn note_replayed(&self) {
+    pub(super) fn mark_replayed(&self) {
         self.replayed.store(true, Ordering::Release);
     }
 
@@ -85,8 +87,8 @@ impl Machine {
         self.fault.lock().clone()
     }
 
-    /// Makes the rows applied so far durable, then notes how far that is. The position stays while a disk is away or has
-    /// failed: when it comes back, the entries that its containers lack are applied from the log.
+    /// Makes the applied rows durable, then persists the position. The position does not advance while a volume is
+    /// missing or has failed, so that its containers can catch up from the log when it returns.
     pub(super) fn flush_rows(&self) -> OpResult<()> {
         let Some(position) = self.position.lock().clone() else {
             return Ok(());
@@ -95,49 +97,49 @@ impl Machine {
             .node
             .upgrade()
             .ok_or_else(|| OpError::internal("shutting down"))?;
-        let mut flushes = self.flushes.lock();
-        *flushes += 1;
+        let mut flush_sequence = self.flush_sequence.lock();
+        *flush_sequence += 1;
         let volumes = node.volumes()?;
         for volume in volumes.iter().filter(|volume| volume.failure().is_none()) {
-            volume.db().note_flush(self.id, *flushes)?;
+            volume.db().record_flush(self.id, *flush_sequence)?;
         }
-        let is_certain = self.certain.load(Ordering::Acquire) == u64::MAX;
-        match is_certain && volumes.failures().is_empty() {
+        let all_committed = self.commit_bound.load(Ordering::Acquire) == u64::MAX;
+        match all_committed && volumes.failures().is_empty() {
             true => {
                 let id = self.id.to_string();
-                self.store.set_position(&id, position, *flushes)
+                self.store.set_position(&id, position, *flush_sequence)
             }
             false => Ok(()),
         }
     }
 
-    /// The position from which the log has to be applied again.
+    /// Returns the position at which replay must start.
     fn read_position(&self) -> OpResult<Option<Vec<u8>>> {
         let id = self.id.to_string();
         let node = self
             .node
             .upgrade()
             .ok_or_else(|| OpError::internal("shutting down"))?;
-        let noted = self.store.flushes(&id)?;
-        let (mut newest, mut lost) = (noted, false);
+        let recorded = self.store.flush_sequence(&id)?;
+        let (mut newest, mut lost) = (recorded, false);
         for volume in node.volumes()?.iter() {
-            let found = volume.db().flushes(self.id)?;
+            let found = volume.db().flush_sequence(self.id)?;
             newest = newest.max(found);
-            let concerned = |container: &Arc<Container>| {
+            let affected = |container: &Arc<Container>| {
                 container.volume().storage_id() == volume.storage_id()
                     && container.pipeline_id() == id
             };
-            if found < noted && node.containers.list().iter().any(concerned) {
+            if found < recorded && node.containers.list().iter().any(affected) {
                 let volume = volume.dir().display().to_string();
                 tracing::warn!(
                     pipeline = id,
                     volume,
-                    "rows were lost: applying the whole log"
+                    "the volume database has lost rows, replaying the whole log"
                 );
                 lost = true;
             }
         }
-        *self.flushes.lock() = newest;
+        *self.flush_sequence.lock() = newest;
         match lost {
             true => self.store.first_position(&id),
             false => self.store.position(&id),
@@ -149,16 +151,18 @@ impl Machine {
         let entry = PipelineEntry::decode(&*command.data).map_err(StateMachineError::new)?;
         if entry.version > ENTRY_VERSION {
             let text = format!(
-                "entry {index} of pipeline {} has version {}, this software knows {ENTRY_VERSION}",
+                "entry {index} of pipeline {} has version {}, this datanode supports up to {ENTRY_VERSION}",
                 self.id, entry.version
             );
             return Err(StateMachineError::new(text));
         }
         let container = container_of(&entry);
         let outcome = match entry.command {
-            Some(Entry::CommitBlock(commit)) => self.commit_block(node, sequence(command), commit),
+            Some(Entry::CommitBlock(commit)) => {
+                self.commit_block(node, commit_sequence_id(command), commit)
+            }
             Some(Entry::CommitClose(close)) => {
-                let state = match index > self.certain.load(Ordering::Acquire) {
+                let state = match index > self.commit_bound.load(Ordering::Acquire) {
                     true => State::QuasiClosed,
                     false => State::Closed,
                 };
@@ -169,13 +173,13 @@ impl Machine {
         if let Err(error) = &outcome
             && is_fault(node, container, error)
         {
-            // The entry is not passed over: it is applied after a restart, with the cause removed.
+            // Do not skip the entry: it is applied after a restart, once the cause is fixed.
             *self.fault.lock() = Some(error.to_string());
-            node.tell_scm();
+            node.trigger_heartbeat();
             return Err(StateMachineError::new(error.to_string()));
         }
         Ok(outcome.unwrap_or_else(|error| {
-            tracing::warn!(pipeline = %self.id, index, %error, "entry has no effect here");
+            tracing::warn!(pipeline = %self.id, index, %error, "log entry has no effect on this datanode");
             let result = u32::try_from(error.code as i32).unwrap_or_default();
             CommitReply {
                 result,
@@ -187,7 +191,8 @@ impl Machine {
     }
 
     fn commit_block(&self, node: &Node, bcsid: u64, commit: CommitBlock) -> OpResult<CommitReply> {
-        let container = node.container_for(commit.container_id, &self.id.to_string(), 0)?;
+        let container =
+            node.get_or_create_container(commit.container_id, &self.id.to_string(), 0)?;
         let chunks = commit
             .chunks
             .iter()
@@ -205,24 +210,28 @@ impl Machine {
         if commit.eof {
             container.finish_block(local);
         }
-        if done.lacking {
-            node.note_lacking();
+        if done.incomplete {
+            node.trigger_repair();
         }
         if container.is_full() && !was_full {
-            node.containers.note_change(container.id());
+            node.containers.mark_changed(container.id());
         }
         Ok(success(done.length, done.bcsid))
     }
 }
 
-/// The commit sequence id of a command. Replicas are compared by it: the greatest of a majority has all that was
-/// acknowledged. As in Raft the term counts before the place in the log, where a leader that was cut off may have gone
-/// further than those who went on without it.
-fn sequence(command: &Command) -> u64 {
+/// Returns the commit sequence id of a command. In any quorum, the replica with the highest id has all acknowledged
+/// commits. As in Raft, the term ranks before the index, because a partitioned leader may have a longer log than the
+/// quorum that replaced it.
+fn commit_sequence_id(command: &Command) -> u64 {
+    debug_assert!(
+        command.index < 1 << INDEX_BITS,
+        "the log index overflows into the term"
+    );
     (command.term << INDEX_BITS) + command.index
 }
 
-/// The container that an entry changes.
+/// Returns the id of the container that an entry changes.
 fn container_of(entry: &PipelineEntry) -> i64 {
     match &entry.command {
         Some(Entry::CommitBlock(commit)) => commit.container_id,
@@ -231,9 +240,9 @@ fn container_of(entry: &PipelineEntry) -> i64 {
     }
 }
 
-/// A fault of this machine that the other members do not share: without the entry the replica would have a hole, which
-/// later entries hide by raising its sequence id. Only a container on a failed volume may miss entries. No later one is
-/// applied to it, SCM knows that it is of no use, and the pipeline goes on for the others.
+/// Whether `error` is a local fault that must stop the pipeline. Skipping the entry would leave a hole in the replica,
+/// which later entries would hide by raising its sequence id. Only a container on a failed volume may miss entries: no
+/// later entry is applied to it, SCM sees it as unhealthy, and the pipeline continues for other containers.
 fn is_fault(node: &Node, container: i64, error: &OpError) -> bool {
     let faulty = [
         Code::IoException,
@@ -261,13 +270,13 @@ fn close_container(node: &Node, id: i64, state: State) -> OpResult<CommitReply> 
     let Some(container) = node.containers.find(id) else {
         return Ok(success(0, 0));
     };
-    container.volume().check_alive()?;
+    container.volume().check_healthy()?;
     container.close(state)?;
-    node.containers.note_change(id);
+    node.containers.mark_changed(id);
     Ok(success(0, container.counters().bcsid))
 }
 
-impl StateMachine for Machine {
+impl StateMachine for PipelineStateMachine {
     fn load(&self) -> Result<Option<Vec<u8>>, StateMachineError> {
         let position = self.read_position().map_err(StateMachineError::new)?;
         self.position.lock().clone_from(&position);
@@ -279,6 +288,10 @@ impl StateMachine for Machine {
             .node
             .upgrade()
             .ok_or_else(|| StateMachineError::new("shutting down"))?;
+        debug_assert!(
+            batch.commands.is_sorted_by(|a, b| a.index < b.index),
+            "commands must be applied in log order"
+        );
         let mut replies = Vec::with_capacity(batch.commands.len());
         for command in batch.commands {
             let reply = self.apply_one(&node, command)?;
@@ -294,13 +307,13 @@ impl StateMachine for Machine {
 
     fn checkpoint(&self, _dir: &Path) -> Result<(), StateMachineError> {
         Err(StateMachineError::new(
-            "a pipeline has no copies of its state, only its log",
+            "pipelines do not support Raft snapshots",
         ))
     }
 
     fn restore(&self, _dir: &Path) -> Result<(), StateMachineError> {
         Err(StateMachineError::new(
-            "a pipeline has no copies of its state, only its log",
+            "pipelines do not support Raft snapshots",
         ))
     }
 }
@@ -310,10 +323,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_majority_committed_counts_for_more_than_what_a_lost_leader_had() {
+    fn sequence_ids_are_ordered_by_term_then_index() {
         let at = |term, index| {
             let data = Bytes::new();
-            sequence(&Command { index, term, data })
+            commit_sequence_id(&Command { index, term, data })
         };
         assert!(at(2, 102) > at(1, 105));
         assert!(at(1, 105) > at(1, 102));

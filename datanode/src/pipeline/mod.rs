@@ -1,11 +1,12 @@
 //! Pipelines: the Raft groups that this datanode is a member of.
 //!
-//! A pipeline is remembered on disk before it is opened, and opened again at every start until SCM
-//! closes it. Its log has commits of blocks in it, never their bytes.
+//! A pipeline is persisted before it is opened, and reopened at every start until SCM closes it. Its log holds block
+//! commits, never block data.
 
 mod commit;
-mod hand_over;
+mod leader_transfer;
 mod leave;
+mod log_format;
 mod machine;
 mod replay;
 mod store;
@@ -27,29 +28,32 @@ pub(crate) use commit::{Proposal, close_in_log, commit_block};
 pub(crate) use leave::leave;
 pub(crate) use store::PipelineStore;
 
-use self::machine::Machine;
+use self::machine::PipelineStateMachine;
 use crate::error::{OpError, OpResult};
 use crate::node::Node;
 use crate::peer::{PEER_PORT, address};
 
-/// Entries between two moments at which rows are made durable and the log need not be replayed.
-const FLUSH_AFTER: u64 = 5_000;
-/// A pipeline's log is kept whole, for members that are behind: they get no copy of the state.
-const RETAIN: u64 = 1 << 40;
-/// Room for small entries; log files are allocated at once.
-const SEGMENT: u64 = 4 << 20;
+/// Log entries between flushes; bounds the replay after a crash.
+const FLUSH_AFTER_ENTRIES: u64 = 5_000;
+/// The log is never purged, because pipelines have no snapshots to send to lagging members.
+const RETAIN_ENTRIES: u64 = 1 << 40;
+/// Log segments are preallocated and entries are small, so segments are small too.
+const SEGMENT_BYTES: u64 = 4 << 20;
 
-/// Writers wait while a pipeline has no leader: 1.1 to 1.4 s after the last one fell silent, its lease included, the
-/// others elect another.
-const HEARTBEAT: Duration = Duration::from_millis(150);
-const ELECTION: (Duration, Duration) = (Duration::from_millis(400), Duration::from_millis(700));
+/// Short, because writers wait while a pipeline has no leader. An election follows 1.1 to 1.4 s after the leader fails,
+/// including its lease.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
+const ELECTION_TIMEOUT: (Duration, Duration) =
+    (Duration::from_millis(400), Duration::from_millis(700));
 
 /// A member of a pipeline.
 #[derive(Debug, Clone)]
 pub(crate) struct Member {
     pub(crate) uuid: Uuid,
-    /// Of its peer service.
+    /// Address of the peer service.
     pub(crate) address: String,
+    /// The latest details from SCM.
+    pub(crate) details: hdds::DatanodeDetailsProto,
 }
 
 impl Member {
@@ -61,34 +65,39 @@ impl Member {
     }
 }
 
-/// One pipeline that is open here.
+/// A pipeline that is open on this datanode.
 pub(crate) struct Pipeline {
     pub(crate) id: Uuid,
     pub(crate) members: Vec<Member>,
-    /// As [`hdds::Pipeline::places`] gives them, for SCM to see whether they are true.
-    places: Vec<String>,
+    /// Member addresses from [`hdds::Pipeline::addresses`], reported so that SCM can detect stale addresses.
+    addresses: Vec<String>,
     pub(crate) group: Arc<Group>,
-    machine: Arc<Machine>,
-    /// When this member gave up leadership last, because a disk hung.
-    handed_over: Mutex<Option<Duration>>,
-    /// When it was opened, by the monotonic clock.
+    machine: Arc<PipelineStateMachine>,
+    /// The latest leadership transfer that a stalled disk caused.
+    last_transfer: Mutex<Option<leader_transfer::LeaderTransfer>>,
+    /// Monotonic time at which the pipeline was opened.
     opened: Duration,
 }
 
 impl Pipeline {
-    /// Why it stopped on this member, if it did: its log or its rows could not be written.
+    /// Returns the number of members that a commit needs.
+    pub(crate) fn quorum(&self) -> usize {
+        self.members.len() / 2 + 1
+    }
+
+    /// Returns the error that stopped the pipeline on this member: a failed write of the log or of rows.
     pub(crate) fn fault(&self) -> Option<String> {
         self.machine.fault().or_else(|| self.group.fault())
     }
 }
 
-/// A pipeline that could not be opened again.
-struct Failed {
-    why: String,
-    /// As of [`Pipeline::places`].
-    places: Vec<String>,
-    /// Nobody else has what is in its log.
-    alone: bool,
+/// A pipeline that could not be reopened.
+struct FailedPipeline {
+    reason: String,
+    /// See [`Pipeline::addresses`].
+    addresses: Vec<String>,
+    /// The pipeline has one member, so its log has no other copy.
+    single_member: bool,
 }
 
 /// All pipelines of a datanode.
@@ -97,19 +106,19 @@ pub(crate) struct Pipelines {
     store: Arc<PipelineStore>,
     logs: PathBuf,
     disk: Arc<dyn Disk>,
-    /// Entries that a member may lack before the pipeline had better be replaced.
-    patience: u64,
+    /// Number of entries by which a member may lag before the pipeline should be replaced.
+    max_log_lag: u64,
     open: DashMap<Uuid, Arc<Pipeline>>,
-    /// Those that could not be opened again, until SCM has closed them.
-    failed: DashMap<Uuid, Failed>,
+    /// Pipelines that could not be reopened, until SCM closes them.
+    failed: DashMap<Uuid, FailedPipeline>,
     /// Held while a pipeline is opened or closed.
-    changing: tokio::sync::Mutex<()>,
+    lifecycle_lock: tokio::sync::Mutex<()>,
 }
 
 fn bad_id(id: &str) -> OpError {
     OpError::new(
         Code::PipelineNotFound,
-        format!("pipeline {id:?} is no UUID"),
+        format!("pipeline id {id:?} is not a UUID"),
     )
 }
 
@@ -119,42 +128,40 @@ impl Pipelines {
         store: Arc<PipelineStore>,
         logs: PathBuf,
         disk: Arc<dyn Disk>,
-        patience: u64,
+        max_log_lag: u64,
     ) -> Self {
-        let changing = tokio::sync::Mutex::default();
+        let lifecycle_lock = tokio::sync::Mutex::default();
         Self {
             host,
             store,
             logs,
             disk,
-            patience,
+            max_log_lag,
             open: DashMap::new(),
             failed: DashMap::new(),
-            changing,
+            lifecycle_lock,
         }
     }
 
-    /// The Raft host, for its listener.
     pub(crate) fn host(&self) -> &Arc<RaftHost> {
         &self.host
     }
 
-    /// What is remembered of them.
     pub(crate) fn store(&self) -> &PipelineStore {
         &self.store
     }
 
-    /// An open pipeline.
+    /// Returns an open pipeline, or fails with `PIPELINE_NOT_FOUND`.
     pub(crate) fn get(&self, id: &str) -> OpResult<Arc<Pipeline>> {
         let uuid = Uuid::parse_str(id).map_err(|_| bad_id(id))?;
         let found = self.open.get(&uuid).map(|entry| entry.value().clone());
         found.ok_or_else(|| {
-            let text = format!("this datanode is no member of pipeline {id}");
+            let text = format!("this datanode is not a member of pipeline {id}");
             OpError::new(Code::PipelineNotFound, text)
         })
     }
 
-    /// Members of a pipeline, open or closed since.
+    /// Returns the members of an open or closed pipeline.
     pub(crate) fn members(&self, id: &str) -> OpResult<Vec<Member>> {
         if let Ok(open) = self.get(id) {
             return Ok(open.members.clone());
@@ -172,8 +179,8 @@ impl Pipelines {
         Ok(members(&info)?.into_iter().map(now).collect())
     }
 
-    /// What SCM is told. Those that could not be opened are among them, where others have their log: SCM closes what it
-    /// is told of, and asks whoever has it to leave.
+    /// Returns the pipeline reports for SCM. Includes replicated pipelines that could not be reopened, because SCM
+    /// sends ClosePipeline to the datanodes that report a pipeline.
     pub(crate) fn report(&self) -> Vec<PipelineReport> {
         let report = |pipeline: &Pipeline| {
             let leader = pipeline.group.leader();
@@ -181,28 +188,33 @@ impl Pipelines {
                 pipeline_id: pipeline.id.to_string(),
                 is_leader: pipeline.group.is_leader(),
                 has_leader: leader.is_some(),
-                places: pipeline.places.clone(),
+                member_addresses: pipeline.addresses.clone(),
                 leader_uuid: leader.map_or_else(String::new, |peer| peer.id.to_string()),
             }
         };
-        let failed = self.failed.iter().filter(|entry| !entry.value().alone);
+        let failed = self
+            .failed
+            .iter()
+            .filter(|entry| !entry.value().single_member);
         let failed = failed.map(|entry| PipelineReport {
             pipeline_id: entry.key().to_string(),
-            places: entry.value().places.clone(),
+            member_addresses: entry.value().addresses.clone(),
             ..PipelineReport::default()
         });
         let open = self.open.iter().map(|entry| report(entry.value()));
         open.chain(failed).collect()
     }
 
-    /// Pipelines that are open here.
+    /// Returns the number of open pipelines.
     pub(crate) fn count(&self) -> usize {
         self.open.len()
     }
 
-    /// Pipelines that SCM should close, and why: they stopped on this member or could not be opened here while others
-    /// have them, or a member is so far behind that its containers are better copied than caught up. A log that
-    /// nobody else has is left to the operator for now, who may mend it.
+    /// Returns the pipelines that SCM should close, with the reason:
+    /// - the pipeline has stopped on this member;
+    /// - a replicated pipeline could not be reopened (the log of a single-member pipeline is left for the operator to
+    ///   repair);
+    /// - a member lags so far that copying its containers is cheaper than catching up.
     pub(crate) fn actions(&self) -> Vec<PipelineAction> {
         let action = |pipeline: &Pipeline| {
             let pipeline_id = pipeline.id.to_string();
@@ -213,17 +225,23 @@ impl Pipelines {
                     can_wait: false,
                 });
             }
-            let lacks = pipeline.group.slowest_lacks();
-            (lacks > self.patience).then(|| PipelineAction {
+            let lag = pipeline.group.max_follower_lag();
+            (lag > self.max_log_lag).then(|| PipelineAction {
                 pipeline_id,
-                reason: format!("a member lacks {lacks} entries of the log"),
+                reason: format!("a member is {lag} log entries behind"),
                 can_wait: true,
             })
         };
-        let failed = self.failed.iter().filter(|entry| !entry.value().alone);
+        let failed = self
+            .failed
+            .iter()
+            .filter(|entry| !entry.value().single_member);
         let failed = failed.map(|entry| PipelineAction {
             pipeline_id: entry.key().to_string(),
-            reason: format!("a member cannot open it again: {}", entry.value().why),
+            reason: format!(
+                "a member cannot reopen the pipeline: {}",
+                entry.value().reason
+            ),
             can_wait: false,
         });
         let open = self.open.iter();
@@ -232,21 +250,20 @@ impl Pipelines {
             .collect()
     }
 
-    /// Pipelines that could not be opened when the datanode started or have stopped since, and why, as long as SCM
-    /// has not closed them.
+    /// Describes the pipelines that could not be reopened or have stopped, until SCM closes them.
     pub(crate) fn failures(&self) -> Vec<String> {
         let failed = self.failed.iter().map(|entry| {
-            let (id, why) = (entry.key(), &entry.value().why);
-            format!("pipeline {id} cannot be opened again: {why}")
+            let (id, reason) = (entry.key(), &entry.value().reason);
+            format!("pipeline {id} cannot be reopened: {reason}")
         });
         let stopped = self.open.iter().filter_map(|entry| {
-            let why = entry.value().fault()?;
-            Some(format!("pipeline {} has stopped: {why}", entry.key()))
+            let reason = entry.value().fault()?;
+            Some(format!("pipeline {} has stopped: {reason}", entry.key()))
         });
         failed.chain(stopped).collect()
     }
 
-    /// Rows of all pipelines are durable and need not be replayed. Blocks.
+    /// Makes the applied rows of all pipelines durable, so that they need no replay. Blocking.
     pub(crate) fn flush(&self) -> OpResult<()> {
         let open: Vec<_> = self
             .open
@@ -256,7 +273,7 @@ impl Pipelines {
         open.iter().try_for_each(|machine| machine.flush_rows())
     }
 
-    /// The log of a pipeline has the addresses with which it began; these are newer.
+    /// Overrides the member addresses in the log, which date from the creation of the pipeline.
     fn relocate(&self, members: &[Member]) {
         for member in members {
             self.host.relocate(member.peer());
@@ -265,14 +282,14 @@ impl Pipelines {
 
     async fn has_log(&self, id: Uuid) -> OpResult<bool> {
         let (disk, dir) = (self.disk.clone(), self.logs.join(id.to_string()));
-        crate::node::off_thread(move || {
+        crate::node::run_blocking(move || {
             let exists = disk.exists(&dir);
-            exists.map_err(|error| OpError::io("look for", &dir, &error))
+            exists.map_err(|error| OpError::io("stat", &dir, &error))
         })
         .await
     }
 
-    /// Stops all groups; they open again at the next start.
+    /// Stops all groups. They reopen at the next start.
     pub(crate) async fn shutdown(&self) {
         self.host.shutdown().await;
         self.open.clear();
@@ -286,88 +303,88 @@ fn members(info: &hdds::Pipeline) -> OpResult<Vec<Member>> {
         Ok(Member {
             uuid,
             address: address(details, PEER_PORT)?,
+            details: details.clone(),
         })
     };
     info.members.iter().map(member).collect()
 }
 
-/// The id of a pipeline in its message.
 fn id_of(info: &hdds::Pipeline) -> OpResult<Uuid> {
     let id = info.id.text();
     Uuid::parse_str(&id).map_err(|_| bad_id(&id))
 }
 
-/// Remembers a pipeline and takes part in it. When it is open already, its members may have moved.
+/// Persists and opens a pipeline. If it is already open, updates the member addresses.
 pub(crate) async fn create(node: &Arc<Node>, info: hdds::Pipeline) -> OpResult<()> {
     let id = id_of(&info)?;
     let members = members(&info)?;
     if !members.iter().any(|member| member.uuid == node.uuid) {
         let text = format!(
-            "this datanode, {}, is no member of pipeline {id}",
+            "this datanode, {}, is not a member of pipeline {id}",
             node.uuid
         );
         return Err(OpError::malformed(text));
     }
     let pipelines = &node.pipelines;
-    let _changing = pipelines.changing.lock().await;
-    let known = pipelines.open.get(&id).map(|entry| entry.value().clone());
-    if known
+    let _guard = pipelines.lifecycle_lock.lock().await;
+    let existing = pipelines.open.get(&id).map(|entry| entry.value().clone());
+    if existing
         .as_ref()
-        .is_some_and(|known| known.places == info.places())
+        .is_some_and(|existing| existing.addresses == info.member_addresses())
     {
         return Ok(());
     }
     let (store, row) = (pipelines.store.clone(), info.clone());
-    crate::node::off_thread(move || {
-        // Its log is gone: as a new one it would be another pipeline of the same name.
+    crate::node::run_blocking(move || {
+        // The log is gone, so reopening would start a different Raft group with the same id.
         let before = store.pipeline(&id.to_string())?;
         if before.is_some_and(|before| before.state() == hdds::PipelineState::PipelineClosed) {
-            let text = format!("this datanode has left pipeline {id} for good");
+            let text = format!("this datanode has permanently left pipeline {id}");
             return Err(OpError::new(Code::PipelineNotFound, text));
         }
-        store.remember(&id.to_string(), &row)
+        store.mark_open(&id.to_string(), &row)
     })
     .await?;
-    let Some(known) = known else {
+    let Some(existing) = existing else {
         open(node, &info).await?;
         tracing::info!(pipeline = %id, "pipeline opened");
         return Ok(());
     };
     pipelines.relocate(&members);
-    tracing::info!(pipeline = %id, places = ?info.places(), "members of the pipeline have moved");
+    tracing::info!(pipeline = %id, addresses = ?info.member_addresses(), "pipeline member addresses changed");
     let moved = Pipeline {
         id,
         members,
-        places: info.places(),
-        group: known.group.clone(),
-        machine: known.machine.clone(),
-        handed_over: Mutex::new(*known.handed_over.lock()),
-        opened: known.opened,
+        addresses: info.member_addresses(),
+        group: existing.group.clone(),
+        machine: existing.machine.clone(),
+        last_transfer: Mutex::new(existing.last_transfer.lock().clone()),
+        opened: existing.opened,
     };
     pipelines.open.insert(id, Arc::new(moved));
-    node.tell_scm();
+    node.trigger_heartbeat();
     Ok(())
 }
 
 /// Opens all pipelines that were open when the datanode stopped.
 pub(crate) async fn reopen_all(node: &Arc<Node>) -> OpResult<()> {
-    let _changing = node.pipelines.changing.lock().await;
+    let _guard = node.pipelines.lifecycle_lock.lock().await;
     for info in node.pipelines.store.open_pipelines()? {
         let id = id_of(&info)?;
         if node.pipelines.open.contains_key(&id) {
             continue;
         }
         if let Err(error) = open(node, &info).await {
-            tracing::error!(pipeline = %id, %error, "pipeline cannot be opened again");
-            let failed = Failed {
-                why: error.message,
-                places: info.places(),
-                alone: info.members.len() == 1,
+            tracing::error!(pipeline = %id, %error, "pipeline cannot be reopened");
+            let failed = FailedPipeline {
+                reason: error.message,
+                addresses: info.member_addresses(),
+                single_member: info.members.len() == 1,
             };
             node.pipelines.failed.insert(id, failed);
         }
     }
-    node.pipelines.host.note_complete();
+    node.pipelines.host.mark_all_groups_open();
     Ok(())
 }
 
@@ -375,20 +392,25 @@ async fn open(node: &Arc<Node>, info: &hdds::Pipeline) -> OpResult<()> {
     let pipelines = &node.pipelines;
     let (id, members) = (id_of(info)?, members(info)?);
     pipelines.relocate(&members);
-    let anew = !pipelines.has_log(id).await?;
-    let machine = Arc::new(Machine::new(node, id, pipelines.store.clone(), anew));
+    let is_new = !pipelines.has_log(id).await?;
+    let machine = Arc::new(PipelineStateMachine::new(
+        node,
+        id,
+        pipelines.store.clone(),
+        is_new,
+    ));
     let peers = members.iter().map(Member::peer);
     let config = GroupConfig {
         group_id: id,
         storage_dir: pipelines.logs.clone(),
         members: peers.collect(),
         options: RaftOptions {
-            flush_after_entries: Some(FLUSH_AFTER),
-            retain_entries: RETAIN,
-            segment_bytes: SEGMENT,
-            heartbeat: HEARTBEAT,
-            election_min: ELECTION.0,
-            election_max: ELECTION.1,
+            flush_after_entries: Some(FLUSH_AFTER_ENTRIES),
+            retain_entries: RETAIN_ENTRIES,
+            segment_bytes: SEGMENT_BYTES,
+            heartbeat: HEARTBEAT_INTERVAL,
+            election_min: ELECTION_TIMEOUT.0,
+            election_max: ELECTION_TIMEOUT.1,
             propose_timeout: Duration::from_secs(20),
             disk: pipelines.disk.clone(),
             ..RaftOptions::default()
@@ -401,30 +423,30 @@ async fn open(node: &Arc<Node>, info: &hdds::Pipeline) -> OpResult<()> {
     let pipeline = Arc::new(Pipeline {
         id,
         members,
-        places: info.places(),
+        addresses: info.member_addresses(),
         group,
         machine,
-        handed_over: Mutex::default(),
+        last_transfer: Mutex::default(),
         opened: node.clock.monotonic(),
     });
-    replay::follow(node, &pipeline);
+    replay::track(node, &pipeline);
     pipelines.open.insert(id, pipeline);
-    node.tell_scm();
+    node.trigger_heartbeat();
     Ok(())
 }
 
-/// Tells SCM whenever the leader changes.
+/// Triggers a heartbeat whenever the leader changes.
 fn follow_leadership(node: &Arc<Node>, group: &Arc<Group>) {
     let mut leadership = group.watch_leadership();
-    let (node, gate) = (Arc::downgrade(node), node.gate.clone());
+    let (node, shutdown) = (Arc::downgrade(node), node.shutdown.clone());
     tokio::spawn(async move {
         loop {
             let changed = tokio::select! {
-                () = gate.cancelled() => return,
+                () = shutdown.cancelled() => return,
                 changed = leadership.changed() => changed,
             };
             match (changed, node.upgrade()) {
-                (Ok(()), Some(node)) => node.tell_scm(),
+                (Ok(()), Some(node)) => node.trigger_heartbeat(),
                 _ => return,
             }
         }

@@ -1,5 +1,4 @@
-//! What a datanode remembers of its pipelines: who they are, and how far each is applied and
-//! durable.
+//! Persistent pipeline metadata: the members and the durable applied position.
 
 use std::path::{Path, PathBuf};
 
@@ -9,25 +8,25 @@ use ozone_proto::hdds::{Pipeline, PipelineState};
 use crate::error::{OpError, OpResult, StartError};
 
 const PIPELINES: Table<String, Pipeline> = Table::new("pipelines");
-/// `<pipeline>`: the last position; `<pipeline>/first`: the one with which it began.
+/// `<pipeline>` → latest position; `<pipeline>/first` → initial position.
 const POSITIONS: Table<String, Raw> = Table::new("positions");
-/// `<pipeline>`: number of the flush of rows that belongs to the position.
+/// `<pipeline>` → sequence number of the flush that belongs to the position.
 const FLUSHES: Table<String, u64> = Table::new("flushes");
-/// `<pipeline>/<container>`: what was made here.
+/// `<pipeline>/<container>`: the containers created on this datanode.
 const CONTAINERS: Table<String, Raw> = Table::new("containers");
 
 fn first(id: &str) -> String {
     format!("{id}/first")
 }
 
-/// A small database beside the logs.
+/// The database of pipeline metadata.
 pub(crate) struct PipelineStore {
     db: Db,
     path: PathBuf,
 }
 
 impl PipelineStore {
-    /// Opens the database in `path`, made if missing. Blocks.
+    /// Opens or creates the database at `path`. Blocking.
     pub(crate) fn open(path: &Path, cache: &BlockCache) -> Result<Self, StartError> {
         let options = DbOptions {
             cache: cache.clone(),
@@ -54,8 +53,8 @@ impl PipelineStore {
         }
     }
 
-    /// Remembers a pipeline as open, durably. Blocks.
-    pub(crate) fn remember(&self, id: &str, info: &Pipeline) -> OpResult<()> {
+    /// Durably records a pipeline as open. Blocking.
+    pub(crate) fn mark_open(&self, id: &str, info: &Pipeline) -> OpResult<()> {
         let mut info = info.clone();
         info.set_state(PipelineState::PipelineOpen);
         let mut batch = Batch::new();
@@ -63,7 +62,7 @@ impl PipelineStore {
         self.write(&batch)
     }
 
-    /// The pipeline is not opened again; its members stay known. Blocks.
+    /// Records that a pipeline must not be reopened, but keeps its member list. Blocking.
     pub(crate) fn mark_closed(&self, id: &str) -> OpResult<()> {
         let Some(mut info) = self.pipeline(id)? else {
             return Ok(());
@@ -74,35 +73,35 @@ impl PipelineStore {
         POSITIONS.delete(&mut batch, &id.to_owned());
         POSITIONS.delete(&mut batch, &first(id));
         FLUSHES.delete(&mut batch, &id.to_owned());
-        let made = CONTAINERS.scan(&self.db, format!("{id}/").as_bytes(), b"", usize::MAX);
-        for (key, _) in made.map_err(|error| self.failed(&error))? {
+        let created = CONTAINERS.scan(&self.db, format!("{id}/").as_bytes(), b"", usize::MAX);
+        for (key, _) in created.map_err(|error| self.failed(&error))? {
             CONTAINERS.delete(&mut batch, &key);
         }
         self.write(&batch)
     }
 
-    /// Whether a container was made here for a pipeline that is open.
-    pub(crate) fn has_made(&self, id: &str, container: i64) -> OpResult<bool> {
+    /// Whether this datanode has created the container for the open pipeline `id`.
+    pub(crate) fn has_created(&self, id: &str, container: i64) -> OpResult<bool> {
         let found = CONTAINERS.get(&self.db, &format!("{id}/{container}"));
         Ok(found.map_err(|error| self.failed(&error))?.is_some())
     }
 
-    /// A container was made here for a pipeline. Blocks.
-    pub(crate) fn note_made(&self, id: &str, container: i64) -> OpResult<()> {
+    /// Records that this datanode created a container for the pipeline `id`. Blocking.
+    pub(crate) fn record_created(&self, id: &str, container: i64) -> OpResult<()> {
         let mut batch = Batch::new();
         let key = format!("{id}/{container}");
         CONTAINERS.put(&mut batch, &key, &Raw(Vec::new()));
         self.write(&batch)
     }
 
-    /// A pipeline that is or was open here.
+    /// Returns an open or closed pipeline.
     pub(crate) fn pipeline(&self, id: &str) -> OpResult<Option<Pipeline>> {
         PIPELINES
             .get(&self.db, &id.to_owned())
             .map_err(|error| self.failed(&error))
     }
 
-    /// Pipelines that are to be opened.
+    /// Returns the pipelines to reopen at startup.
     pub(crate) fn open_pipelines(&self) -> OpResult<Vec<Pipeline>> {
         let all = PIPELINES.scan(&self.db, b"", b"", usize::MAX);
         let all = all.map_err(|error| self.failed(&error))?;
@@ -112,24 +111,24 @@ impl PipelineStore {
             .collect())
     }
 
-    /// How far a pipeline is applied and durable.
+    /// Returns the durable applied position of a pipeline.
     pub(crate) fn position(&self, id: &str) -> OpResult<Option<Vec<u8>>> {
         let row = POSITIONS.get(&self.db, &id.to_owned());
         Ok(row.map_err(|error| self.failed(&error))?.map(|raw| raw.0))
     }
 
-    /// The position with which a pipeline began: all of its log comes after it.
+    /// Returns the initial position of a pipeline, which precedes its whole log.
     pub(crate) fn first_position(&self, id: &str) -> OpResult<Option<Vec<u8>>> {
         self.position(&first(id))
     }
 
-    /// Number of the flush of rows that belongs to the position.
-    pub(crate) fn flushes(&self, id: &str) -> OpResult<u64> {
+    /// Returns the sequence number of the flush that belongs to the position.
+    pub(crate) fn flush_sequence(&self, id: &str) -> OpResult<u64> {
         let found = FLUSHES.get(&self.db, &id.to_owned());
         Ok(found.map_err(|error| self.failed(&error))?.unwrap_or(0))
     }
 
-    /// A pipeline is applied and durable up to here, by this flush of rows. Blocks.
+    /// Persists the applied position and the sequence number of the flush that made it durable. Blocking.
     pub(crate) fn set_position(&self, id: &str, position: Vec<u8>, flush: u64) -> OpResult<()> {
         let mut batch = Batch::new();
         if self.position(id)?.is_none() {

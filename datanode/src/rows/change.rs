@@ -1,4 +1,4 @@
-//! Changes of rows that take effect together.
+//! Atomic batches of row changes.
 
 use ozone_kv::{Batch, Raw, WriteTarget, prefix_end};
 
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::chunk::Chunk;
 
-/// Changes of one container's rows, written together.
+/// An atomic batch of changes to the rows of one container.
 #[derive(Debug)]
 pub struct Change {
     container: i64,
@@ -17,7 +17,6 @@ pub struct Change {
 }
 
 impl Change {
-    /// Nothing yet.
     pub fn new(container: i64) -> Self {
         Self {
             container,
@@ -25,12 +24,11 @@ impl Change {
         }
     }
 
-    /// Sets the row of a block.
     pub fn put_block(&mut self, local: i64, row: &BlockRow) {
         BLOCK_DATA.put(&mut self.batch, &block_key(self.container, local), row);
     }
 
-    /// Sets the row of a chunk; one at the same offset is replaced.
+    /// Sets the row of a chunk, replacing any chunk at the same offset.
     pub fn put_chunk(&mut self, local: i64, chunk: &Chunk) {
         let row = ChunkRow {
             len: chunk.len,
@@ -44,7 +42,7 @@ impl Change {
         );
     }
 
-    /// Removes all rows of a block, `chunks` being all it has.
+    /// Removes all rows of a block. `chunks` must list all of its chunks.
     pub fn delete_block(&mut self, local: i64, chunks: &[Chunk]) {
         BLOCK_DATA.delete(&mut self.batch, &block_key(self.container, local));
         MISSING.delete(&mut self.batch, &block_key(self.container, local));
@@ -56,7 +54,6 @@ impl Change {
         }
     }
 
-    /// Sets the counters.
     pub fn counters(&mut self, counters: &Counters) {
         let values = [
             counters.blocks,
@@ -73,7 +70,7 @@ impl Change {
         }
     }
 
-    /// Notes that the block lacks its bytes from `from` on here.
+    /// Records that the block's data is missing from offset `from`.
     pub fn put_missing(&mut self, local: i64, from: u64) {
         MISSING.put(
             &mut self.batch,
@@ -82,13 +79,13 @@ impl Change {
         );
     }
 
-    /// The block has all its bytes.
+    /// Records that the block is complete.
     pub fn delete_missing(&mut self, local: i64) {
         MISSING.delete(&mut self.batch, &block_key(self.container, local));
     }
 
-    /// Commits of this block that are applied from now on have no effect.
-    pub fn put_deleted(&mut self, local: i64, transaction: i64) {
+    /// Adds a tombstone, so that later commits of the block have no effect.
+    pub fn put_tombstone(&mut self, local: i64, transaction: i64) {
         DELETED.put(
             &mut self.batch,
             &block_key(self.container, local),
@@ -96,12 +93,12 @@ impl Change {
         );
     }
 
-    /// No commits are applied to the container any more: which of its blocks were deleted need not be known.
-    pub fn forget_deleted(&mut self) {
+    /// Removes the tombstones of a container that accepts no more commits.
+    pub fn delete_tombstones(&mut self) {
         delete_prefix(&mut self.batch, DELETED.name(), &prefix(self.container));
     }
 
-    /// Notes files that are to be removed.
+    /// Records the block files that a transaction still has to remove.
     pub fn put_deletion(&mut self, transaction: i64, locals: &[i64]) {
         let value = locals
             .iter()
@@ -114,7 +111,7 @@ impl Change {
         );
     }
 
-    /// The files are gone.
+    /// Records that the files of a transaction have been removed.
     pub fn delete_deletion(&mut self, transaction: i64) {
         DELETE_TXNS.delete(&mut self.batch, &block_key(self.container, transaction));
     }

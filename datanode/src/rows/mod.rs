@@ -1,13 +1,13 @@
 //! The rows of `container.db`: one database per volume, shared by its containers.
 //!
-//! Every key begins with the eight big-endian bytes of a container id and `|`, so that a container
-//! is one range of each table. The chunks of a block are rows of their own: committing more of a
-//! block costs what is added, not what it holds.
+//! Keys start with the 8-byte big-endian container id and `|`, so a container is one key range in each table. Each
+//! chunk has its own row, so the cost of a commit depends on the added chunks and not on the block length.
 
 mod change;
 mod values;
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use ozone_kv::{Batch, BlockCache, Db, DbOptions, KeyRange, KvError, Raw, ReadView, Table};
@@ -27,16 +27,16 @@ const CHUNK_INFO: Table<Vec<u8>, ChunkRow> = Table::new("chunk_info");
 const METADATA: Table<Vec<u8>, U64Row> = Table::new("metadata");
 /// `container|transaction` → local ids whose files are still to be removed.
 const DELETE_TXNS: Table<Vec<u8>, Raw> = Table::new("delete_txns");
-/// `container|local` → from which byte on this replica lacks a committed block.
+/// `container|local` → offset of the first committed byte that this replica is missing.
 const MISSING: Table<Vec<u8>, U64Row> = Table::new("missing_blocks");
-/// `container|local` → transaction that deleted a block of a container that may still be told of its commits.
+/// `container|local` → deleting transaction. Tombstones, kept while the container still accepts commits.
 const DELETED: Table<Vec<u8>, U64Row> = Table::new("deleted_blocks");
 
-const PAGE: usize = 4096;
-/// A row of no container, written for the sake of its fsync.
+const PAGE_SIZE: usize = 4096;
+/// A dummy row, written only to force an fsync.
 const SYNC_KEY: &[u8] = b"#SYNC";
 
-/// A row of no container: the last flush of the rows that the log of a pipeline has made.
+/// Returns the key of a pipeline's latest flush sequence number. The row belongs to no container.
 fn flush_key(pipeline: Uuid) -> Vec<u8> {
     [b"#FLUSH|", &pipeline.as_bytes()[..]].concat()
 }
@@ -71,20 +71,20 @@ fn name_key(container: i64, name: &str) -> Vec<u8> {
     key
 }
 
-/// The last eight bytes of a key.
+/// Returns the last eight bytes of a key.
 fn tail(key: &[u8]) -> [u8; 8] {
     let at = key.len().saturating_sub(8);
     key[at..].try_into().unwrap_or_default()
 }
 
-/// What a container holds, as its `metadata` rows say.
+/// The counters of a container, stored in its `metadata` rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Blocks that exist.
+    /// Number of committed blocks.
     pub blocks: u64,
-    /// Bytes of them.
+    /// Total committed bytes.
     pub bytes: u64,
-    /// Latest commit.
+    /// Sequence id of the latest commit.
     pub bcsid: u64,
     /// Latest deletion transaction.
     pub delete_tx: u64,
@@ -96,6 +96,7 @@ const COUNTERS: [&str; 4] = ["#BLOCKCOUNT", "#BYTESUSED", "#BCSID", "#delTX"];
 pub struct BlockDb {
     db: Db,
     path: PathBuf,
+    write_failure: OnceLock<String>,
 }
 
 impl std::fmt::Debug for BlockDb {
@@ -105,7 +106,7 @@ impl std::fmt::Debug for BlockDb {
 }
 
 impl BlockDb {
-    /// Opens the database in `path`, made if missing. Blocks.
+    /// Opens or creates the database at `path`. Blocking.
     pub fn open(path: &Path, cache: &BlockCache) -> Result<Self, KvError> {
         let tables = [
             BLOCK_DATA.spec(),
@@ -120,67 +121,61 @@ impl BlockDb {
             ..DbOptions::default()
         };
         let db = Db::open(path, &tables, options)?;
-        if let Some(damage) = db.cut() {
+        if let Some(damage) = db.wal_recovery_error() {
             tracing::warn!(
                 database = %path.display(),
                 damage,
-                "the end of the database's log was cut: after a power cut it held what was never acknowledged; \
-                 commits that were lost otherwise are applied again from the logs of open pipelines"
+                "truncated the damaged tail of the database WAL: after a power cut it holds only unacknowledged writes; \
+                 any other lost commits are replayed from the logs of open pipelines"
             );
         }
         Ok(Self {
             db,
             path: path.to_path_buf(),
+            write_failure: OnceLock::new(),
         })
     }
 
-    /// Writes a change. With `durable` it survives a power cut when this returns. Blocks.
+    /// Writes a change atomically, and fsyncs it if `durable` is set. Blocking.
     pub fn write(&self, change: Change, durable: bool) -> OpResult<()> {
-        self.db
-            .write(&change.batch, durable)
-            .map_err(|error| self.failed(&error))
+        self.write_batch(&change.batch, durable)
     }
 
-    /// All that was written survives a power cut when this returns. Blocks.
+    /// Makes all earlier writes durable. Blocking.
     pub fn sync(&self) -> OpResult<()> {
-        // The log is written in order: a durable row makes those before it durable.
+        // The WAL is sequential, so syncing one row also syncs all earlier rows.
         let mut batch = Batch::new();
         METADATA.put(&mut batch, SYNC_KEY, &U64Row(0));
-        self.db
-            .write(&batch, true)
-            .map_err(|error| self.failed(&error))
+        self.write_batch(&batch, true)
     }
 
-    /// As [`Self::sync`], and notes the flush `number` for a pipeline. Blocks.
-    pub fn note_flush(&self, pipeline: Uuid, number: u64) -> OpResult<()> {
+    /// Like [`Self::sync`], and records the flush sequence `number` of a pipeline. Blocking.
+    pub fn record_flush(&self, pipeline: Uuid, number: u64) -> OpResult<()> {
         let mut batch = Batch::new();
         METADATA.put(&mut batch, &flush_key(pipeline), &U64Row(number));
-        self.db
-            .write(&batch, true)
-            .map_err(|error| self.failed(&error))
+        self.write_batch(&batch, true)
     }
 
-    /// The last flush that was noted for a pipeline and is still here.
-    pub fn flushes(&self, pipeline: Uuid) -> OpResult<u64> {
+    /// Returns the latest flush sequence number of a pipeline in this database, or 0.
+    pub fn flush_sequence(&self, pipeline: Uuid) -> OpResult<u64> {
         let row = METADATA.get(&self.db, &flush_key(pipeline));
         Ok(row
             .map_err(|error| self.failed(&error))?
             .map_or(0, |row| row.0))
     }
 
-    /// Whether a block was deleted before all of its commits were applied here, perhaps.
+    /// Whether the block has a tombstone.
     pub fn was_deleted(&self, container: i64, local: i64) -> OpResult<bool> {
         let row = DELETED.get(&self.db, &block_key(container, local));
         Ok(row.map_err(|error| self.failed(&error))?.is_some())
     }
 
-    /// The row of a block.
     pub fn block(&self, container: i64, local: i64) -> OpResult<Option<BlockRow>> {
         let row = BLOCK_DATA.get(&self.db, &block_key(container, local));
         row.map_err(|error| self.failed(&error))
     }
 
-    /// Up to `limit` blocks of a container, from `start` on.
+    /// Returns up to `limit` blocks of a container, starting at local id `start`.
     pub fn blocks(
         &self,
         container: i64,
@@ -203,7 +198,7 @@ impl BlockDb {
         any.map_err(|error| self.failed(&error))
     }
 
-    /// Calls `each` for every block of a container, until it fails.
+    /// Calls `each` for every block of a container, stopping at the first error.
     pub fn each_block(
         &self,
         container: i64,
@@ -211,11 +206,11 @@ impl BlockDb {
     ) -> OpResult<()> {
         let mut start = 0;
         loop {
-            let page = self.blocks(container, start, PAGE)?;
+            let page = self.blocks(container, start, PAGE_SIZE)?;
             let Some((last, _)) = page.last().copied() else {
                 return Ok(());
             };
-            let full = page.len() == PAGE;
+            let full = page.len() == PAGE_SIZE;
             page.into_iter()
                 .try_for_each(|(local, row)| each(local, row))?;
             match last.checked_add(1) {
@@ -225,14 +220,14 @@ impl BlockDb {
         }
     }
 
-    /// The chunk of a block that begins at `offset`.
+    /// Returns the chunk that starts at `offset`.
     pub fn chunk(&self, container: i64, local: i64, offset: u64) -> OpResult<Option<Chunk>> {
         let row = CHUNK_INFO.get(&self.db, &chunk_key(container, local, offset));
         let row = row.map_err(|error| self.failed(&error))?;
         Ok(row.map(|row| to_chunk(offset, row)))
     }
 
-    /// The chunks of a block that hold any byte of `[from, to)`, in order.
+    /// Returns the chunks that overlap `[from, to)`, in order.
     pub fn chunks(&self, container: i64, local: i64, from: u64, to: u64) -> OpResult<Vec<Chunk>> {
         let prefix = chunk_prefix(container, local);
         let at = chunk_key(container, local, from);
@@ -250,7 +245,6 @@ impl BlockDb {
         Ok(chunks.filter(|chunk| chunk.end() > from).collect())
     }
 
-    /// The counters of a container.
     pub fn counters(&self, container: i64) -> OpResult<Counters> {
         let mut values = [0; 4];
         for (value, name) in values.iter_mut().zip(COUNTERS) {
@@ -268,7 +262,7 @@ impl BlockDb {
         })
     }
 
-    /// Blocks of a container that lack bytes here, and from where on.
+    /// Returns the local id and first missing offset of each incomplete block.
     pub fn missing(&self, container: i64) -> OpResult<Vec<(i64, u64)>> {
         let rows = MISSING.scan(&self.db, &prefix(container), b"", usize::MAX);
         let rows = rows.map_err(|error| self.failed(&error))?;
@@ -278,7 +272,7 @@ impl BlockDb {
             .collect())
     }
 
-    /// Deletions whose files may still be there: transaction and local ids.
+    /// Returns the transaction id and local ids of each deletion whose files may still exist.
     pub fn deletions(&self, container: i64) -> OpResult<Vec<(i64, Vec<i64>)>> {
         let rows = DELETE_TXNS.scan(&self.db, &prefix(container), b"", usize::MAX);
         let rows = rows.map_err(|error| self.failed(&error))?;
@@ -291,6 +285,22 @@ impl BlockDb {
             .into_iter()
             .map(|(key, raw)| (i64::from_be_bytes(tail(&key)), locals(raw)))
             .collect())
+    }
+
+    /// Returns the error that has made the database read-only until it is reopened.
+    pub fn write_failure(&self) -> Option<&str> {
+        self.write_failure.get().map(String::as_str)
+    }
+
+    fn write_batch(&self, batch: &Batch, durable: bool) -> OpResult<()> {
+        self.db.write(batch, durable).map_err(|error| {
+            let reason = error.to_string();
+            // RocksDB recovers from a full disk by itself. Its binding has no error code for that.
+            if !reason.contains("No space left on device") {
+                self.write_failure.get_or_init(|| reason);
+            }
+            self.failed(&error)
+        })
     }
 
     fn failed(&self, error: &KvError) -> OpError {
@@ -320,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_finds_the_chunks_that_hold_it() {
+    fn a_range_query_returns_the_overlapping_chunks() {
         let (_dir, db) = db();
         let mut change = Change::new(5);
         for i in 0..10u64 {
@@ -377,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn deleting_a_block_takes_its_chunks_and_no_others() {
+    fn deleting_a_block_removes_only_its_chunks() {
         let (_dir, db) = db();
         let mut change = Change::new(1);
         for local in [7, 8] {

@@ -1,21 +1,20 @@
-//! How rows look in bytes: a version, then numbers, big end first.
+//! Row encodings: a version byte, then big-endian numbers.
 
 use ozone_kv::{CodecError, ValueCodec};
 
 const ROW_VERSION: u8 = 1;
 
-/// Size, commit and flags of a block.
+/// Metadata of a committed block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlockRow {
-    /// Bytes that exist.
+    /// Committed length in bytes.
     pub size: u64,
-    /// Place in the pipeline's log of the commit that made it so.
+    /// Sequence id of the block's latest commit.
     pub bcsid: u64,
-    /// What the client said; kept for it.
+    /// Opaque client flags.
     pub flags: i64,
 }
 
-/// A number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct U64Row(pub(super) u64);
 
@@ -30,7 +29,9 @@ pub(super) struct ChunkRow {
 fn versioned(bytes: &[u8], what: &str) -> Result<Vec<u8>, CodecError> {
     match bytes.split_first() {
         Some((&ROW_VERSION, rest)) => Ok(rest.to_vec()),
-        Some((version, _)) => Err(CodecError::value(format!("{what} of version {version}"))),
+        Some((version, _)) => Err(CodecError::value(format!(
+            "{what} has unsupported version {version}"
+        ))),
         None => Err(CodecError::value(format!("empty {what}"))),
     }
 }

@@ -1,4 +1,4 @@
-//! A client that speaks to one datanode, and a writer that streams a block.
+//! A client for one datanode, and a writer that streams a block.
 
 use std::net::SocketAddr;
 
@@ -24,7 +24,7 @@ use tonic::transport::Channel;
 
 pub const WINDOW: u32 = 16 << 10;
 
-/// A token that allows everything on a block for ten minutes.
+/// Returns a token that grants read, write and delete access to a block for ten minutes.
 pub fn token(key: &SecretKey, container: i64, local: i64) -> String {
     let now = SystemClock::new().wall_ms();
     let modes = vec![AccessMode::Read, AccessMode::Write, AccessMode::Delete];
@@ -43,7 +43,7 @@ pub fn sign(key: &SecretKey, block: (i64, i64), expires_ms: u64, modes: Vec<Acce
 }
 
 pub fn chunk_info(offset: u64, data: &[u8]) -> ChunkInfo {
-    let sums = Checksums::compute(data, WINDOW);
+    let checksums = Checksums::compute(data, WINDOW);
     ChunkInfo {
         chunk_name: format!("chunk_{offset}"),
         offset,
@@ -52,7 +52,7 @@ pub fn chunk_info(offset: u64, data: &[u8]) -> ChunkInfo {
         checksum_data: ChecksumData {
             r#type: ChecksumType::Crc32c.into(),
             bytes_per_checksum: WINDOW,
-            checksums: sums
+            checksums: checksums
                 .to_be_bytes()
                 .iter()
                 .map(|b| Bytes::copy_from_slice(b))
@@ -73,7 +73,7 @@ pub fn block_id(container: i64, local: i64) -> DatanodeBlockId {
 /// One stream of commands.
 pub struct Client {
     requests: mpsc::Sender<ContainerCommandRequestProto>,
-    answers: Streaming<ContainerCommandResponseProto>,
+    responses: Streaming<ContainerCommandResponseProto>,
     pub key: SecretKey,
     pub pipeline: String,
     next: u64,
@@ -91,14 +91,14 @@ impl Client {
             .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
             .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
         let (requests, outgoing) = mpsc::channel(8);
-        let answers = client
+        let responses = client
             .send(ReceiverStream::new(outgoing))
             .await
             .unwrap()
             .into_inner();
         Self {
             requests,
-            answers,
+            responses,
             key: key.clone(),
             pipeline: pipeline.to_owned(),
             next: 1,
@@ -122,7 +122,7 @@ impl Client {
         }
     }
 
-    /// Sends without waiting for the answer; gives the call id.
+    /// Sends a request without waiting for the response, and returns its call id.
     pub async fn send(&mut self, mut request: ContainerCommandRequestProto) -> u64 {
         let id = self.next;
         self.next += 1;
@@ -132,11 +132,11 @@ impl Client {
     }
 
     pub async fn receive(&mut self) -> ContainerCommandResponseProto {
-        let answer = tokio::time::timeout(super::LIMIT, self.answers.message()).await;
-        answer
-            .expect("an answer in time")
+        let response = tokio::time::timeout(super::TIMEOUT, self.responses.message()).await;
+        response
+            .expect("a response before the timeout")
             .unwrap()
-            .expect("an answer")
+            .expect("a response")
     }
 
     pub async fn call(
@@ -144,9 +144,9 @@ impl Client {
         request: ContainerCommandRequestProto,
     ) -> ContainerCommandResponseProto {
         let id = self.send(request).await;
-        let answer = self.receive().await;
-        assert_eq!(answer.call_id, Some(id));
-        answer
+        let response = self.receive().await;
+        assert_eq!(response.call_id, Some(id));
+        response
     }
 
     pub fn write_request(
@@ -187,7 +187,7 @@ impl Client {
         self.request(Type::PutBlock, block, Request::PutBlock(put))
     }
 
-    /// Writes one chunk; gives who stored it.
+    /// Writes one chunk and returns the members that stored it.
     pub async fn write(
         &mut self,
         block: (i64, i64),
@@ -195,22 +195,22 @@ impl Client {
         data: &[u8],
     ) -> Result<Vec<String>, (Code, String)> {
         let request = self.write_request(block, offset, data, &[]);
-        let answer = self.call(request).await;
-        match (answer.result(), &answer.body) {
+        let response = self.call(request).await;
+        match (response.result(), &response.body) {
             (Code::Success, Some(Response::WriteChunk(write))) => Ok(write.stored.clone()),
-            (code, _) => Err((code, answer.message().to_owned())),
+            (code, _) => Err((code, response.message().to_owned())),
         }
     }
 
-    /// Commits; gives the committed length and the commit.
+    /// Commits a block and returns its length and commit sequence id.
     pub async fn put(
         &mut self,
         block: (i64, i64),
         chunks: Vec<ChunkInfo>,
     ) -> Result<(u64, u64), (Code, String)> {
         let request = self.put_request(block, chunks, true);
-        let answer = self.call(request).await;
-        match (answer.result(), &answer.body) {
+        let response = self.call(request).await;
+        match (response.result(), &response.body) {
             (Code::Success, Some(Response::PutBlock(put))) => {
                 let done = &put.committed_block_length;
                 Ok((
@@ -218,7 +218,7 @@ impl Client {
                     done.block_id.block_commit_sequence_id(),
                 ))
             }
-            (code, _) => Err((code, answer.message().to_owned())),
+            (code, _) => Err((code, response.message().to_owned())),
         }
     }
 
@@ -236,7 +236,7 @@ impl Client {
         length: Option<u64>,
     ) -> Result<Vec<u8>, (Code, String)> {
         let read = ReadBlockRequestProto {
-            in_place: None,
+            short_circuit: None,
             block_id: block_id(block.0, block.1),
             offset,
             length,
@@ -247,10 +247,10 @@ impl Client {
         let mut bytes = Vec::new();
         let mut next = offset;
         loop {
-            let answer = self.receive().await;
-            let piece = match (answer.result(), answer.body.clone()) {
+            let response = self.receive().await;
+            let piece = match (response.result(), response.body.clone()) {
                 (Code::Success, Some(Response::ReadBlock(piece))) => piece,
-                (code, _) => return Err((code, answer.message().to_owned())),
+                (code, _) => return Err((code, response.message().to_owned())),
             };
             verify(&piece.data, &piece.checksum_data);
             let skip = usize::try_from(next - piece.offset).unwrap();
@@ -267,14 +267,14 @@ impl Client {
     }
 }
 
-fn verify(data: &[u8], sums: &ChecksumData) {
-    let window = (sums.bytes_per_checksum as usize).max(1);
+fn verify(data: &[u8], checksums: &ChecksumData) {
+    let window = (checksums.bytes_per_checksum as usize).max(1);
     let crcs: Vec<_> = data
         .chunks(window)
         .map(|w| crc32c(w).to_be_bytes())
         .collect();
-    assert_eq!(crcs.len(), sums.checksums.len());
-    for (have, want) in crcs.iter().zip(&sums.checksums) {
+    assert_eq!(crcs.len(), checksums.checksums.len());
+    for (have, want) in crcs.iter().zip(&checksums.checksums) {
         assert_eq!(have[..], want[..]);
     }
 }
@@ -295,7 +295,7 @@ impl BlockWriter {
         }
     }
 
-    /// Sends one more chunk to `head`, to be passed on to `rest`; gives who stored it.
+    /// Sends the next chunk to `head`, which forwards it to `rest`. Returns the members that stored it.
     pub async fn chunk(
         &mut self,
         head: &mut Client,
@@ -304,11 +304,11 @@ impl BlockWriter {
     ) -> Vec<String> {
         let offset = self.written.len() as u64;
         let request = head.write_request(self.block, offset, data, rest);
-        let answer = head.call(request).await;
-        assert_eq!(answer.result(), Code::Success, "{}", answer.message());
+        let response = head.call(request).await;
+        assert_eq!(response.result(), Code::Success, "{}", response.message());
         self.chunks.push(chunk_info(offset, data));
         self.written.extend_from_slice(data);
-        match answer.body {
+        match response.body {
             Some(Response::WriteChunk(write)) => write.stored,
             other => panic!("{other:?}"),
         }

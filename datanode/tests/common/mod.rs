@@ -16,10 +16,10 @@ use ozone_datanode::{DatanodeOptions, DatanodeServer, StartError};
 pub use client::Client;
 pub use scm::FakeScm;
 
-/// How long a condition may take to come about.
-pub const LIMIT: Duration = Duration::from_secs(30);
+/// How long a test waits for a condition.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Settings of a datanode that lives in `dir`.
+/// Returns the configuration of a datanode in `dir`.
 pub fn config(dir: &Path, more: &[(&str, &str)]) -> Config {
     let dir = dir.display();
     let own = [
@@ -35,14 +35,14 @@ pub fn config(dir: &Path, more: &[(&str, &str)]) -> Config {
     config.with(more.iter().copied()).unwrap()
 }
 
-/// Starts a datanode in `dir` and waits until SCM knows it.
+/// Starts a datanode in `dir` and waits until it has registered.
 pub async fn start(scm: &FakeScm, dir: &Path, more: &[(&str, &str)]) -> DatanodeServer {
     let mut options = DatanodeOptions::new(config(dir, more));
     options.scm = vec![scm.address()];
     start_with(options).await
 }
 
-/// The same on a disk of its own.
+/// Like [`start`], on the given disk.
 pub async fn start_on(scm: &FakeScm, dir: &Path, disk: Arc<dyn Disk>) -> DatanodeServer {
     let mut options = DatanodeOptions::new(config(dir, &[]));
     options.scm = vec![scm.address()];
@@ -50,31 +50,33 @@ pub async fn start_on(scm: &FakeScm, dir: &Path, disk: Arc<dyn Disk>) -> Datanod
     start_with(options).await
 }
 
-/// A disk that hangs until this is dropped.
-pub struct Hanging(Arc<FaultyDisk>);
+/// Stalls the fsyncs of a disk until dropped.
+pub struct StalledDisk(Arc<FaultyDisk>);
 
-impl Hanging {
+impl StalledDisk {
     pub fn new(disk: &Arc<FaultyDisk>) -> Self {
         disk.hold_syncs();
         Self(disk.clone())
     }
 
-    /// Waits until `count` threads wait for the disk.
-    pub async fn holds(&self, count: usize) {
+    /// Waits until `count` threads are blocked in fsync.
+    pub async fn wait_blocked(&self, count: usize) {
         let disk = self.0.clone();
-        let held = tokio::task::spawn_blocking(move || disk.holds_syncs(count, LIMIT));
-        assert!(held.await.unwrap(), "no {count} fsyncs at a time");
+        let held = tokio::task::spawn_blocking(move || disk.wait_for_held_syncs(count, TIMEOUT));
+        assert!(held.await.unwrap(), "expected {count} blocked fsyncs");
     }
 }
 
-impl Drop for Hanging {
+impl Drop for StalledDisk {
     fn drop(&mut self) {
         self.0.release_syncs();
     }
 }
 
-/// Starts a datanode, waiting for one that was just dropped to let go of the directory.
-pub async fn start_with(options: DatanodeOptions) -> DatanodeServer {
+/// Starts a datanode, retrying until a dropped predecessor has released the directory.
+pub async fn start_with(mut options: DatanodeOptions) -> DatanodeServer {
+    // Tests count the members that store a chunk, so a busy disk must not be skipped as stalled.
+    options.stall_after = TIMEOUT;
     let started = async {
         loop {
             match DatanodeServer::start(options.clone()).await {
@@ -84,15 +86,15 @@ pub async fn start_with(options: DatanodeOptions) -> DatanodeServer {
             }
         }
     };
-    let server = tokio::time::timeout(LIMIT, started).await.unwrap();
-    tokio::time::timeout(LIMIT, server.wait_registered())
+    let server = tokio::time::timeout(TIMEOUT, started).await.unwrap();
+    tokio::time::timeout(TIMEOUT, server.wait_registered())
         .await
         .unwrap()
         .unwrap();
     server
 }
 
-/// Bytes that differ from place to place.
+/// Returns deterministic pseudo-random bytes.
 pub fn data(len: usize, seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut bytes = Vec::with_capacity(len + 8);
@@ -106,7 +108,7 @@ pub fn data(len: usize, seed: u64) -> Vec<u8> {
     bytes
 }
 
-/// Waits until `check` gives something, looking again whenever other work has been done.
+/// Polls `check` until it returns a value, yielding between attempts.
 pub async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
     let waiting = async {
         loop {
@@ -116,13 +118,13 @@ pub async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> 
             tokio::task::yield_now().await;
         }
     };
-    match tokio::time::timeout(LIMIT, waiting).await {
+    match tokio::time::timeout(TIMEOUT, waiting).await {
         Ok(found) => found,
-        Err(_) => panic!("never came about: {what}"),
+        Err(_) => panic!("timed out waiting for {what}"),
     }
 }
 
-/// The whole answer to a GET of the page at `path`.
+/// Returns the raw HTTP response to a GET of `path`.
 pub async fn http(datanode: &DatanodeServer, path: &str) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let address = datanode.addresses().http;

@@ -1,4 +1,4 @@
-//! An SCM that accepts every datanode, hands out commands and remembers what it was told.
+//! A fake SCM that accepts every datanode of its cluster, sends commands and records reports.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -35,14 +35,13 @@ struct State {
     next_command: i64,
 }
 
-/// The fake.
 #[derive(Clone)]
 pub struct FakeScm {
     address: SocketAddr,
     cluster: String,
     key: SecretKey,
     state: Arc<Mutex<State>>,
-    heard: watch::Sender<u64>,
+    heartbeat_count: watch::Sender<u64>,
 }
 
 impl FakeScm {
@@ -58,7 +57,7 @@ impl FakeScm {
             cluster: cluster.to_owned(),
             key: SecretKey::generate(&OsRng, now, Duration::from_secs(3600)),
             state: Arc::default(),
-            heard: watch::Sender::new(0),
+            heartbeat_count: watch::Sender::new(0),
         };
         let service = ScmDatanodeServiceServer::new(scm.clone());
         let incoming = TcpListenerStream::new(listener);
@@ -83,7 +82,7 @@ impl FakeScm {
         self.state.lock().datanodes[&uuid.to_string()].clone()
     }
 
-    /// Gives a command to a datanode with its next heartbeat.
+    /// Queues a command for the next heartbeat of a datanode.
     pub fn command(&self, to: Uuid, body: Body) -> i64 {
         let mut state = self.state.lock();
         state.next_command += 1;
@@ -100,29 +99,28 @@ impl FakeScm {
         id
     }
 
-    /// Gives a command and waits for its outcome.
+    /// Queues a command and waits for its status.
     pub async fn execute(&self, to: Uuid, body: Body) -> CommandStatus {
         let id = self.command(to, body);
         self.status(id).await
     }
 
-    /// Waits for the outcome of a command.
+    /// Waits for the status of a command.
     pub async fn status(&self, id: i64) -> CommandStatus {
         self.wait("the command", |state| state.statuses.get(&id).cloned())
             .await
     }
 
-    /// Makes a pipeline of these datanodes and waits until all see a leader; gives its id and the
-    /// leader.
+    /// Creates a pipeline and waits until all members agree on a leader. Returns the pipeline id and the leader.
     pub async fn pipeline(&self, members: &[Uuid]) -> (String, Uuid) {
         let id = Uuid::new_v4().to_string();
-        self.tell_pipeline(&id, members);
+        self.send_pipeline(&id, members);
         let leader = self.leader(&id, members).await;
         (id, leader)
     }
 
-    /// Tells all members of a pipeline where they are by now.
-    pub fn tell_pipeline(&self, id: &str, members: &[Uuid]) {
+    /// Sends CreatePipeline with the current addresses to all members.
+    pub fn send_pipeline(&self, id: &str, members: &[Uuid]) {
         let pipeline = Pipeline {
             members: members.iter().map(|m| self.details(*m)).collect(),
             id: PipelineId {
@@ -138,7 +136,7 @@ impl FakeScm {
         }
     }
 
-    /// Waits until a datanode wants something of SCM about its pipelines.
+    /// Waits until a datanode requests a pipeline action.
     pub async fn action(&self, datanode: Uuid) -> PipelineAction {
         self.wait("an action", |state| {
             state.actions.get(&datanode.to_string())?.first().cloned()
@@ -169,7 +167,7 @@ impl FakeScm {
         Uuid::parse_str(&leader).unwrap()
     }
 
-    /// Waits until what a datanode says of a container satisfies `check`.
+    /// Waits until a datanode's report of a container satisfies `check`.
     pub async fn replica(
         &self,
         datanode: Uuid,
@@ -187,40 +185,42 @@ impl FakeScm {
         .await
     }
 
-    /// Waits for this many more heartbeats, of any datanode.
+    /// Waits for `count` more heartbeats from any datanode.
     pub async fn heartbeats(&self, count: u64) {
-        let goal = *self.heard.borrow() + count;
-        let heard = self.heard.clone();
-        self.wait("heartbeats", |_| (*heard.borrow() >= goal).then_some(()))
-            .await;
+        let goal = *self.heartbeat_count.borrow() + count;
+        let heartbeat_count = self.heartbeat_count.clone();
+        self.wait("heartbeats", |_| {
+            (*heartbeat_count.borrow() >= goal).then_some(())
+        })
+        .await;
     }
 
-    /// What a datanode said last of a container.
-    pub fn last_said(&self, datanode: Uuid, container: i64) -> Option<ContainerReplica> {
+    /// Returns a datanode's latest report of a container.
+    pub fn last_report(&self, datanode: Uuid, container: i64) -> Option<ContainerReplica> {
         let key = (datanode.to_string(), container);
         self.state.lock().replicas.get(&key).cloned()
     }
 
-    /// What a datanode says of its disks.
+    /// Returns a datanode's latest storage reports.
     pub fn storage(&self, datanode: Uuid) -> Vec<StorageReport> {
         self.state.lock().storage[&datanode.to_string()].clone()
     }
 
     async fn wait<T>(&self, what: &str, check: impl Fn(&State) -> Option<T>) -> T {
-        let mut heard = self.heard.subscribe();
+        let mut heartbeat_count = self.heartbeat_count.subscribe();
         let waiting = async {
             loop {
-                heard.borrow_and_update();
+                heartbeat_count.borrow_and_update();
                 let found = check(&self.state.lock());
                 if let Some(found) = found {
                     return found;
                 }
-                heard.changed().await.unwrap();
+                heartbeat_count.changed().await.unwrap();
             }
         };
-        match tokio::time::timeout(super::LIMIT, waiting).await {
+        match tokio::time::timeout(super::TIMEOUT, waiting).await {
             Ok(found) => found,
-            Err(_) => panic!("SCM never heard of {what}"),
+            Err(_) => panic!("SCM timed out waiting for {what}"),
         }
     }
 
@@ -245,13 +245,13 @@ impl ScmDatanodeService for FakeScm {
         if !request.cluster_id.is_empty() && request.cluster_id != self.cluster {
             let refusal = format!("{} is not of {}", request.cluster_id, self.cluster);
             return Ok(Response::new(RegisterResponse {
-                refusal,
+                error: refusal,
                 ..Default::default()
             }));
         }
         let mut state = self.state.lock();
         let uuid = datanode.uuid().to_owned();
-        // What it said before it was restarted is void.
+        // Discard the reports from before the restart.
         state.pipelines.retain(|(member, _), _| *member != uuid);
         state.datanodes.insert(uuid, datanode);
         drop(state);
@@ -292,7 +292,7 @@ impl ScmDatanodeService for FakeScm {
             state.actions.insert(uuid.clone(), request.pipeline_actions);
             state.commands.remove(&uuid).unwrap_or_default()
         };
-        self.heard.send_modify(|count| *count += 1);
+        self.heartbeat_count.send_modify(|count| *count += 1);
         Ok(Response::new(HeartbeatResponse {
             term: 1,
             commands,

@@ -1,4 +1,4 @@
-//! Writing and reading blocks: what is committed is read, and nothing else is.
+//! Block writes and reads: exactly the committed data is readable.
 
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
@@ -8,21 +8,21 @@ use ozone_proto::hdds::datanode::{
     WriteChunkRequestProto,
 };
 
-use crate::bed::{BLOCK, Bed};
 use crate::common::client::{block_id, chunk_info};
 use crate::common::data;
+use crate::fixture::{BLOCK, Fixture};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_committed_is_read_back() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+async fn committed_data_is_read_back() {
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     let bytes = data(3_000_000, 1);
     let chunks: Vec<_> = bytes.chunks(1 << 20).collect();
     let mut infos = Vec::new();
     for (i, chunk) in chunks.iter().enumerate() {
         let offset = (i << 20) as u64;
         let stored = client.write(BLOCK, offset, chunk).await.unwrap();
-        assert_eq!(stored, [bed.datanode.uuid().to_string()]);
+        assert_eq!(stored, [fixture.datanode.uuid().to_string()]);
         infos.push(chunk_info(offset, chunk));
     }
     let (length, bcsid) = client.put(BLOCK, infos.clone()).await.unwrap();
@@ -35,11 +35,11 @@ async fn what_is_committed_is_read_back() {
     let get = GetBlockRequestProto {
         block_id: block_id(1, 101),
     };
-    let answer = client
+    let response = client
         .call(client.request(Type::GetBlock, BLOCK, Request::GetBlock(get)))
         .await;
-    let Some(Response::GetBlock(got)) = answer.body else {
-        panic!("{answer:?}")
+    let Some(Response::GetBlock(got)) = response.body else {
+        panic!("{response:?}")
     };
     assert_eq!(got.block_data.size, Some(3_000_000));
     assert_eq!(got.block_data.chunks.len(), infos.len());
@@ -52,11 +52,11 @@ async fn what_is_committed_is_read_back() {
         block_id: block_id(1, 101),
     };
     let body = Request::GetCommittedBlockLength(length);
-    let answer = client
+    let response = client
         .call(client.request(Type::GetCommittedBlockLength, BLOCK, body))
         .await;
-    let Some(Response::GetCommittedBlockLength(got)) = answer.body else {
-        panic!("{answer:?}")
+    let Some(Response::GetCommittedBlockLength(got)) = response.body else {
+        panic!("{response:?}")
     };
     assert_eq!(got.block_length, 3_000_000);
 
@@ -65,19 +65,19 @@ async fn what_is_committed_is_read_back() {
         chunk_data: chunk_info(100, &bytes[100..5000]),
         read_chunk_version: None,
     };
-    let answer = client
+    let response = client
         .call(client.request(Type::ReadChunk, BLOCK, Request::ReadChunk(read)))
         .await;
-    let Some(Response::ReadChunk(got)) = answer.body else {
-        panic!("{answer:?}")
+    let Some(Response::ReadChunk(got)) = response.body else {
+        panic!("{response:?}")
     };
     assert_eq!(got.data.unwrap(), bytes[100..5000]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_block_may_come_with_its_commit_in_one_call() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+async fn a_commit_can_be_piggybacked_on_a_chunk() {
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     let bytes = data(10_000, 1);
     let put = PutBlockRequestProto {
         block_data: BlockData {
@@ -96,9 +96,9 @@ async fn a_block_may_come_with_its_commit_in_one_call() {
         ..Default::default()
     };
     let request = client.request(Type::WriteChunk, BLOCK, Request::WriteChunk(write));
-    let answer = client.call(request).await;
-    let Some(Response::WriteChunk(done)) = answer.body else {
-        panic!("{answer:?}")
+    let response = client.call(request).await;
+    let Some(Response::WriteChunk(done)) = response.body else {
+        panic!("{response:?}")
     };
     assert_eq!(done.committed_block_length.unwrap().block_length, 10_000);
     assert_eq!(client.read(BLOCK, 0, None).await.unwrap(), bytes);
@@ -106,8 +106,8 @@ async fn a_block_may_come_with_its_commit_in_one_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_chunks_in_flight_keep_their_order() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     let bytes = data(200 * 5_000, 1);
     let mut infos = Vec::new();
     for (i, chunk) in bytes.chunks(5_000).enumerate() {
@@ -119,10 +119,10 @@ async fn many_chunks_in_flight_keep_their_order() {
     }
     let put = client.send(client.put_request(BLOCK, infos, true)).await;
     for _ in 0..201 {
-        let answer = client.receive().await;
-        assert_eq!(answer.result(), Code::Success, "{}", answer.message());
-        if answer.call_id == Some(put) {
-            let Some(Response::PutBlock(done)) = answer.body else {
+        let response = client.receive().await;
+        assert_eq!(response.result(), Code::Success, "{}", response.message());
+        if response.call_id == Some(put) {
+            let Some(Response::PutBlock(done)) = response.body else {
                 panic!()
             };
             assert_eq!(done.committed_block_length.block_length, 1_000_000);
@@ -132,9 +132,9 @@ async fn many_chunks_in_flight_keep_their_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bytes_are_never_seen_before_their_commit() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+async fn data_is_invisible_until_committed() {
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     let bytes = data(50_000, 1);
     client.write(BLOCK, 0, &bytes).await.unwrap();
     assert_eq!(
@@ -153,8 +153,8 @@ async fn bytes_are_never_seen_before_their_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_checksum_is_refused_and_nothing_is_written() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     let bytes = data(100_000, 1);
     for len in [100_000, 5_000] {
         let mut request = client.write_request(BLOCK, 0, &bytes[..len], &[]);
@@ -163,8 +163,8 @@ async fn a_wrong_checksum_is_refused_and_nothing_is_written() {
             bad[4_000] ^= 1;
             write.data = Some(bad.into());
         }
-        let answer = client.call(request).await;
-        assert_eq!(answer.result(), Code::ChecksumMismatch);
+        let response = client.call(request).await;
+        assert_eq!(response.result(), Code::ChecksumMismatch);
     }
     assert!(
         client
@@ -176,9 +176,9 @@ async fn a_wrong_checksum_is_refused_and_nothing_is_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commits_of_bytes_that_are_not_there_are_refused() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+async fn commits_of_unwritten_data_are_rejected() {
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     let bytes = data(10_000, 1);
     client.write(BLOCK, 0, &bytes).await.unwrap();
     let other = data(10_000, 2);
@@ -194,26 +194,30 @@ async fn commits_of_bytes_that_are_not_there_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_written_past_the_length_that_the_token_allows() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     let bytes = data(1_000, 1);
-    // A token is for 256 MiB.
+    // The test tokens allow 256 MiB.
     let end = 256 << 20;
     let beyond = client.write_request(BLOCK, end - 999, &bytes, &[]);
-    let answer = client.call(beyond).await;
-    assert_eq!(answer.result(), Code::BlockTokenVerificationFailed);
-    assert!(answer.message().contains("bytes"), "{}", answer.message());
+    let response = client.call(beyond).await;
+    assert_eq!(response.result(), Code::BlockTokenVerificationFailed);
+    assert!(
+        response.message().contains("bytes"),
+        "{}",
+        response.message()
+    );
     let beyond = client.put_request(BLOCK, vec![chunk_info(end - 999, &bytes)], true);
-    let answer = client.call(beyond).await;
-    assert_eq!(answer.result(), Code::BlockTokenVerificationFailed);
+    let response = client.call(beyond).await;
+    assert_eq!(response.result(), Code::BlockTokenVerificationFailed);
     client.store(BLOCK, &bytes).await;
     assert_eq!(client.read(BLOCK, 0, None).await.unwrap(), bytes);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn blocks_are_listed_in_order_and_echo_answers() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+async fn blocks_are_listed_in_order_and_echo_returns_its_payload() {
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     for local in [300, 20, 101] {
         client.store((1, local), &data(10, 1)).await;
     }
@@ -222,9 +226,9 @@ async fn blocks_are_listed_in_order_and_echo_answers() {
         count: 10,
     };
     let request = client.request(Type::ListBlock, (1, 0), Request::ListBlock(list));
-    let answer = client.call(request).await;
-    let Some(Response::ListBlock(list)) = answer.body else {
-        panic!("{answer:?}")
+    let response = client.call(request).await;
+    let Some(Response::ListBlock(list)) = response.body else {
+        panic!("{response:?}")
     };
     let locals: Vec<_> = list
         .block_data
@@ -235,11 +239,11 @@ async fn blocks_are_listed_in_order_and_echo_answers() {
     let echo = EchoRequestProto {
         payload: Some("hi".into()),
     };
-    let answer = client
+    let response = client
         .call(client.request(Type::Echo, BLOCK, Request::Echo(echo)))
         .await;
-    let Some(Response::Echo(echo)) = answer.body else {
-        panic!("{answer:?}")
+    let Some(Response::Echo(echo)) = response.body else {
+        panic!("{response:?}")
     };
     assert_eq!(echo.payload.unwrap(), "hi");
     let mut unknown = client.write_request(BLOCK, 0, b"x", &[]);

@@ -1,4 +1,4 @@
-//! The life of containers: closed, deleted, their bytes given back.
+//! Container lifecycle: creation, closing, deletion and freeing of space.
 
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::{CreateContainerRequestProto, Result as Code, Type};
@@ -8,16 +8,16 @@ use ozone_proto::scm::{
     ReplicaState,
 };
 
-use crate::bed::{BLOCK, Bed};
 use crate::common::{Client, data, start, until};
+use crate::fixture::{BLOCK, Fixture};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deleted_blocks_give_their_bytes_back() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+async fn deleting_blocks_frees_their_space() {
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     client.store(BLOCK, &data(500_000, 1)).await;
     client.store((1, 102), &data(1_000, 2)).await;
-    let on_disk = || walk(bed.dir.path(), "101.block");
+    let on_disk = || file_len(fixture.dir.path(), "101.block");
     assert_eq!(on_disk(), Some(500_000));
     let transaction = DeletedBlocksTransaction {
         tx_id: 9,
@@ -32,7 +32,7 @@ async fn deleted_blocks_give_their_bytes_back() {
     for _ in 0..2 {
         let transactions = vec![transaction.clone(), gone.clone()];
         let delete = Body::DeleteBlocks(DeleteBlocks { transactions });
-        let status = bed.scm.execute(bed.datanode.uuid(), delete).await;
+        let status = fixture.scm.execute(fixture.datanode.uuid(), delete).await;
         assert!(status.success, "{}", status.message);
         assert_eq!(status.deleted_transactions, [9, 10]);
     }
@@ -42,19 +42,20 @@ async fn deleted_blocks_give_their_bytes_back() {
         Code::NoSuchBlock
     );
     client.read((1, 102), 0, None).await.unwrap();
-    bed.scm
-        .replica(bed.datanode.uuid(), 1, |r| {
+    fixture
+        .scm
+        .replica(fixture.datanode.uuid(), 1, |r| {
             r.used_bytes == 1_000 && r.block_count == 1
         })
         .await;
 }
 
-/// Length of the file of that name below `dir`.
-fn walk(dir: &std::path::Path, name: &str) -> Option<u64> {
+/// Returns the length of the file `name` anywhere under `dir`.
+fn file_len(dir: &std::path::Path, name: &str) -> Option<u64> {
     for entry in std::fs::read_dir(dir).unwrap() {
         let entry = entry.unwrap();
         if entry.file_type().unwrap().is_dir() {
-            if let Some(found) = walk(&entry.path(), name) {
+            if let Some(found) = file_len(&entry.path(), name) {
                 return Some(found);
             }
         } else if entry.file_name() == name {
@@ -66,23 +67,25 @@ fn walk(dir: &std::path::Path, name: &str) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_closes_through_its_log_and_is_deleted_on_command() {
-    let bed = Bed::new().await;
-    let (mut client, uuid) = (bed.client().await, bed.datanode.uuid());
+    let fixture = Fixture::new().await;
+    let (mut client, uuid) = (fixture.client().await, fixture.datanode.uuid());
     client.store(BLOCK, &data(1_000, 1)).await;
     let container_id = 1;
-    let pipeline_id = bed.pipeline.clone();
+    let pipeline_id = fixture.pipeline.clone();
     let close = CloseContainer {
         container_id,
         pipeline_id,
         force: false,
     };
     assert!(
-        bed.scm
+        fixture
+            .scm
             .execute(uuid, Body::CloseContainer(close))
             .await
             .success
     );
-    bed.scm
+    fixture
+        .scm
         .replica(uuid, 1, |r| r.state() == ReplicaState::ReplicaClosed)
         .await;
     let refused = client.write((1, 103), 0, b"late").await.unwrap_err();
@@ -92,7 +95,10 @@ async fn a_container_closes_through_its_log_and_is_deleted_on_command() {
         container_id,
         force: false,
     };
-    let status = bed.scm.execute(uuid, Body::DeleteContainer(delete)).await;
+    let status = fixture
+        .scm
+        .execute(uuid, Body::DeleteContainer(delete))
+        .await;
     assert!(
         !status.success && status.message.contains("has 1 blocks"),
         "{}",
@@ -103,12 +109,14 @@ async fn a_container_closes_through_its_log_and_is_deleted_on_command() {
         force: true,
     };
     assert!(
-        bed.scm
+        fixture
+            .scm
             .execute(uuid, Body::DeleteContainer(delete))
             .await
             .success
     );
-    bed.scm
+    fixture
+        .scm
         .replica(uuid, 1, |r| r.state() == ReplicaState::ReplicaDeleted)
         .await;
     assert_eq!(
@@ -119,15 +127,16 @@ async fn a_container_closes_through_its_log_and_is_deleted_on_command() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_its_pipeline_a_container_is_quasi_closed() {
-    let bed = Bed::new().await;
-    let (mut client, uuid) = (bed.client().await, bed.datanode.uuid());
+    let fixture = Fixture::new().await;
+    let (mut client, uuid) = (fixture.client().await, fixture.datanode.uuid());
     client.store(BLOCK, &data(1_000, 1)).await;
-    let pipeline_id = bed.pipeline.clone();
+    let pipeline_id = fixture.pipeline.clone();
     let close = Body::ClosePipeline(ClosePipeline {
         pipeline_id: pipeline_id.clone(),
     });
-    assert!(bed.scm.execute(uuid, close).await.success);
-    bed.scm
+    assert!(fixture.scm.execute(uuid, close).await.success);
+    fixture
+        .scm
         .replica(uuid, 1, |r| r.state() == ReplicaState::ReplicaQuasiClosed)
         .await;
     let gone = client.put((2, 1), vec![]).await.unwrap_err();
@@ -138,20 +147,22 @@ async fn without_its_pipeline_a_container_is_quasi_closed() {
         force: true,
     };
     assert!(
-        bed.scm
+        fixture
+            .scm
             .execute(uuid, Body::CloseContainer(force))
             .await
             .success
     );
-    bed.scm
+    fixture
+        .scm
         .replica(uuid, 1, |r| r.state() == ReplicaState::ReplicaClosed)
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_outside_of_a_pipeline_makes_a_container_for_it() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+async fn only_pipeline_members_create_containers() {
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     client.pipeline = uuid::Uuid::from_u128(5).to_string();
     let refused = client.write((4, 1), 0, b"data").await.unwrap_err();
     assert_eq!(refused.0, Code::PipelineNotFound, "{}", refused.1);
@@ -160,33 +171,36 @@ async fn nobody_outside_of_a_pipeline_makes_a_container_for_it() {
     let refused = client.call(request).await;
     let (code, text) = (refused.result(), refused.message());
     assert_eq!(code, Code::PipelineNotFound, "{text}");
-    assert!(bed.datanode.containers().find(4).is_none());
-    client.pipeline.clone_from(&bed.pipeline);
+    assert!(fixture.datanode.containers().find(4).is_none());
+    client.pipeline.clone_from(&fixture.pipeline);
     client.write((4, 1), 0, b"data").await.unwrap();
-    assert!(bed.datanode.containers().find(4).is_some());
+    assert!(fixture.datanode.containers().find(4).is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_whose_disk_is_away_is_not_made_anew() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+async fn a_container_on_a_missing_disk_is_not_recreated() {
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     client.store(BLOCK, &data(5000, 1)).await;
-    bed.datanode.shutdown().await;
-    let (disk, aside) = (bed.dir.path().join("data"), bed.dir.path().join("aside"));
+    fixture.datanode.shutdown().await;
+    let (disk, aside) = (
+        fixture.dir.path().join("data"),
+        fixture.dir.path().join("aside"),
+    );
     std::fs::rename(&disk, &aside).unwrap();
     std::fs::create_dir(&disk).unwrap();
-    let datanode = start(&bed.scm, bed.dir.path(), &[]).await;
+    let datanode = start(&fixture.scm, fixture.dir.path(), &[]).await;
     let address = datanode.addresses().client;
-    let mut client = Client::connect(address, bed.scm.key(), &bed.pipeline).await;
+    let mut client = Client::connect(address, fixture.scm.key(), &fixture.pipeline).await;
     let refused = client.write((1, 102), 0, &data(5000, 2)).await.unwrap_err();
     assert_eq!(refused.0, Code::ContainerMissing);
     client.store((2, 101), &data(5000, 3)).await;
     datanode.shutdown().await;
     std::fs::remove_dir_all(&disk).unwrap();
     std::fs::rename(&aside, &disk).unwrap();
-    let datanode = start(&bed.scm, bed.dir.path(), &[]).await;
+    let datanode = start(&fixture.scm, fixture.dir.path(), &[]).await;
     let address = datanode.addresses().client;
-    let mut client = Client::connect(address, bed.scm.key(), &bed.pipeline).await;
+    let mut client = Client::connect(address, fixture.scm.key(), &fixture.pipeline).await;
     until("the block", async || {
         let read = client.read(BLOCK, 0, None).await.ok()?;
         (read == data(5000, 1)).then_some(())

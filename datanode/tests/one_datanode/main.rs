@@ -1,14 +1,14 @@
-//! One datanode on real sockets, with pipelines of one.
+//! One datanode on real sockets, with single-member pipelines.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 #![recursion_limit = "256"]
 
-mod bed;
 mod blocks;
 #[path = "../common/mod.rs"]
 mod common;
 mod containers;
 mod daemon;
 mod durability;
+mod fixture;
 mod peers;
 mod tokens;

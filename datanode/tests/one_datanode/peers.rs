@@ -1,4 +1,4 @@
-//! What only another datanode may ask.
+//! Authorization of the peer service.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use ozone_security::token::AccessMode;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::bed::{BLOCK, Bed};
 use crate::common::client::{sign, token};
 use crate::common::data;
+use crate::fixture::{BLOCK, Fixture};
 
 type Peer = DatanodePeerServiceClient<Channel>;
 
-async fn peer(bed: &Bed) -> Peer {
-    let address = format!("http://{}", bed.datanode.addresses().peer);
+async fn peer(fixture: &Fixture) -> Peer {
+    let address = format!("http://{}", fixture.datanode.addresses().peer);
     Peer::connect(address).await.unwrap()
 }
 
@@ -32,13 +32,13 @@ fn with_token<T>(message: T, token: Option<&str>) -> Request<T> {
     request
 }
 
-/// The token of a datanode for a block, signed with this key.
+/// Returns a peer token for a block, signed with `key`.
 fn copy_token(key: &SecretKey, block: (i64, i64)) -> String {
     let expires = SystemClock::new().wall_ms() + 60_000;
     sign(key, block, expires, vec![AccessMode::Copy])
 }
 
-/// The bytes of the block, through the peer service.
+/// Reads the block through the peer service.
 async fn fetch(peer: &mut Peer, token: Option<&str>) -> Result<Vec<u8>, Code> {
     let request = FetchBlockRequest {
         container_id: BLOCK.0,
@@ -62,8 +62,11 @@ async fn holds(peer: &mut Peer, token: Option<&str>) -> Result<bool, Code> {
         committed: 1_000,
         ..SyncBlockRequest::default()
     };
-    let answer = peer.sync_block(with_token(request, token)).await;
-    Ok(answer.map_err(|status| status.code())?.into_inner().holds)
+    let response = peer.sync_block(with_token(request, token)).await;
+    Ok(response
+        .map_err(|status| status.code())?
+        .into_inner()
+        .has_data)
 }
 
 async fn import(peer: &mut Peer, token: Option<&str>) -> Result<u64, Code> {
@@ -76,17 +79,20 @@ async fn import(peer: &mut Peer, token: Option<&str>) -> Result<u64, Code> {
         part: Some(Part::Header(header)),
     };
     let parts = tokio_stream::iter([part]);
-    let answer = peer.import_container(with_token(parts, token)).await;
-    Ok(answer.map_err(|status| status.code())?.into_inner().blocks)
+    let response = peer.import_container(with_token(parts, token)).await;
+    Ok(response
+        .map_err(|status| status.code())?
+        .into_inner()
+        .blocks)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_datanode_reads_and_brings_blocks_by_the_side_door() {
-    let bed = Bed::new().await;
+async fn the_peer_service_requires_a_peer_token() {
+    let fixture = Fixture::new().await;
     let bytes = data(1_000, 1);
-    bed.client().await.store(BLOCK, &bytes).await;
-    let mut peer = peer(&bed).await;
-    let (key, now) = (bed.scm.key(), SystemClock::new().wall_ms());
+    fixture.client().await.store(BLOCK, &bytes).await;
+    let mut peer = peer(&fixture).await;
+    let (key, now) = (fixture.scm.key(), SystemClock::new().wall_ms());
     let other = SecretKey::generate(&OsRng, now, Duration::from_secs(3600));
     let stale = sign(key, BLOCK, now - 1, vec![AccessMode::Copy]);
     let refused = [
@@ -103,11 +109,11 @@ async fn only_a_datanode_reads_and_brings_blocks_by_the_side_door() {
         assert_eq!(holds(&mut peer, token).await, Err(Code::PermissionDenied));
         assert_eq!(import(&mut peer, token).await, Err(Code::PermissionDenied));
     }
-    assert!(bed.datanode.containers().find(9).is_none());
+    assert!(fixture.datanode.containers().find(9).is_none());
     let good = copy_token(key, BLOCK);
     assert_eq!(fetch(&mut peer, Some(&good)).await, Ok(bytes));
     assert_eq!(holds(&mut peer, Some(&good)).await, Ok(true));
     let good = copy_token(key, (9, 0));
     assert_eq!(import(&mut peer, Some(&good)).await, Ok(0));
-    assert!(bed.datanode.containers().find(9).is_some());
+    assert!(fixture.datanode.containers().find(9).is_some());
 }

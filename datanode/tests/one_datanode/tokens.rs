@@ -1,4 +1,4 @@
-//! Nobody touches a block without the token that the OM gave for it, whatever they ask, and by whichever door.
+//! Every access to a block requires a valid token, over gRPC and over the short-circuit socket.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -12,16 +12,18 @@ use ozone_proto::hdds::datanode::{
     ListBlockRequestProto, ReadBlockRequestProto, ReadChunkRequestProto, ReadContainerRequestProto,
     Result as Code, Type,
 };
-use ozone_proto::local::{Lend, LendToRead, LendToWrite, LocalReply, LocalRequest, local_request};
+use ozone_proto::local::{
+    LocalReply, LocalRequest, OpenForRead, OpenForWrite, Share, local_request,
+};
 use ozone_rpc::local::LocalClient;
 use ozone_security::secret_keys::SecretKey;
 use ozone_security::token::AccessMode;
 
-use crate::bed::{BLOCK, Bed};
 use crate::common::client::{Client, block_id, chunk_info, sign};
 use crate::common::data;
+use crate::fixture::{BLOCK, Fixture};
 
-/// The container of the block, as tokens name it.
+/// The token target for the container of `BLOCK`.
 const CONTAINER: (i64, i64) = (BLOCK.0, 0);
 const MODES: [AccessMode; 4] = [
     AccessMode::Read,
@@ -29,10 +31,10 @@ const MODES: [AccessMode; 4] = [
     AccessMode::Copy,
     AccessMode::Delete,
 ];
-const PATIENCE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a command needs a token for, and for which access.
-fn needs(body: &Request) -> Option<((i64, i64), AccessMode)> {
+/// Returns the token target and access mode that a command requires.
+fn required_access(body: &Request) -> Option<((i64, i64), AccessMode)> {
     Some(match body {
         Request::WriteChunk(_) | Request::PutBlock(_) => (BLOCK, AccessMode::Write),
         Request::GetBlock(_)
@@ -46,7 +48,7 @@ fn needs(body: &Request) -> Option<((i64, i64), AccessMode)> {
     })
 }
 
-/// One of each command that needs a token; what ends the container comes last.
+/// Returns one request for each command that needs a token, with close and delete last.
 fn commands(client: &Client, bytes: &[u8]) -> Vec<ContainerCommandRequestProto> {
     let block = block_id(BLOCK.0, BLOCK.1);
     let get = GetBlockRequestProto { block_id: block };
@@ -91,14 +93,14 @@ fn commands(client: &Client, bytes: &[u8]) -> Vec<ContainerCommandRequestProto> 
     ]
 }
 
-/// Tokens that do not allow this access to this block, each with what is wrong with it.
-fn refused(
+/// Returns labelled tokens that do not grant `mode` on `target`.
+fn invalid_tokens(
     key: &SecretKey,
     target: (i64, i64),
     mode: AccessMode,
 ) -> Vec<(&'static str, Option<String>)> {
     let now = SystemClock::new().wall_ms();
-    let stranger = SecretKey::generate(&OsRng, now, Duration::from_secs(60));
+    let foreign_key = SecretKey::generate(&OsRng, now, Duration::from_secs(60));
     let (later, all) = (now + 60_000, MODES.to_vec());
     let others = MODES.into_iter().filter(|other| *other != mode).collect();
     let (next, elsewhere) = ((target.0, target.1 + 1), (target.0 + 1, target.1));
@@ -107,23 +109,23 @@ fn refused(
         ("none", None),
         ("empty", Some(String::new())),
         ("garbage", Some("garbage".to_owned())),
-        ("forged", signed(&stranger, target, later, all.clone())),
+        ("forged", signed(&foreign_key, target, later, all.clone())),
         ("expired", signed(key, target, now - 1, all.clone())),
         ("of another block", signed(key, next, later, all.clone())),
         ("of another container", signed(key, elsewhere, later, all)),
-        ("for all else", signed(key, target, later, others)),
+        ("for all other modes", signed(key, target, later, others)),
     ]
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_command_touches_a_block_without_a_good_token() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+async fn every_command_requires_a_valid_token() {
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     let bytes = data(1_000, 1);
     client.store(BLOCK, &bytes).await;
     for request in commands(&client, &bytes) {
-        let (target, mode) = needs(request.body.as_ref().unwrap()).unwrap();
-        for (what, token) in refused(bed.scm.key(), target, mode) {
+        let (target, mode) = required_access(request.body.as_ref().unwrap()).unwrap();
+        for (what, token) in invalid_tokens(fixture.scm.key(), target, mode) {
             let mut request = request.clone();
             request.encoded_token = token;
             let name = request.cmd_type().as_str_name();
@@ -134,34 +136,34 @@ async fn no_command_touches_a_block_without_a_good_token() {
     assert_eq!(client.read(BLOCK, 0, None).await.unwrap(), bytes);
     let later = SystemClock::new().wall_ms() + 60_000;
     for mut request in commands(&client, &bytes) {
-        let (target, mode) = needs(request.body.as_ref().unwrap()).unwrap();
-        request.encoded_token = Some(sign(bed.scm.key(), target, later, vec![mode]));
+        let (target, mode) = required_access(request.body.as_ref().unwrap()).unwrap();
+        request.encoded_token = Some(sign(fixture.scm.key(), target, later, vec![mode]));
         let (name, expected) = match request.cmd_type() {
-            // It is there.
+            // The container already exists.
             Type::CreateContainer => ("CreateContainer", Code::ContainerExists),
             other => (other.as_str_name(), Code::Success),
         };
-        let answer = client.call(request).await;
-        let said = answer.message();
-        assert_eq!(answer.result(), expected, "{name}: {said}");
+        let response = client.call(request).await;
+        let message = response.message();
+        assert_eq!(response.result(), expected, "{name}: {message}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_is_for_the_container_that_the_command_names() {
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+async fn the_block_must_belong_to_the_container_of_the_request() {
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     client.store(BLOCK, &data(1_000, 1)).await;
     let other = GetBlockRequestProto {
         block_id: block_id(2, BLOCK.1),
     };
     let request = client.request(Type::GetBlock, BLOCK, Request::GetBlock(other));
-    let answer = client.call(request).await;
-    assert_eq!(answer.result(), Code::ContainerIdMismatch);
+    let response = client.call(request).await;
+    assert_eq!(response.result(), Code::ContainerIdMismatch);
 }
 
-/// Asks by the door for clients of the same machine.
-fn ask(
+/// Sends a request over the short-circuit socket.
+fn call_local(
     local: &mut LocalClient,
     body: local_request::Body,
     token: Option<String>,
@@ -172,48 +174,48 @@ fn ask(
         token: token.unwrap_or_default(),
         body: Some(body),
     };
-    local.call(&request, PATIENCE).unwrap()
+    local.call(&request, CALL_TIMEOUT).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_file_of_a_block_is_handed_over_without_a_good_token() {
+async fn sharing_a_block_file_requires_a_valid_token() {
     use local_request::Body;
 
-    let bed = Bed::new().await;
-    let mut client = bed.client().await;
+    let fixture = Fixture::new().await;
+    let mut client = fixture.client().await;
     let bytes = data(2 << 20, 1);
     client.store(BLOCK, &bytes).await;
-    let key = bed.scm.key().clone();
-    let uuid = bed.datanode.uuid().to_string();
-    let asked = tokio::task::spawn_blocking(move || {
+    let key = fixture.scm.key().clone();
+    let uuid = fixture.datanode.uuid().to_string();
+    let calls = tokio::task::spawn_blocking(move || {
         let mut local = LocalClient::connect(&uuid).unwrap();
-        let lend = Lend {
+        let share = Share {
             length: 2 << 20,
             bcsid: 0,
             verified: true,
         };
         let later = SystemClock::new().wall_ms() + 60_000;
         for (body, mode) in [
-            (Body::LendToRead(LendToRead {}), AccessMode::Read),
-            (Body::LendToWrite(LendToWrite {}), AccessMode::Write),
-            (Body::Lend(lend), AccessMode::Read),
+            (Body::OpenForRead(OpenForRead {}), AccessMode::Read),
+            (Body::OpenForWrite(OpenForWrite {}), AccessMode::Write),
+            (Body::Share(share), AccessMode::Read),
         ] {
-            for (what, token) in refused(&key, BLOCK, mode) {
-                let (reply, file) = ask(&mut local, body, token);
-                assert!(!reply.done && file.is_none(), "{body:?}, {what}");
-                let refusal = &reply.refusal;
+            for (what, token) in invalid_tokens(&key, BLOCK, mode) {
+                let (reply, file) = call_local(&mut local, body, token);
+                assert!(!reply.success && file.is_none(), "{body:?}, {what}");
+                let refusal = &reply.error;
                 assert!(refusal.contains("TOKEN"), "{body:?}, {what}: {refusal}");
             }
             let token = Some(sign(&key, BLOCK, later, vec![mode]));
-            let (reply, file) = ask(&mut local, body, token);
-            let refusal = &reply.refusal;
+            let (reply, file) = call_local(&mut local, body, token);
+            let refusal = &reply.error;
             match body {
-                // Its writer has it.
-                Body::Lend(_) => assert!(!refusal.contains("TOKEN"), "{refusal}"),
-                _ => assert!(reply.done && file.is_some(), "{body:?}: {refusal}"),
+                // Rejected for another reason: the writer holds the file.
+                Body::Share(_) => assert!(!refusal.contains("TOKEN"), "{refusal}"),
+                _ => assert!(reply.success && file.is_some(), "{body:?}: {refusal}"),
             }
         }
     });
-    asked.await.unwrap();
+    calls.await.unwrap();
     assert_eq!(client.read(BLOCK, 0, None).await.unwrap(), bytes);
 }

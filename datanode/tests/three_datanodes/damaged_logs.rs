@@ -1,14 +1,14 @@
-//! Members that find the log of their pipeline damaged when they start.
+//! Members that start with a damaged pipeline log.
 
 use std::path::{Path, PathBuf};
 
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{CloseContainer, ClosePipeline};
 
-use crate::bed::Bed;
 use crate::common::{http, start, until};
+use crate::fixture::Fixture;
 
-/// Below `dir`, the one that is called so.
+/// Finds the directory `name` anywhere under `dir`.
 pub(crate) fn find(dir: &Path, name: &str) -> Option<PathBuf> {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap());
     let dirs: Vec<_> = entries.map(|e| e.path()).filter(|p| p.is_dir()).collect();
@@ -30,74 +30,106 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn spoil(dir: &Path) {
+fn corrupt(dir: &Path) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() {
-            true => spoil(&path),
+            true => corrupt(&path),
             false => std::fs::write(path, [0xff; 200]).unwrap(),
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scm_hears_at_once_of_a_pipeline_that_a_member_cannot_open_again() {
-    let mut bed = Bed::new(&[]).await;
-    let member = bed.others(bed.leader)[0];
-    bed.datanodes.remove(&member).unwrap().shutdown().await;
-    let dir = bed.dirs[&member].path().to_owned();
-    let log = find(&dir.join("meta"), &bed.pipeline).unwrap();
-    spoil(&log);
-    let datanode = start(&bed.scm, &dir, &[]).await;
-    let action = bed.scm.action(member).await;
-    assert_eq!(action.pipeline_id, bed.pipeline);
+async fn a_pipeline_that_cannot_be_reopened_is_reported_to_scm() {
+    let mut fixture = Fixture::new(&[]).await;
+    let member = fixture.others(fixture.leader)[0];
+    fixture.datanodes.remove(&member).unwrap().shutdown().await;
+    let dir = fixture.dirs[&member].path().to_owned();
+    let log = find(&dir.join("meta"), &fixture.pipeline).unwrap();
+    corrupt(&log);
+    let datanode = start(&fixture.scm, &dir, &[]).await;
+    let action = fixture.scm.action(member).await;
+    assert_eq!(action.pipeline_id, fixture.pipeline);
     assert!(!action.can_wait, "{}", action.reason);
     let text = http(&datanode, "/health").await;
     assert!(
-        text.starts_with("HTTP/1.1 503") && text.contains("cannot be opened again"),
+        text.starts_with("HTTP/1.1 503") && text.contains("cannot be reopened"),
         "{text}"
     );
     let close = Body::ClosePipeline(ClosePipeline {
-        pipeline_id: bed.pipeline.clone(),
+        pipeline_id: fixture.pipeline.clone(),
     });
-    let closed = bed.scm.execute(member, close).await;
+    let closed = fixture.scm.execute(member, close).await;
     assert!(closed.success, "{}", closed.message);
-    assert!(log.exists(), "somebody may want to mend it");
+    assert!(log.exists(), "the log is kept for manual repair");
     let text = http(&datanode, "/health").await;
     assert!(text.starts_with("HTTP/1.1 200"), "{text}");
     datanode.shutdown().await;
-    let datanode = start(&bed.scm, &dir, &[]).await;
+    let datanode = start(&fixture.scm, &dir, &[]).await;
     assert!(datanode.pipeline_failures().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_stays_open_while_the_only_log_that_tells_of_it_can_be_mended() {
-    let mut bed = Bed::new(&[]).await;
-    let member = bed.leader;
-    (bed.pipeline, _) = bed.scm.pipeline(&[member]).await;
-    bed.client(member).await.store((1, 7), &[3; 5000]).await;
-    bed.datanodes.remove(&member).unwrap().shutdown().await;
-    let dir = bed.dirs[&member].path().to_owned();
-    let log = find(&dir.join("meta"), &bed.pipeline).unwrap();
+async fn a_container_stays_open_until_its_only_log_is_repaired() {
+    let mut fixture = Fixture::new(&[]).await;
+    let member = fixture.leader;
+    (fixture.pipeline, _) = fixture.scm.pipeline(&[member]).await;
+    fixture.client(member).await.store((1, 7), &[3; 5000]).await;
+    fixture.datanodes.remove(&member).unwrap().shutdown().await;
+    let dir = fixture.dirs[&member].path().to_owned();
+    let log = find(&dir.join("meta"), &fixture.pipeline).unwrap();
     let aside = dir.join("aside");
     copy(&log, &aside);
-    spoil(&log);
+    corrupt(&log);
     let close = CloseContainer {
         container_id: 1,
-        pipeline_id: bed.pipeline.clone(),
+        pipeline_id: fixture.pipeline.clone(),
         force: true,
     };
-    let datanode = start(&bed.scm, &dir, &[]).await;
-    let refused = bed.scm.execute(member, Body::CloseContainer(close.clone()));
+    let datanode = start(&fixture.scm, &dir, &[]).await;
+    let refused = fixture
+        .scm
+        .execute(member, Body::CloseContainer(close.clone()));
     let refused = refused.await;
     assert!(!refused.success && refused.message.contains("log of pipeline"));
     datanode.shutdown().await;
     std::fs::remove_dir_all(&log).unwrap();
     copy(&aside, &log);
-    let _datanode = start(&bed.scm, &dir, &[]).await;
+    let _datanode = start(&fixture.scm, &dir, &[]).await;
     until("a closed container", async || {
-        let closed = bed.scm.execute(member, Body::CloseContainer(close.clone()));
+        let closed = fixture
+            .scm
+            .execute(member, Body::CloseContainer(close.clone()));
         closed.await.success.then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_in_an_older_format_stops_the_datanode_from_starting() {
+    use ozone_datanode::{DatanodeOptions, DatanodeServer, StartError};
+
+    let mut fixture = Fixture::new(&[]).await;
+    let member = fixture.leader;
+    fixture.datanodes.remove(&member).unwrap().shutdown().await;
+    let dir = fixture.dirs[&member].path();
+    let log = find(&dir.join("meta"), &fixture.pipeline).unwrap();
+    let meta = log.join("current/raft-meta");
+    let crc = ozone_common::checksum::crc32c(b"version=1\n");
+    let old = format!("version=1\ncrc32c={crc:08x}\n");
+    std::fs::write(&meta, &old).unwrap();
+    let mut options = DatanodeOptions::new(crate::common::config(dir, &[]));
+    options.scm = vec![fixture.scm.address()];
+    let error = until(
+        "the database lock is released",
+        async || match DatanodeServer::start(options.clone()).await {
+            Err(StartError::Database { .. }) => None,
+            Err(error) => Some(error.to_string()),
+            Ok(_) => panic!("the datanode started"),
+        },
+    )
+    .await;
+    assert!(error.contains("format version 1"), "{error}");
+    assert_eq!(std::fs::read_to_string(&meta).unwrap(), old);
 }

@@ -1,15 +1,15 @@
-//! Three datanodes in one process on real sockets: chunks passed on, commits by majority, repair,
-//! copies, scans, members that move or fall behind.
+//! Three datanodes in one process on real sockets: forwarding, quorum commits, repair, replication, scans, and members
+//! that move or lag.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 #![recursion_limit = "256"]
 
-mod bed;
 #[path = "../common/mod.rs"]
 mod common;
 mod containers;
-mod copies;
 mod damaged_logs;
-mod moves;
+mod disk_faults;
+mod fixture;
+mod rejoin;
 mod replay;
 mod writing;

@@ -1,4 +1,4 @@
-//! Members that were started again and have not read the log of their pipeline yet.
+//! Restarted members that have not replayed their pipeline's log yet.
 
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::command::Body;
@@ -7,40 +7,40 @@ use ozone_proto::scm::{
 };
 use uuid::Uuid;
 
-use crate::bed::Bed;
 use crate::common::client::BlockWriter;
 use crate::common::{data, start, until};
 use crate::damaged_logs::find;
+use crate::fixture::Fixture;
 
-/// A pipeline with a block, whose members have all ended.
-async fn stopped() -> (Bed, BlockWriter) {
-    let mut bed = Bed::new(&[]).await;
+/// Returns a pipeline with one block and all members stopped.
+async fn stopped() -> (Fixture, BlockWriter) {
+    let mut fixture = Fixture::new(&[]).await;
     let mut block = BlockWriter::new(1, 1);
-    let mut leader = bed.client(bed.leader).await;
-    let rest = bed.details(&bed.others(bed.leader));
+    let mut leader = fixture.client(fixture.leader).await;
+    let rest = fixture.details(&fixture.others(fixture.leader));
     block.chunk(&mut leader, &rest, &data(20_000, 1)).await;
-    bed.commit(&block).await;
-    for member in bed.members.clone() {
-        bed.read(member, block.block).await;
+    fixture.commit(&block).await;
+    for member in fixture.members.clone() {
+        fixture.read(member, block.block).await;
     }
-    for (_, datanode) in bed.datanodes.drain() {
+    for (_, datanode) in fixture.datanodes.drain() {
         datanode.shutdown().await;
     }
-    (bed, block)
+    (fixture, block)
 }
 
-async fn back(bed: &mut Bed, member: Uuid) {
-    let datanode = start(&bed.scm, bed.dirs[&member].path(), &[]).await;
-    bed.datanodes.insert(member, datanode);
+async fn restart(fixture: &mut Fixture, member: Uuid) {
+    let datanode = start(&fixture.scm, fixture.dirs[&member].path(), &[]).await;
+    fixture.datanodes.insert(member, datanode);
 }
 
-async fn close(bed: &Bed, member: Uuid) -> CommandStatus {
-    let pipeline_id = bed.pipeline.clone();
+async fn close(fixture: &Fixture, member: Uuid) -> CommandStatus {
+    let pipeline_id = fixture.pipeline.clone();
     let close = Body::ClosePipeline(ClosePipeline { pipeline_id });
-    bed.scm.execute(member, close).await
+    fixture.scm.execute(member, close).await
 }
 
-async fn delete_block(bed: &Bed, member: Uuid, container_id: i64) -> Vec<i64> {
+async fn delete_block(fixture: &Fixture, member: Uuid, container_id: i64) -> Vec<i64> {
     let transaction = DeletedBlocksTransaction {
         tx_id: 7,
         container_id,
@@ -49,69 +49,85 @@ async fn delete_block(bed: &Bed, member: Uuid, container_id: i64) -> Vec<i64> {
     let delete = Body::DeleteBlocks(DeleteBlocks {
         transactions: vec![transaction],
     });
-    bed.scm.execute(member, delete).await.deleted_transactions
+    fixture
+        .scm
+        .execute(member, delete)
+        .await
+        .deleted_transactions
 }
 
-async fn refusal(bed: &Bed, member: Uuid, block: (i64, i64)) -> Code {
-    let mut client = bed.client(member).await;
+async fn refusal(fixture: &Fixture, member: Uuid, block: (i64, i64)) -> Code {
+    let mut client = fixture.client(member).await;
     client.read(block, 0, None).await.unwrap_err().0
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_only_a_log_may_have_is_waited_for_before_anything_is_thrown_away() {
-    let (mut bed, block) = stopped().await;
-    let (first, second) = (bed.members[0], bed.members[1]);
-    back(&mut bed, first).await;
-    let log = find(&bed.dirs[&first].path().join("meta"), &bed.pipeline).unwrap();
-    let closed = close(&bed, first).await;
-    assert!(!closed.success && closed.message.contains("not been read again"));
+async fn nothing_is_deleted_before_replay_completes() {
+    let (mut fixture, block) = stopped().await;
+    let (first, second) = (fixture.members[0], fixture.members[1]);
+    restart(&mut fixture, first).await;
+    let log = find(&fixture.dirs[&first].path().join("meta"), &fixture.pipeline).unwrap();
+    let closed = close(&fixture, first).await;
+    assert!(!closed.success && closed.message.contains("not been replayed"));
     assert!(log.exists());
-    // Neither in the container that is there, nor in one that the log may make.
-    assert!(delete_block(&bed, first, 1).await.is_empty());
-    assert!(delete_block(&bed, first, 2).await.is_empty());
+    // Blocks are deleted neither in the existing container nor in a container that replay may create.
+    assert!(delete_block(&fixture, first, 1).await.is_empty());
+    assert!(delete_block(&fixture, first, 2).await.is_empty());
     let delete = Body::DeleteContainer(DeleteContainer {
         container_id: 1,
         force: true,
     });
-    assert!(!bed.scm.execute(first, delete).await.success);
-    assert!(bed.read(first, block.block).await == block.written);
+    assert!(!fixture.scm.execute(first, delete).await.success);
+    assert!(fixture.read(first, block.block).await == block.written);
     for unknown in [(1, 9), (2, 1)] {
-        assert_eq!(refusal(&bed, first, unknown).await, Code::LogNotRead);
+        assert_eq!(
+            refusal(&fixture, first, unknown).await,
+            Code::LogNotReplayed
+        );
     }
 
-    back(&mut bed, second).await;
-    bed.scm.tell_pipeline(&bed.pipeline, &bed.members);
-    until("a log that is read again", async || {
-        close(&bed, first).await.success.then_some(())
+    restart(&mut fixture, second).await;
+    fixture
+        .scm
+        .send_pipeline(&fixture.pipeline, &fixture.members);
+    until("log replay", async || {
+        close(&fixture, first).await.success.then_some(())
     })
     .await;
     assert!(!log.exists());
-    assert_eq!(refusal(&bed, first, (1, 9)).await, Code::NoSuchBlock);
-    assert_eq!(refusal(&bed, first, (2, 1)).await, Code::ContainerNotFound);
-    assert_eq!(delete_block(&bed, first, 1).await, [7]);
-    assert_eq!(delete_block(&bed, first, 2).await, [7]);
+    assert_eq!(refusal(&fixture, first, (1, 9)).await, Code::NoSuchBlock);
+    assert_eq!(
+        refusal(&fixture, first, (2, 1)).await,
+        Code::ContainerNotFound
+    );
+    assert_eq!(delete_block(&fixture, first, 1).await, [7]);
+    assert_eq!(delete_block(&fixture, first, 2).await, [7]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_all_others_have_left_does_not_wait_for_them() {
-    let (mut bed, block) = stopped().await;
-    let (others, late) = ([bed.members[0], bed.members[1]], bed.members[2]);
+async fn the_last_member_leaves_without_waiting_for_a_leader() {
+    let (mut fixture, block) = stopped().await;
+    let (others, late) = ([fixture.members[0], fixture.members[1]], fixture.members[2]);
     for member in others {
-        back(&mut bed, member).await;
+        restart(&mut fixture, member).await;
     }
-    bed.scm.tell_pipeline(&bed.pipeline, &bed.members);
-    bed.scm.leader(&bed.pipeline, &others).await;
+    fixture
+        .scm
+        .send_pipeline(&fixture.pipeline, &fixture.members);
+    fixture.scm.leader(&fixture.pipeline, &others).await;
     for member in others {
-        until("the log read again", async || {
-            close(&bed, member).await.success.then_some(())
+        until("log replay", async || {
+            close(&fixture, member).await.success.then_some(())
         })
         .await;
     }
-    back(&mut bed, late).await;
-    bed.scm.tell_pipeline(&bed.pipeline, &bed.members);
-    until("leaving", async || {
-        close(&bed, late).await.success.then_some(())
+    restart(&mut fixture, late).await;
+    fixture
+        .scm
+        .send_pipeline(&fixture.pipeline, &fixture.members);
+    until("the member to leave", async || {
+        close(&fixture, late).await.success.then_some(())
     })
     .await;
-    assert!(bed.read(late, block.block).await == block.written);
+    assert!(fixture.read(late, block.block).await == block.written);
 }

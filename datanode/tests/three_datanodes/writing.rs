@@ -1,28 +1,29 @@
-//! Chunks are passed on, commits are by majority.
+//! Chunk forwarding and quorum commits.
 
 use ozone_proto::hdds::datanode::Result as Code;
 use uuid::Uuid;
 
-use crate::bed::{Bed, sorted};
 use crate::common::client::{BlockWriter, chunk_info};
 use crate::common::{data, until};
+use crate::fixture::{Fixture, sorted};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_chunk_goes_to_all_members_and_is_read_from_any() {
-    let bed = Bed::new(&[]).await;
-    let rest = bed.details(&bed.others(bed.leader));
-    let mut leader = bed.client(bed.leader).await;
+    let fixture = Fixture::new(&[]).await;
+    let rest = fixture.details(&fixture.others(fixture.leader));
+    let mut leader = fixture.client(fixture.leader).await;
     let mut block = BlockWriter::new(1, 7);
-    let everyone = sorted(bed.members.iter().map(Uuid::to_string).collect());
+    let all_members = sorted(fixture.members.iter().map(Uuid::to_string).collect());
     for seed in 0..5 {
         let stored = block.chunk(&mut leader, &rest, &data(700_000, seed)).await;
-        assert_eq!(sorted(stored), everyone);
+        assert_eq!(sorted(stored), all_members);
     }
-    let (length, bcsid) = bed.commit(&block).await;
+    let (length, bcsid) = fixture.commit(&block).await;
     assert_eq!(length, 3_500_000);
-    for member in &bed.members {
-        assert!(bed.read(*member, block.block).await == block.written);
-        bed.scm
+    for member in &fixture.members {
+        assert!(fixture.read(*member, block.block).await == block.written);
+        fixture
+            .scm
             .replica(*member, 1, |r| {
                 r.used_bytes == 3_500_000 && r.bcsid == bcsid
             })
@@ -31,28 +32,28 @@ async fn a_chunk_goes_to_all_members_and_is_read_from_any() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_does_not_lead_names_the_one_that_does() {
-    let bed = Bed::new(&[]).await;
+async fn a_follower_redirects_commits_to_the_leader() {
+    let fixture = Fixture::new(&[]).await;
     until("the leader's name", async || {
-        let leader = bed.leader().await;
-        let follower = bed.others(leader)[0];
-        let mut client = bed.client(follower).await;
+        let leader = fixture.leader().await;
+        let follower = fixture.others(leader)[0];
+        let mut client = fixture.client(follower).await;
         client.write((1, 7), 0, b"bytes").await.unwrap();
         let request = client.put_request((1, 7), vec![chunk_info(0, b"bytes")], true);
-        let answer = client.call(request).await;
-        let named = answer.leader_uuid == Some(leader.to_string());
-        (answer.result() == Code::PipelineNotLeader && named).then_some(())
+        let response = client.call(request).await;
+        let named = response.leader_uuid == Some(leader.to_string());
+        (response.result() == Code::PipelineNotLeader && named).then_some(())
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bytes_on_a_minority_are_not_committed() {
-    let bed = Bed::new(&[]).await;
+    let fixture = Fixture::new(&[]).await;
     let mut blocks = 7..;
-    let refused = until("an answer of the leader", async || {
+    let refused = until("a response from the leader", async || {
         let block = (1, blocks.next().unwrap());
-        let mut leader = bed.client(bed.leader().await).await;
+        let mut leader = fixture.client(fixture.leader().await).await;
         leader.write(block, 0, b"bytes").await.unwrap();
         let put = leader.put(block, vec![chunk_info(0, b"bytes")]).await;
         Some(put.unwrap_err()).filter(|(code, _)| *code != Code::PipelineNotLeader)
@@ -63,81 +64,112 @@ async fn bytes_on_a_minority_are_not_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_left_out_fetches_what_was_committed() {
-    let bed = Bed::new(&[]).await;
-    let others = bed.others(bed.leader);
-    let mut leader = bed.client(bed.leader).await;
+async fn a_bypassed_member_fetches_committed_data() {
+    let fixture = Fixture::new(&[]).await;
+    let others = fixture.others(fixture.leader);
+    let mut leader = fixture.client(fixture.leader).await;
     let mut block = BlockWriter::new(1, 7);
     for seed in 0..3 {
         let stored = block
             .chunk(
                 &mut leader,
-                &bed.details(&others[..1]),
+                &fixture.details(&others[..1]),
                 &data(300_000, seed),
             )
             .await;
         assert_eq!(stored.len(), 2);
-        bed.commit(&block).await;
+        fixture.commit(&block).await;
     }
     until("all commits on the third member", async || {
-        let read = bed.read(others[1], block.block).await;
+        let read = fixture.read(others[1], block.block).await;
         (read == block.written).then_some(())
     })
     .await;
-    // Once it has caught up, it takes part again.
+    // Once the member has caught up, it accepts chunks again.
     let stored = block
-        .chunk(&mut leader, &bed.details(&others), &data(1_000, 9))
+        .chunk(&mut leader, &fixture.details(&others), &data(1_000, 9))
         .await;
     assert_eq!(stored.len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_the_bytes_commits_what_the_others_have() {
-    let bed = Bed::new(&[]).await;
-    let others = bed.others(bed.leader);
-    let mut head = bed.client(others[0]).await;
+async fn a_leader_commits_data_stored_only_on_followers() {
+    let fixture = Fixture::new(&[]).await;
+    let others = fixture.others(fixture.leader);
+    let mut head = fixture.client(others[0]).await;
     let mut block = BlockWriter::new(1, 7);
     let stored = block
-        .chunk(&mut head, &bed.details(&others[1..]), &data(300_000, 1))
+        .chunk(&mut head, &fixture.details(&others[1..]), &data(300_000, 1))
         .await;
     assert_eq!(stored.len(), 2);
-    assert_eq!(bed.commit(&block).await.0, 300_000);
-    assert!(bed.read(bed.leader, block.block).await == block.written);
+    assert_eq!(fixture.commit(&block).await.0, 300_000);
+    assert!(fixture.read(fixture.leader, block.block).await == block.written);
 }
 
-/// Writes on after `victim` was killed; the head of the chain is `head`.
-async fn goes_on_without(bed: &mut Bed, head: Uuid, victim: Uuid) {
-    let rest: Vec<Uuid> = bed.others(head);
-    // The victim stands between the others: it is the one that passes chunks on.
+/// Kills `victim` midway through a block and continues to write through `head`.
+async fn write_despite_kill(fixture: &mut Fixture, head: Uuid, victim: Uuid) {
+    let rest: Vec<Uuid> = fixture.others(head);
+    // Put the victim in the middle of the chain, where it forwards chunks.
     let mut order: Vec<Uuid> = vec![victim];
     order.extend(rest.iter().copied().filter(|m| *m != victim));
-    let order = bed.details(&order);
-    let mut writer = bed.client(head).await;
+    let order = fixture.details(&order);
+    let mut writer = fixture.client(head).await;
     let mut block = BlockWriter::new(1, 7);
     for seed in 0..4 {
         block.chunk(&mut writer, &order, &data(200_000, seed)).await;
     }
-    drop(bed.datanodes.remove(&victim).unwrap());
+    drop(fixture.datanodes.remove(&victim).unwrap());
     for seed in 4..10 {
         let stored = block.chunk(&mut writer, &order, &data(200_000, seed)).await;
         assert_eq!(stored.len(), 2, "{stored:?}");
     }
-    assert_eq!(bed.commit(&block).await.0, 2_000_000);
-    for member in bed.others(victim) {
-        assert!(bed.read(member, block.block).await == block.written);
+    assert_eq!(fixture.commit(&block).await.0, 2_000_000);
+    for member in fixture.others(victim) {
+        assert!(fixture.read(member, block.block).await == block.written);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writing_goes_on_when_a_follower_is_killed() {
-    let mut bed = Bed::new(&[]).await;
-    let (head, victim) = (bed.leader, bed.others(bed.leader)[0]);
-    goes_on_without(&mut bed, head, victim).await;
+async fn writes_continue_when_a_follower_is_killed() {
+    let mut fixture = Fixture::new(&[]).await;
+    let (head, victim) = (fixture.leader, fixture.others(fixture.leader)[0]);
+    write_despite_kill(&mut fixture, head, victim).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writing_goes_on_when_the_leader_is_killed() {
-    let mut bed = Bed::new(&[]).await;
-    let (victim, head) = (bed.leader, bed.others(bed.leader)[0]);
-    goes_on_without(&mut bed, head, victim).await;
+async fn writes_continue_when_the_leader_is_killed() {
+    let mut fixture = Fixture::new(&[]).await;
+    let (victim, head) = (fixture.leader, fixture.others(fixture.leader)[0]);
+    write_despite_kill(&mut fixture, head, victim).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chunks_are_forwarded_only_to_pipeline_members() {
+    let fixture = Fixture::new(&[]).await;
+    let outsider = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    outsider.set_nonblocking(true).unwrap();
+    let mut named = fixture.details(&fixture.others(fixture.leader));
+    named[0].uuid = Some(Uuid::nil().to_string());
+    for port in named.iter_mut().flat_map(|member| &mut member.ports) {
+        port.value = outsider.local_addr().unwrap().port().into();
+    }
+    let mut head = fixture.client(fixture.leader).await;
+    BlockWriter::new(1, 7)
+        .chunk(&mut head, &named, b"bytes")
+        .await;
+    outsider.accept().expect_err("no datanode connects");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_is_committed_by_the_pipeline_of_its_container_only() {
+    let mut fixture = Fixture::new(&[]).await;
+    let mut block = BlockWriter::new(1, 7);
+    block
+        .chunk(&mut fixture.client(fixture.leader).await, &[], b"bytes")
+        .await;
+    fixture.pipeline = fixture.scm.pipeline(&[fixture.leader]).await.0;
+    let refused = block
+        .commit(&mut fixture.client(fixture.leader).await)
+        .await;
+    assert_eq!(refused.unwrap_err().0, Code::InvalidContainerState);
 }

@@ -1,27 +1,45 @@
-//! Between the kernel's types and the filesystem's.
+//! Conversions between FUSE types and those of the filesystem.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use fuser::{FileAttr, FileType, INodeNo, Request, TimeOrNow};
+use bytes::Bytes;
+use fuser::{FileAttr, FileType, INodeNo, RenameFlags, Request, TimeOrNow};
 use nix::errno::Errno;
 use nix::libc;
 
 use crate::attr::Attr;
 use crate::errno::Result;
-use crate::vfs::Who;
 use crate::vfs::attr::Time;
 use crate::vfs::create::NewNode;
+use crate::vfs::{Caller, Target};
 use crate::wire::InodeKind;
 
-/// What programs are told to read and write at a time, bytes.
+/// Preferred I/O size (`st_blksize`), in bytes.
 const IO_SIZE: u32 = 128 << 10;
+/// `FUSE_INVALID_UIDGID`: the id of a caller that the kernel cannot map.
+const NO_ID: u32 = u32::MAX;
 
-/// Who makes a request.
-pub(super) fn who(req: &Request) -> Who {
-    Who {
-        uid: req.uid(),
-        gid: req.gid(),
+pub(super) fn caller_of(req: &Request) -> Caller {
+    Caller {
+        uid: req.uid().unwrap_or(NO_ID),
+        gid: req.gid().unwrap_or(NO_ID),
         pid: req.pid(),
+    }
+}
+
+pub(super) fn owned(name: &OsStr) -> Bytes {
+    Bytes::copy_from_slice(name.as_bytes())
+}
+
+/// Returns how a rename treats an existing target; `None` for invalid flags.
+pub(super) fn rename_target(flags: RenameFlags) -> Option<Target> {
+    match flags - RenameFlags::RENAME_WHITEOUT {
+        rest if rest.is_empty() => Some(Target::Replace),
+        RenameFlags::RENAME_NOREPLACE => Some(Target::NoReplace),
+        RenameFlags::RENAME_EXCHANGE => Some(Target::Exchange),
+        _ => None,
     }
 }
 
@@ -37,7 +55,7 @@ pub(super) fn file_type(kind: InodeKind) -> FileType {
     }
 }
 
-/// What mknod(2) is asked to make.
+/// Decodes the arguments of mknod(2). Fails with EINVAL for a file type that it cannot create.
 pub(super) fn node_of(mode: u32, rdev: u32) -> Result<NewNode> {
     let kind = match mode & libc::S_IFMT {
         libc::S_IFREG | 0 => InodeKind::File,
@@ -74,8 +92,8 @@ pub(super) fn file_attr(attr: &Attr) -> FileAttr {
     }
 }
 
-/// The attributes of nothing.
-pub(super) fn nothing() -> FileAttr {
+/// Returns the placeholder attributes of a negative entry.
+pub(super) fn negative_attr() -> FileAttr {
     FileAttr {
         ino: INodeNo(0),
         ..file_attr(&Attr::of(0, &crate::wire::InodeRow::default()))
@@ -98,18 +116,11 @@ pub(super) fn time(time: TimeOrNow) -> Time {
     }
 }
 
-/// Nanoseconds since 1970. What the kernel says as `-s` seconds and `n` nanoseconds arrives, before
-/// 1970, as the sum of both before it (fuser 0.18), and is put right.
+/// Nanoseconds since 1970, clamped to the range of the result.
 fn nanoseconds(at: SystemTime) -> i64 {
-    let clamp = |ns: i128| i64::try_from(ns).unwrap_or(if ns < 0 { i64::MIN } else { i64::MAX });
     match at.duration_since(UNIX_EPOCH) {
-        Ok(after) => {
-            clamp(i128::from(after.as_secs()) * 1_000_000_000 + i128::from(after.subsec_nanos()))
-        }
-        Err(before) => {
-            let before = before.duration();
-            clamp(i128::from(before.subsec_nanos()) - i128::from(before.as_secs()) * 1_000_000_000)
-        }
+        Ok(after) => i64::try_from(after.as_nanos()).unwrap_or(i64::MAX),
+        Err(before) => i64::try_from(before.duration().as_nanos()).map_or(i64::MIN, |ns| -ns),
     }
 }
 
@@ -119,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_pass_at_nanoseconds() {
+    fn times_keep_nanosecond_precision() {
         let ns = 1_700_000_000_123_456_789;
         assert_eq!(nanoseconds(system_time(ns)), ns);
         assert_eq!(system_time(-1), UNIX_EPOCH - Duration::from_nanos(1));
@@ -127,23 +138,28 @@ mod tests {
             nanoseconds(UNIX_EPOCH - Duration::from_secs(10)),
             -10_000_000_000
         );
-        // -2 s and 800 ms, as fuser hands it on.
-        let at = UNIX_EPOCH - Duration::new(2, 800_000_000);
+        let at = UNIX_EPOCH - Duration::from_millis(1200);
         assert_eq!(nanoseconds(at), -1_200_000_000);
     }
 
     #[test]
-    fn mknod_makes_what_the_mode_says() {
-        let made = |mode| node_of(mode, 7).unwrap();
+    fn mknod_decodes_type_mode_and_device() {
+        let created = |mode| node_of(mode, 7).unwrap();
         assert_eq!(
-            (made(libc::S_IFCHR | 0o600).kind, made(libc::S_IFCHR).rdev),
+            (
+                created(libc::S_IFCHR | 0o600).kind,
+                created(libc::S_IFCHR).rdev
+            ),
             (InodeKind::CharDevice, 7)
         );
         assert_eq!(
-            (made(libc::S_IFIFO | 0o4644).mode, made(libc::S_IFIFO).rdev),
+            (
+                created(libc::S_IFIFO | 0o4644).mode,
+                created(libc::S_IFIFO).rdev
+            ),
             (0o4644, 0)
         );
-        assert_eq!(made(0o644).kind, InodeKind::File);
+        assert_eq!(created(0o644).kind, InodeKind::File);
         assert!(node_of(libc::S_IFDIR, 0).unwrap_err().is(Errno::EINVAL));
     }
 }

@@ -1,69 +1,123 @@
-//! Telling the kernel what it must not believe any more.
+//! FUSE notifications that invalidate or populate the kernel's caches.
 
 use std::fs::File;
 use std::io::{self, IoSlice, Write};
+use std::path::Path;
 use std::sync::mpsc;
 
 use fuser::{INodeNo, Notifier};
 
-use crate::fuse::apart::Apart;
+use crate::fuse::notify_threads::NotifyThreads;
 use crate::vfs::{KernelCache, Stale};
+use crate::{inner_mounts, mountpoint};
 
 /// `FUSE_NOTIFY_INVAL_INODE` of the kernel's fuse.h.
 const INVAL_INODE: i32 = 2;
 /// `FUSE_NOTIFY_INVAL_ENTRY`.
 const INVAL_ENTRY: i32 = 3;
-/// Bytes of a message before what it says: its length, what it is, and the request that it answers, which is none.
-const HEADER: usize = 16;
+/// Size of `fuse_out_header`: length, notification code, and a request id of 0.
+const HEADER_SIZE: usize = 16;
 
-/// The cache of the kernel for one mount.
+/// The kernel's caches of one mount.
 pub(crate) struct Kernel {
-    pub(crate) notifier: Notifier,
-    pub(crate) apart: Apart,
+    notifier: Notifier,
+    notify_threads: NotifyThreads,
+    /// `major:minor` of the mount.
+    device: Option<String>,
+    invalidates_negative_entries: bool,
+}
+
+impl Kernel {
+    /// `path` is the mount point. Blocks.
+    pub(crate) fn new(notifier: Notifier, notify_threads: NotifyThreads, path: &Path) -> Self {
+        let mounted = mountpoint::mounted_at(path).ok().flatten();
+        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        Self {
+            notifier,
+            notify_threads,
+            device: mounted.map(|mount| mount.device),
+            invalidates_negative_entries: invalidates_negative_entries(&release),
+        }
+    }
+}
+
+/// In Linux 6.19 to 7.1, `INVAL_ENTRY` can leave negative entries (commit c9ba789dad15, reverted by c12bbaf7c2d1).
+fn invalidates_negative_entries(release: &str) -> bool {
+    let mut numbers = release
+        .split(|c: char| !c.is_ascii_digit())
+        .map_while(|n| n.parse::<u32>().ok());
+    let version = numbers.next().zip(numbers.next());
+    version.is_some_and(|version| !((6, 19)..=(7, 1)).contains(&version))
 }
 
 impl KernelCache for Kernel {
-    fn forget(&self, stale: Vec<Vec<Stale>>) {
-        let (told, failures) = mpsc::channel();
+    fn invalidate(&self, stale: Vec<Vec<Stale>>) {
+        let (sender, failures) = mpsc::channel();
         for group in stale {
-            let told = told.clone();
-            self.apart.run(move |device| {
-                // All of it is told, whatever the kernel says of one. Who waits is there until the last is.
-                let failed = group.iter().filter_map(|stale| tell(device, stale).err());
-                failed.for_each(|error| drop(told.send(error)));
+            let sender = sender.clone();
+            self.notify_threads.run(move |device| {
+                // A failure does not stop the group. The receiver lives until the last sender is dropped.
+                let failed = group
+                    .iter()
+                    .filter_map(|stale| send_invalidation(device, stale).err());
+                failed.for_each(|error| drop(sender.send(error)));
             });
         }
-        drop(told);
+        drop(sender);
         for error in failures {
-            tracing::debug!(%error, "the kernel was not told of a change");
+            tracing::debug!(%error, "cannot invalidate the kernel's cache");
         }
     }
 
-    fn keep_bytes(&self, ino: u64, content: &[u8]) {
+    fn invalidate_attributes(&self, ino: u64) -> bool {
+        // A negative offset leaves the pages. The notifier would hide ENOENT.
+        let message = [ino.to_ne_bytes(), (-1i64).to_ne_bytes(), [0; 8]];
+        send(
+            self.notify_threads.shared_device(),
+            INVAL_INODE,
+            &[message.as_flattened()],
+        )
+        .is_ok()
+    }
+
+    fn invalidate_all_names(&self) -> bool {
+        let safe = self
+            .device
+            .as_ref()
+            .is_some_and(|device| !inner_mounts::exist(device));
+        // Linux before 6.16 refuses it.
+        safe && self.notifier.inc_epoch().is_ok()
+    }
+
+    fn invalidates_negative_entries(&self) -> bool {
+        self.invalidates_negative_entries
+    }
+
+    fn store_pages(&self, ino: u64, content: &[u8]) {
         if let Err(error) = self.notifier.store(INodeNo(ino), 0, content) {
-            tracing::debug!(%error, "the kernel does not take the pages of a file");
+            tracing::debug!(%error, "cannot store a file in the page cache");
         }
     }
 }
 
-/// Has the kernel forget this. That it does not know it is what was wanted.
-fn tell(device: &File, stale: &Stale) -> io::Result<()> {
-    let told = match stale {
+/// Sends one invalidation. ENOENT counts as success: the kernel has nothing cached.
+fn send_invalidation(device: &File, stale: &Stale) -> io::Result<()> {
+    let result = match stale {
         Stale::Name { dir, name } => {
             let length = u32::try_from(name.len()).map_err(io::Error::other)?;
-            let place = [&dir.to_ne_bytes()[..], &length.to_ne_bytes(), &[0; 4]].concat();
-            send(device, INVAL_ENTRY, &[&place, name, &[0]])
+            let entry = [&dir.to_ne_bytes()[..], &length.to_ne_bytes(), &[0; 4]].concat();
+            send(device, INVAL_ENTRY, &[&entry, name, &[0]])
         }
-        // From the first byte on, all of them.
+        // Offset 0 and length 0 mean all pages.
         Stale::Inode(ino) => send(device, INVAL_INODE, &[&range(*ino, 0, 0)]),
         Stale::Bytes(ino, bytes) => {
             let length = bytes.end.saturating_sub(bytes.start);
             send(device, INVAL_INODE, &[&range(*ino, bytes.start, length)])
         }
     };
-    match told {
+    match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        told => told,
+        result => result,
     }
 }
 
@@ -76,11 +130,11 @@ fn range(ino: u64, start: u64, length: u64) -> [u8; 24] {
     message
 }
 
-/// Writes a message, which the kernel takes as a whole.
+/// Writes one notification. The kernel never accepts a partial message.
 fn send(mut device: &File, code: i32, parts: &[&[u8]]) -> io::Result<()> {
-    let length = HEADER + parts.iter().map(|part| part.len()).sum::<usize>();
+    let length = HEADER_SIZE + parts.iter().map(|part| part.len()).sum::<usize>();
     let length = u32::try_from(length).map_err(io::Error::other)?;
-    let mut header = [0; HEADER];
+    let mut header = [0; HEADER_SIZE];
     header[..4].copy_from_slice(&length.to_ne_bytes());
     header[4..8].copy_from_slice(&code.to_ne_bytes());
     let slices: Vec<_> = std::iter::once(&header[..])
@@ -88,4 +142,17 @@ fn send(mut device: &File, code: i32, parts: &[&[u8]]) -> io::Result<()> {
         .map(IoSlice::new)
         .collect();
     device.write_vectored(&slices).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn negative_entries_are_cached_only_on_kernels_that_invalidate_them() {
+        let good = ["5.15.0-91-generic", "6.18.3\n", "7.2-rc1"];
+        assert!(good.into_iter().all(invalidates_negative_entries));
+        let bad = ["6.19.0", "7.0.4-arch1", "7.1.9", ""];
+        assert!(!bad.into_iter().any(invalidates_negative_entries));
+    }
 }

@@ -1,27 +1,39 @@
-//! Answers to the kernel.
+//! Encodes replies to the kernel.
 
 use std::ffi::OsStr;
+use std::hash::{BuildHasher, RandomState};
 use std::os::unix::ffi::OsStrExt;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use fuser::{
     BackingId, Errno, FileHandle, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen,
-    ReplyStatfs, ReplyWrite, ReplyXattr,
+    ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek,
+    ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, StatxAttr,
 };
 use nix::libc;
 
-use crate::attr::Known;
+use crate::attr::AttrReply;
 use crate::errno::FsError;
-use crate::fuse::convert::{file_attr, nothing};
+use crate::fuse::convert::{file_attr, negative_attr};
 use crate::vfs::dir::DirEntry;
-use crate::vfs::lookup::Looked;
+use crate::vfs::lookup::LookupReply;
 use crate::vfs::open::Opened;
+use crate::vfs::router::is_persistent;
+use crate::vfs::statfs::{BLOCK, StatFs};
 
-/// Object ids are never used again, and so are inode numbers.
-const GENERATION: Generation = Generation(0);
+/// Maximum name length that statfs(2) reports, in bytes.
+const NAME_MAX: u32 = 255;
 
-/// A reply that can say no.
+/// The generation in file handles. Object ids are never reused and need none. Other numbers may mean another file in
+/// the next mount, whose kernel must refuse the handle.
+fn generation(node: u64) -> Generation {
+    static MOUNT: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()) >> 32);
+    let ino = crate::alias::inode_of(node);
+    Generation(if is_persistent(ino) { 0 } else { *MOUNT })
+}
+
+/// A reply that can carry an errno.
 pub(super) trait Refuse {
     fn refuse(self, errno: Errno);
 }
@@ -44,81 +56,134 @@ refuse!(
     ReplyDirectoryPlus,
     ReplyEmpty,
     ReplyEntry,
+    ReplyLock,
     ReplyLseek,
     ReplyOpen,
     ReplyStatfs,
+    ReplyStatx,
     ReplyWrite,
     ReplyXattr,
 );
 
-/// Answers with the errno of `error`. What a program cannot have caused is logged.
+/// Replies with the errno of `error`. Logs errors that the application cannot have caused.
 pub(super) fn refuse<R: Refuse>(op: &'static str, reply: R, error: &FsError) {
     let errno = error.errno();
     if matches!(errno, libc::EIO | libc::ETIMEDOUT | libc::EPROTO) {
-        tracing::warn!(op, %error, "answered with an I/O error");
+        tracing::warn!(op, %error, "request failed with an I/O error");
     }
-    // The program has a bare errno; which rule its name breaks is only said here.
+    // The application sees only EINVAL. The log shows which naming rule was violated.
     if let (libc::EINVAL, FsError::Client(error)) = (errno, error) {
         tracing::info!(op, %error, "refused as invalid");
     }
     reply.refuse(Errno::from_i32(errno));
 }
 
-/// Answers with what is under a name.
-pub(super) fn looked(reply: ReplyEntry, looked: Looked) {
-    match looked {
-        Looked::Inode(known) => entry(reply, known),
-        Looked::Nothing(valid) if valid.is_zero() => reply.error(Errno::ENOENT),
-        // Number 0 tells the kernel that there is nothing, and that it may remember so.
-        Looked::Nothing(valid) => reply.entry(&valid, &nothing(), GENERATION),
+pub(super) fn lookup(reply: ReplyEntry, result: LookupReply) {
+    match result {
+        LookupReply::Inode(attrs) => entry(reply, attrs),
+        LookupReply::Absent(valid) if valid.is_zero() => reply.error(Errno::ENOENT),
+        // Node id 0 is a negative entry that the kernel may cache.
+        LookupReply::Absent(valid) => reply.entry(&valid, &negative_attr(), Generation(0)),
     }
 }
 
-pub(super) fn entry(reply: ReplyEntry, known: Known) {
-    reply.entry(&known.valid, &file_attr(&known.attr), GENERATION);
+pub(super) fn entry(reply: ReplyEntry, attrs: AttrReply) {
+    reply.entry_with_ttls(
+        &attrs.valid,
+        &attrs.entry_valid,
+        &file_attr(&attrs.attr),
+        generation(attrs.attr.ino),
+    );
 }
 
-pub(super) fn attr(reply: ReplyAttr, known: Known) {
-    reply.attr(&known.valid, &file_attr(&known.attr));
+pub(super) fn attr(reply: ReplyAttr, attrs: AttrReply) {
+    reply.attr(&attrs.valid, &file_attr(&attrs.attr));
 }
 
-/// Answers an open. In passthrough mode, the kernel accepts no flag but that for direct I/O.
+/// Always includes the birth time: without it, the kernel would repeat the request for every statx(2).
+pub(super) fn statx(reply: ReplyStatx, attrs: AttrReply) {
+    let attr = file_attr(&attrs.attr);
+    let btime = Some(attr.crtime);
+    reply.statx(
+        &attrs.valid,
+        &StatxAttr {
+            btime,
+            ..attr.into()
+        },
+    );
+}
+
+/// Replies to an open. In passthrough mode, the kernel accepts only the direct I/O flag.
 pub(super) fn opened(reply: ReplyOpen, opened: &Opened) {
     let handle = FileHandle(opened.handle);
-    let passed = opened.lent.as_ref();
-    match passed.and_then(|lent| lent.registration().downcast_ref::<BackingId>()) {
+    let passthrough = opened.backing_file.as_ref();
+    match passthrough
+        .and_then(|backing_file| backing_file.registration().downcast_ref::<BackingId>())
+    {
         Some(id) => {
             let mut flags = FopenFlags::empty();
             flags.set(FopenFlags::FOPEN_DIRECT_IO, opened.direct);
             reply.opened_passthrough(handle, flags, id);
         }
-        None => reply.opened(handle, super::fopen(opened)),
+        None => reply.opened(handle, fopen(opened)),
     }
 }
 
-pub(super) fn created(reply: ReplyCreate, (known, opened): (Known, Opened)) {
-    reply.created(
-        &known.valid,
-        &file_attr(&known.attr),
-        GENERATION,
+pub(super) fn created(reply: ReplyCreate, (attrs, opened): (AttrReply, Opened)) {
+    reply.created_with_ttls(
+        &attrs.valid,
+        &attrs.entry_valid,
+        &file_attr(&attrs.attr),
+        generation(attrs.attr.ino),
         FileHandle(opened.handle),
-        super::fopen(&opened),
+        fopen(&opened),
     );
 }
 
-/// Adds a name to a listing; true when there was no room for it.
+/// Adds an entry to a listing. Returns true if it does not fit.
 pub(super) fn add(reply: &mut ReplyDirectoryPlus, entry: &DirEntry<'_>) -> bool {
     let ino = INodeNo(entry.attr.ino);
     let name = OsStr::from_bytes(entry.name);
     let attr = file_attr(&entry.attr);
-    reply.add(ino, entry.next, name, &entry.valid, &attr, GENERATION)
+    reply.add(
+        ino,
+        entry.next,
+        name,
+        &entry.valid,
+        &attr,
+        generation(entry.attr.ino),
+    )
 }
 
-/// Answers with bytes to a caller that has room for `size`, or asks with 0 for how many they are.
+/// Returns the reply function for a buffer of `size` bytes. A size of 0 requests only the length.
 pub(super) fn xattr(size: u32) -> impl FnOnce(ReplyXattr, Bytes) + Send {
     move |reply, data| match u32::try_from(data.len()) {
         Ok(length) if size == 0 => reply.size(length),
         Ok(length) if length <= size => reply.data(&data),
         _ => reply.error(Errno::ERANGE),
     }
+}
+
+fn fopen(opened: &Opened) -> FopenFlags {
+    let mut flags = FopenFlags::empty();
+    flags.set(FopenFlags::FOPEN_KEEP_CACHE, opened.keep_cache);
+    flags.set(FopenFlags::FOPEN_DIRECT_IO, opened.direct);
+    flags
+}
+
+pub(super) fn done(reply: ReplyEmpty, (): ()) {
+    reply.ok();
+}
+
+pub(super) fn statfs(reply: ReplyStatfs, stat: StatFs) {
+    reply.statfs(
+        stat.blocks,
+        stat.free,
+        stat.available,
+        stat.files,
+        stat.files_free,
+        BLOCK,
+        NAME_MAX,
+        BLOCK,
+    );
 }

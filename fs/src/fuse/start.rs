@@ -1,36 +1,65 @@
-//! Where requests begin: on the thread that takes them from the kernel. Most are answered from memory, and to
-//! change threads would cost more than they do.
+//! Starts each request on the thread that read it from the kernel. Most requests are served from memory, and cost less
+//! than a switch to another thread.
 
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
+use ozone_common::metric;
 use ozone_common::request;
 use tokio::runtime::Handle;
 
-/// Works here until there is something to wait for, and from there on in a task. A panic is that of one
-/// request, which is answered with EIO when its reply is dropped, and not the end of this thread.
-pub(super) fn start(
-    runtime: &Handle,
-    op: &'static str,
-    work: impl Future<Output = ()> + Send + 'static,
-) {
+use super::Fuse;
+use super::reply::{self, Refuse};
+use crate::errno::Result;
+
+impl Fuse {
+    /// Runs `work` and replies with its result.
+    pub(super) fn run<R, T, W>(
+        &self,
+        op: &'static str,
+        reply: R,
+        work: W,
+        respond: impl FnOnce(R, T) + Send + 'static,
+    ) where
+        R: Refuse + Send + 'static,
+        T: Send + 'static,
+        W: Future<Output = Result<T>> + Send + 'static,
+    {
+        let started = Instant::now();
+        // The future takes kilobytes. Boxing avoids copying it on each move.
+        let work = Box::pin(work);
+        let task = async move {
+            match work.await {
+                Ok(done) => respond(reply, done),
+                Err(error) => reply::refuse(op, reply, &error),
+            }
+            metrics::histogram!(metric::FS_REQUEST_SECONDS, "op" => op).record(started.elapsed());
+        };
+        self.start(op, task);
+    }
+
+    pub(super) fn start(&self, op: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        start(&self.runtime, op, work);
+    }
+}
+
+/// Polls `work` once on this thread, and spawns it if it has to wait. A panic fails only this request: its dropped
+/// reply sends EIO.
+fn start(runtime: &Handle, op: &'static str, work: impl Future<Output = ()> + Send + 'static) {
     let mut work = Box::pin(request::begin(op, work));
     let _runtime = runtime.enter();
     let mut context = Context::from_waker(Waker::noop());
-    // What has panicked is dropped, and not polled again.
+    // A future that has panicked is dropped and never polled again.
     let first = catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(&mut context)));
     match first {
         Ok(Poll::Ready(())) => {}
         Ok(Poll::Pending) => drop(runtime.spawn(work)),
         Err(panic) => {
-            let said = panic.downcast_ref::<&str>().copied();
-            let said = said.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-            tracing::error!(
-                op,
-                panic = said,
-                "a request panicked and is answered with an I/O error"
-            );
+            let message = panic.downcast_ref::<&str>().copied();
+            let message = message.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+            tracing::error!(op, panic = message, "a request panicked and fails with EIO");
         }
     }
 }
@@ -50,13 +79,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_that_panics_gives_up_its_reply_and_leaves_the_thread_alone() {
-        let (answer, answered) = mpsc::channel();
-        let reply = Reply(answer);
+    async fn a_panic_drops_the_reply_and_the_thread_survives() {
+        let (respond, replies) = mpsc::channel();
+        let reply = Reply(respond);
         start(&Handle::current(), "test", async move {
             let _reply = reply;
             panic!("a fault");
         });
-        assert!(answered.try_recv().is_ok());
+        assert!(replies.try_recv().is_ok());
     }
 }

@@ -1,7 +1,7 @@
-//! The inodes that the kernel or a program's open file knows.
+//! The table of live inodes that the kernel, a handle or a buffered change refers to.
 //!
-//! An inode number is the object id. Requests to the namespace name an inode by place and id, so
-//! this table keeps the places true through the mount's own renames and unlinks.
+//! An inode number is the object id. Requests to the OM name an inode by location and id, so the table updates
+//! locations when this mount renames or unlinks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,170 +12,171 @@ use dashmap::mapref::entry::Entry;
 use nix::errno::Errno;
 
 use super::{Inode, ROOT, ROOT_DIR};
+use crate::alias::KernelView;
 use crate::errno::{FsError, Result};
-use crate::leases::{Asked, Leases};
-use crate::past;
+use crate::leases::{Leases, RequestEpoch};
 use crate::wire;
 
-/// All inodes that are known; see the module.
 pub(crate) struct InodeTable {
     inodes: DashMap<u64, Arc<Inode>>,
     leases: Arc<Leases>,
-    /// Epoch of the last foreign change of an inode that was not known. What an older question brings
-    /// in is not believed.
-    strange: AtomicU64,
+    /// Epoch of the last invalidation of any inode, cached or not. An inode that an earlier request adds to the table
+    /// gets no lease.
+    last_invalidation: AtomicU64,
 }
 
 impl InodeTable {
-    /// A table that knows `/`.
+    /// Returns a table that contains only `/`.
     pub(crate) fn new(root: wire::InodeRow, leases: Arc<Leases>) -> Self {
-        let place = wire::InodeRef {
+        let location = wire::InodeRef {
             dir: Some(ROOT_DIR),
             name: Bytes::new(),
             object_id: ROOT,
         };
         let inodes = DashMap::new();
-        inodes.insert(ROOT, Arc::new(Inode::new(place, root, leases.clone())));
+        inodes.insert(ROOT, Arc::new(Inode::new(location, root, leases.clone())));
         Self {
             inodes,
             leases,
-            strange: AtomicU64::new(0),
+            last_invalidation: AtomicU64::new(0),
         }
     }
 
-    /// The inode with that number; ESTALE when it was forgotten. Whoever looks here for one that is in a
-    /// snapshot would change it.
+    /// Fails with ESTALE if the inode is not cached.
     pub(crate) fn get(&self, ino: u64) -> Result<Arc<Inode>> {
-        let missing = match past::is_past(ino) {
-            true => Errno::EROFS,
-            false => Errno::ESTALE,
-        };
-        self.peek(ino).ok_or_else(|| missing.into())
+        self.peek(ino).ok_or_else(|| Errno::ESTALE.into())
     }
 
-    /// The inode with that number, if it is known.
     pub(crate) fn peek(&self, ino: u64) -> Option<Arc<Inode>> {
         self.inodes.get(&ino).map(|found| found.value().clone())
     }
 
-    /// Now, to note before a question to the namespace.
-    pub(crate) fn asked(&self) -> Asked {
-        self.leases.asked()
+    /// Returns the epoch for a request that is about to be sent.
+    pub(crate) fn request_epoch(&self) -> RequestEpoch {
+        self.leases.request_epoch()
     }
 
-    /// Somebody else has changed the inode.
-    pub(crate) fn doubt(&self, ino: u64) {
-        // Before the look: an inode that comes in meanwhile is then met here or sees this.
-        self.strange
+    /// Invalidates an inode, which need not be cached yet.
+    pub(crate) fn invalidate(&self, ino: u64) {
+        // Updates the epoch first: a concurrent insert either sees it or is found below.
+        self.last_invalidation
             .fetch_max(self.leases.next_epoch(), Ordering::AcqRel);
         if let Some(inode) = self.peek(ino) {
-            inode.doubt();
+            inode.invalidate();
         }
     }
 
-    /// Takes an inode in answer to a question that was `asked` then, and counts one lookup by the
-    /// kernel.
-    pub(crate) fn remember(&self, found: wire::Inode, asked: Asked) -> Result<Arc<Inode>> {
-        let (Some(place), Some(row), leased) = (found.r#ref, found.row, found.leased) else {
+    /// Caches the inode in the reply to a request that was sent at `issued`, and counts one kernel lookup.
+    pub(crate) fn insert(&self, found: wire::Inode, issued: RequestEpoch) -> Result<Arc<Inode>> {
+        let (Some(location), Some(row), leased) = (found.r#ref, found.row, found.leased) else {
             return Err(FsError::from(Errno::EPROTO));
         };
-        let id = place.object_id;
+        let id = location.object_id;
         match self.inodes.entry(id) {
             Entry::Vacant(vacant) => {
-                let inode = Arc::new(Inode::new(place, row, self.leases.clone()));
-                let mut node = inode.node.lock();
-                node.lookups = 1;
-                node.believe(
-                    leased && self.strange.load(Ordering::Acquire) <= asked.epoch,
-                    asked,
+                let inode = Arc::new(Inode::new(location, row, self.leases.clone()));
+                let mut state = inode.state.lock();
+                state.lookups = 1;
+                state.accept_lease(
+                    leased && self.last_invalidation.load(Ordering::Acquire) <= issued.epoch,
+                    issued,
                 );
-                drop(node);
+                drop(state);
                 vacant.insert(inode.clone());
                 Ok(inode)
             }
-            Entry::Occupied(known) => {
-                let inode = known.get().clone();
-                let heard = wire::Inode {
+            Entry::Occupied(occupied) => {
+                let inode = occupied.get().clone();
+                let update = wire::Inode {
+                    delegated: false,
                     r#ref: None,
                     row: Some(row),
                     leased,
                     snapshot: 0,
                 };
-                inode.heard(heard, asked);
-                let mut node = inode.node.lock();
-                node.lookups += 1;
-                if node.moved <= asked.epoch && id != ROOT {
-                    node.dir = place.dir.unwrap_or(ROOT_DIR);
-                    node.name = place.name;
-                    node.nameless = false;
+                inode.update_from_read(update, issued);
+                let mut state = inode.state.lock();
+                state.lookups += 1;
+                if state.moved <= issued.epoch && id != ROOT {
+                    state.dir = location.dir.unwrap_or(ROOT_DIR);
+                    state.name = location.name;
+                    state.unlinked = false;
                 }
-                drop(node);
+                drop(state);
                 Ok(inode)
             }
         }
     }
 
-    /// Counts one more lookup by the kernel of an inode that is known and believed.
-    pub(crate) fn look_again(&self, ino: u64) -> Option<Arc<Inode>> {
+    /// Returns the inode and counts one kernel lookup, if the inode is cached under a valid lease.
+    pub(crate) fn lookup_leased(&self, ino: u64) -> Option<Arc<Inode>> {
         let entry = self.inodes.get(&ino)?;
         let inode = entry.value().clone();
-        if !inode.believed() {
+        if !inode.is_leased() {
             return None;
         }
-        // The entry is held: it cannot be forgotten in between.
-        inode.node.lock().lookups += 1;
+        // `entry` locks the map, so the inode cannot be evicted meanwhile.
+        inode.state.lock().lookups += 1;
         Some(inode)
     }
 
-    /// The kernel forgets `count` lookups.
+    /// Subtracts `count` lookups (FUSE FORGET).
     pub(crate) fn forget(&self, ino: u64, count: u64) {
         if let Some(inode) = self.peek(ino) {
-            let mut node = inode.node.lock();
-            node.lookups = node.lookups.saturating_sub(count);
+            let mut state = inode.state.lock();
+            // The kernel counts the entries that the mount returns. Only the root has a reference without one.
+            debug_assert!(
+                ino == ROOT || count <= state.lookups,
+                "the mount returned inode {ino} without counting the lookup"
+            );
+            state.lookups = state.lookups.saturating_sub(count);
+            if state.lookups == 0 {
+                *inode.kernel_view.lock() = KernelView::default();
+            }
         }
         self.drop_unused(ino);
     }
 
-    /// Forgets the inode if neither the kernel nor a handle knows it.
+    /// Evicts the inode unless it is referenced, open at the OM, or has uncommitted changes.
     pub(crate) fn drop_unused(&self, ino: u64) {
         self.inodes.remove_if(&ino, |_, inode| inode.unused());
     }
 
-    /// The inode has a new place, by a rename of this mount.
+    /// Updates the location after a rename by this mount.
     pub(crate) fn moved(&self, ino: u64, dir: wire::DirRef, name: Bytes) {
         let Some(inode) = self.peek(ino) else { return };
-        let mut node = inode.node.lock();
-        (node.dir, node.name, node.moved) = (dir, name, self.leases.next_epoch());
-        (node.doubted, node.leased) = (node.moved, 0);
+        let mut state = inode.state.lock();
+        (state.dir, state.name, state.moved) = (dir, name, self.leases.next_epoch());
+        (state.invalidated_at, state.leased) = (state.moved, 0);
     }
 
-    /// The inode lost a name, and has so many left.
-    pub(crate) fn lost_name(&self, ino: u64, left: u32) {
+    /// Records that a link was removed and `left` links remain.
+    pub(crate) fn record_unlink(&self, ino: u64, left: u32) {
         let Some(inode) = self.peek(ino) else { return };
-        let mut node = inode.node.lock();
-        node.row.nlink = left;
-        node.nameless = left == 0;
-        node.moved = self.leases.next_epoch();
-        (node.doubted, node.leased) = (node.moved, 0);
+        let mut state = inode.state.lock();
+        state.row.nlink = left;
+        state.unlinked = left == 0;
+        state.moved = self.leases.next_epoch();
+        (state.invalidated_at, state.leased) = (state.moved, 0);
     }
 
-    /// The inode at a place, if it is known.
+    /// Finds a cached inode by location. Scans the whole table.
     pub(crate) fn at(&self, dir: &wire::DirRef, name: &[u8]) -> Option<Arc<Inode>> {
         self.inodes
             .iter()
             .map(|entry| entry.value().clone())
             .find(|inode| {
-                let node = inode.node.lock();
-                node.dir == *dir && node.name == name && !node.nameless
+                let state = inode.state.lock();
+                state.dir == *dir && state.name == name && !state.unlinked
             })
     }
 
-    /// Inodes that programs have open.
+    /// Returns the inodes that the OM counts as open by this mount.
     pub(crate) fn open(&self) -> Vec<Arc<Inode>> {
         self.inodes
             .iter()
             .map(|entry| entry.value().clone())
-            .filter(|inode| inode.held())
+            .filter(|inode| inode.is_open_at_om())
             .collect()
     }
 }

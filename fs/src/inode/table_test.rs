@@ -25,12 +25,12 @@ fn table() -> InodeTable {
     InodeTable::new(root, Arc::new(leases))
 }
 
-fn remember(table: &InodeTable, found: wire::Inode, asked: Asked) -> Arc<Inode> {
-    table.remember(found, asked).unwrap()
+fn insert(table: &InodeTable, found: wire::Inode, issued: RequestEpoch) -> Arc<Inode> {
+    table.insert(found, issued).unwrap()
 }
 
 fn inode(name: &'static str, id: u64, update_id: u64) -> wire::Inode {
-    let place = wire::InodeRef {
+    let location = wire::InodeRef {
         dir: Some(BUCKET),
         name: Bytes::from_static(name.as_bytes()),
         object_id: id,
@@ -42,9 +42,10 @@ fn inode(name: &'static str, id: u64, update_id: u64) -> wire::Inode {
         ..Default::default()
     };
     wire::Inode {
-        r#ref: Some(place),
+        r#ref: Some(location),
         row: Some(row),
         leased: true,
+        delegated: false,
         snapshot: 0,
     }
 }
@@ -82,95 +83,99 @@ fn children_follow_the_levels_of_the_tree() {
 }
 
 #[test]
-fn an_inode_lives_as_long_as_the_kernel_or_a_handle_knows_it() {
+fn an_inode_stays_cached_while_it_is_referenced() {
     let table = table();
     for _ in 0..3 {
-        table.remember(inode("a", 7, 1), table.asked()).unwrap();
+        table
+            .insert(inode("a", 7, 1), table.request_epoch())
+            .unwrap();
     }
     table.forget(7, 2);
-    let known = table.get(7).unwrap();
-    known.add_handle(false);
-    known.add_handle(false);
+    let cached = table.get(7).unwrap();
+    cached.add_handle(false);
+    cached.add_handle(false);
     table.forget(7, 1);
     assert!(table.peek(7).is_some());
-    assert_eq!(known.drop_handle(), 1);
-    assert!(!known.to_release());
-    assert_eq!(known.drop_handle(), 0);
+    assert_eq!(cached.drop_handle(), 1);
+    assert!(!cached.needs_release());
+    assert_eq!(cached.drop_handle(), 0);
     table.drop_unused(7);
-    assert!(known.to_release() && table.peek(7).is_some());
-    known.released();
+    assert!(cached.needs_release() && table.peek(7).is_some());
+    cached.released();
     table.drop_unused(7);
     assert!(table.get(7).err().unwrap().is(Errno::ESTALE));
 }
 
 #[test]
-fn what_is_sent_again_takes_back_no_open() {
+fn a_retried_create_keeps_the_file_open() {
     let table = table();
-    let known = remember(&table, inode("a", 7, 1), table.asked());
-    known.begin();
-    known.add_handle(false);
-    assert!(known.born(), "open while it is sent");
-    known.drop_handle();
-    assert!(known.born() && known.to_release());
+    let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
+    cached.mark_create_queued();
+    cached.add_handle(false);
+    assert!(cached.mark_create_sent(), "open while it is sent");
+    cached.drop_handle();
+    assert!(cached.mark_create_sent() && cached.needs_release());
 
-    let closed = remember(&table, inode("b", 8, 1), table.asked());
-    closed.begin();
+    let closed = insert(&table, inode("b", 8, 1), table.request_epoch());
+    closed.mark_create_queued();
     closed.add_handle(false);
     closed.drop_handle();
-    assert!(!closed.born() && !closed.to_release());
+    assert!(!closed.mark_create_sent() && !closed.needs_release());
 }
 
 #[test]
-fn a_commit_that_follows_the_end_of_leases_keeps_no_pages() {
+fn a_commit_after_a_lease_lapse_keeps_no_pages() {
     let table = table();
-    let known = remember(&table, inode("a", 7, 1), table.asked());
-    known.cache(10);
-    let asked = table.asked();
-    known.keep_cached(asked, Some(11));
-    assert_eq!(known.cached(), Some(11));
-    table.leases.forget_everything();
-    known.keep_cached(asked, Some(12));
-    assert_eq!(known.cached(), None, "they ended while it was sent");
+    let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
+    cached.cache(10);
+    let issued = table.request_epoch();
+    cached.advance_cached(issued, Some(11));
+    assert_eq!(cached.cached(), Some(11));
+    table.leases.invalidate_all();
+    cached.advance_cached(issued, Some(12));
+    assert_eq!(cached.cached(), None, "leases lapsed during the commit");
 
-    known.cache(12);
-    table.leases.forget_everything();
-    known.keep_cached(table.asked(), Some(13));
-    assert_eq!(known.cached(), None, "they ended before");
+    cached.cache(12);
+    table.leases.invalidate_all();
+    cached.advance_cached(table.request_epoch(), Some(13));
+    assert_eq!(cached.cached(), None, "leases lapsed before the commit");
 }
 
 #[test]
-fn a_name_may_be_that_of_a_file_which_was_last_seen_there_or_has_others() {
+fn a_name_may_match_by_location_or_by_hard_link() {
     let table = table();
-    let known = remember(&table, inode("a", 7, 1), table.asked());
-    assert!(known.may_be_at(&BUCKET, b"a") && !known.may_be_at(&BUCKET, b"b"));
-    assert!(!known.may_be_at(&ROOT_DIR, b"a"));
-    known.change_first(|row| row.nlink = 2);
-    assert!(known.may_be_at(&BUCKET, b"b"));
+    let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
+    assert!(cached.may_be_at(&BUCKET, b"a") && !cached.may_be_at(&BUCKET, b"b"));
+    assert!(!cached.may_be_at(&ROOT_DIR, b"a"));
+    cached.apply_queued_change(|row| row.nlink = 2);
+    assert!(cached.may_be_at(&BUCKET, b"b"));
 }
 
 #[test]
-fn the_root_is_never_forgotten() {
+fn the_root_is_never_evicted() {
     let table = table();
     table.forget(ROOT, 100);
     assert_eq!(table.get(ROOT).unwrap().children(), ROOT_DIR);
 }
 
 #[test]
-fn an_answer_older_than_a_rename_does_not_move_the_inode_back() {
+fn a_stale_reply_does_not_undo_a_rename() {
     let table = table();
-    let known = remember(&table, inode("a", 7, 1), table.asked());
-    let asked = table.asked();
+    let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
+    let issued = table.request_epoch();
     table.moved(7, BUCKET, Bytes::from_static(b"b"));
-    table.remember(inode("a", 7, 1), asked).unwrap();
-    assert_eq!(name_of(&known), b"b");
-    table.remember(inode("c", 7, 2), table.asked()).unwrap();
-    assert_eq!(name_of(&known), b"c");
+    table.insert(inode("a", 7, 1), issued).unwrap();
+    assert_eq!(name_of(&cached), b"b");
+    table
+        .insert(inode("c", 7, 2), table.request_epoch())
+        .unwrap();
+    assert_eq!(name_of(&cached), b"c");
 }
 
 #[test]
 fn an_older_row_does_not_replace_a_newer_one() {
     let table = table();
-    let known = remember(&table, inode("a", 7, 5), table.asked());
+    let cached = insert(&table, inode("a", 7, 5), table.request_epoch());
     let row = |update_id, size| wire::Inode {
         row: Some(wire::InodeRow {
             update_id,
@@ -179,16 +184,16 @@ fn an_older_row_does_not_replace_a_newer_one() {
         }),
         ..Default::default()
     };
-    known.heard(row(4, 1), table.asked());
-    assert_eq!(known.attr().size, 0);
-    known.heard(row(6, 2), table.asked());
-    assert_eq!(known.attr().size, 2);
+    cached.update_from_read(row(4, 1), table.request_epoch());
+    assert_eq!(cached.attr().size, 0);
+    cached.update_from_read(row(6, 2), table.request_epoch());
+    assert_eq!(cached.attr().size, 2);
 }
 
 #[test]
-fn an_answer_from_before_a_change_does_not_undo_it() {
+fn a_stale_reply_does_not_undo_a_change() {
     let table = table();
-    let known = remember(&table, inode("a", 7, 5), table.asked());
+    let cached = insert(&table, inode("a", 7, 5), table.request_epoch());
     let row = |update_id, size| wire::Inode {
         row: Some(wire::InodeRow {
             update_id,
@@ -197,122 +202,122 @@ fn an_answer_from_before_a_change_does_not_undo_it() {
         }),
         ..Default::default()
     };
-    let asked = known.asked();
-    known.changed(row(5, 100), known.asked());
-    known.heard(row(5, 0), asked);
-    assert_eq!(known.attr().size, 100);
-    known.heard(row(6, 200), asked);
-    assert_eq!(known.attr().size, 200);
+    let issued = cached.request_epoch();
+    cached.update_from_change(row(5, 100), cached.request_epoch());
+    cached.update_from_read(row(5, 0), issued);
+    assert_eq!(cached.attr().size, 100);
+    cached.update_from_read(row(6, 200), issued);
+    assert_eq!(cached.attr().size, 200);
 }
 
 #[test]
-fn the_last_name_gone_shows_no_links() {
+fn an_unlinked_inode_has_no_links() {
     let table = table();
-    let known = remember(&table, inode("a", 7, 1), table.asked());
-    table.lost_name(7, 1);
-    assert!(!known.nameless());
-    table.lost_name(7, 0);
-    assert!(known.nameless());
-    assert_eq!(known.attr().nlink, 0);
+    let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
+    table.record_unlink(7, 1);
+    assert!(!cached.is_unlinked());
+    table.record_unlink(7, 0);
+    assert!(cached.is_unlinked());
+    assert_eq!(cached.attr().nlink, 0);
     assert!(table.at(&BUCKET, b"a").is_none());
 }
 
 #[test]
 fn pages_are_kept_only_while_the_extents_are_the_same() {
     let table = table();
-    let known = remember(&table, inode("a", 7, 1), table.asked());
-    assert!(!known.cache(10));
-    assert!(known.cache(10));
-    assert!(!known.cache(11));
-    known.set_cached(None);
-    assert!(!known.cache(11));
+    let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
+    assert!(!cached.cache(10));
+    assert!(cached.cache(10));
+    assert!(!cached.cache(11));
+    cached.set_cached(None);
+    assert!(!cached.cache(11));
 }
 
 #[test]
-fn a_file_is_outgrown_until_the_kernel_is_told_of_what_somebody_else_wrote() {
+fn a_remote_write_leaves_the_size_stale_until_reported() {
     let table = table();
-    let known = remember(&table, inode("a", 7, 1), table.asked());
-    known.tell();
-    known.cache(known.with_row(|row| row.data_version));
-    assert!(!known.outgrown());
+    let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
+    cached.mark_size_reported();
+    cached.cache(cached.with_row(|row| row.data_version));
+    assert!(!cached.has_unreported_size());
     let mut longer = inode("a", 7, 2);
     longer.row.as_mut().unwrap().data_version += 1;
-    known.heard(longer, table.asked());
-    assert!(known.outgrown());
-    known.tell();
-    assert!(!known.outgrown());
+    cached.update_from_read(longer, table.request_epoch());
+    assert!(cached.has_unreported_size());
+    cached.mark_size_reported();
+    assert!(!cached.has_unreported_size());
 }
 
 #[test]
-fn a_leased_row_is_believed_until_somebody_changes_it() {
+fn a_row_stays_leased_until_invalidated() {
     let table = table();
-    let asked = table.asked();
-    let known = remember(&table, inode("a", 7, 1), asked);
-    assert!(known.believed());
-    assert!(table.look_again(7).is_some());
-    table.doubt(7);
-    assert!(!known.believed());
-    assert!(table.look_again(7).is_none());
-    known.heard(inode("a", 7, 1), asked);
-    assert!(!known.believed(), "an answer from before the change");
-    known.heard(inode("a", 7, 2), table.asked());
-    assert!(known.believed());
+    let issued = table.request_epoch();
+    let cached = insert(&table, inode("a", 7, 1), issued);
+    assert!(cached.is_leased());
+    assert!(table.lookup_leased(7).is_some());
+    table.invalidate(7);
+    assert!(!cached.is_leased());
+    assert!(table.lookup_leased(7).is_none());
+    cached.update_from_read(inode("a", 7, 1), issued);
+    assert!(!cached.is_leased(), "the reply predates the change");
+    cached.update_from_read(inode("a", 7, 2), table.request_epoch());
+    assert!(cached.is_leased());
 }
 
 #[test]
-fn an_inode_that_comes_in_after_a_change_it_does_not_tell_of_is_not_believed() {
+fn a_reply_older_than_an_invalidation_grants_no_lease() {
     let table = table();
-    let asked = table.asked();
-    table.doubt(7);
-    assert!(!remember(&table, inode("a", 7, 1), asked).believed());
+    let issued = table.request_epoch();
+    table.invalidate(7);
+    assert!(!insert(&table, inode("a", 7, 1), issued).is_leased());
 }
 
 #[test]
-fn own_changes_whose_result_was_not_told_are_asked_for() {
+fn a_rename_invalidates_the_cached_row() {
     let table = table();
-    let known = remember(&table, inode("a", 7, 1), table.asked());
+    let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
     table.moved(7, BUCKET, Bytes::from_static(b"b"));
-    assert!(!known.believed());
+    assert!(!cached.is_leased());
 }
 
 #[test]
-fn a_change_made_in_memory_is_not_undone_by_an_answer_that_does_not_tell_of_it() {
+fn a_read_reply_does_not_undo_a_queued_change() {
     let table = table();
-    let known = remember(&table, inode("f", 7, 5), table.asked());
-    known.change_first(|row| row.mode = 0o600);
-    let asked = known.asked();
-    known.heard(inode("f", 7, 6), asked);
-    assert_eq!(known.attr().mode, 0o600);
-    assert!(known.waits());
-    let mut answer = inode("f", 7, 8);
-    answer.row.as_mut().unwrap().mode = 0o600;
-    known.answered(Some(answer), known.asked());
-    assert!(!known.waits());
-    assert_eq!(known.with_row(|row| row.update_id), 8);
+    let cached = insert(&table, inode("f", 7, 5), table.request_epoch());
+    cached.apply_queued_change(|row| row.mode = 0o600);
+    let issued = cached.request_epoch();
+    cached.update_from_read(inode("f", 7, 6), issued);
+    assert_eq!(cached.attr().mode, 0o600);
+    assert!(cached.has_queued_changes());
+    let mut reply = inode("f", 7, 8);
+    reply.row.as_mut().unwrap().mode = 0o600;
+    cached.complete_queued_change(Some(reply), cached.request_epoch());
+    assert!(!cached.has_queued_changes());
+    assert_eq!(cached.with_row(|row| row.update_id), 8);
 }
 
 #[test]
-fn the_answer_to_a_commit_shows_its_content_though_another_change_waits() {
+fn a_commit_reply_updates_content_despite_queued_changes() {
     let table = table();
-    let known = remember(&table, inode("f", 7, 5), table.asked());
-    known.change_first(|_| ());
-    known.change_first(|row| row.mode = 0o600);
+    let cached = insert(&table, inode("f", 7, 5), table.request_epoch());
+    cached.apply_queued_change(|_| ());
+    cached.apply_queued_change(|row| row.mode = 0o600);
     let mut committed = inode("f", 7, 6);
     committed.row.as_mut().unwrap().size = 100;
-    known.answered(Some(committed), known.asked());
-    assert_eq!((known.attr().size, known.attr().mode), (100, 0o600));
+    cached.complete_queued_change(Some(committed), cached.request_epoch());
+    assert_eq!((cached.attr().size, cached.attr().mode), (100, 0o600));
 }
 
 #[test]
-fn an_inode_that_waits_is_kept_though_the_kernel_forgets_it() {
+fn an_inode_with_queued_changes_survives_forget() {
     let table = table();
-    let made = remember(&table, inode("f", 7, 0), table.asked());
-    made.begin();
-    assert!(made.unborn());
+    let created = insert(&table, inode("f", 7, 0), table.request_epoch());
+    created.mark_create_queued();
+    assert!(created.is_create_unsent());
     table.forget(7, 1);
     assert!(table.peek(7).is_some());
-    assert!(!made.born(), "nobody has it open");
-    made.answered(Some(inode("f", 7, 9)), table.asked());
+    assert!(!created.mark_create_sent(), "the file is not open");
+    created.complete_queued_change(Some(inode("f", 7, 9)), table.request_epoch());
     table.drop_unused(7);
     assert!(table.peek(7).is_none());
 }

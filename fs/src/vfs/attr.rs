@@ -5,11 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nix::errno::Errno;
 
-use crate::attr::Known;
+use crate::attr::AttrReply;
 use crate::errno::Result;
 use crate::inode::Inode;
-use crate::objects;
-use crate::vfs::{Vfs, Who};
+use crate::vfs::{Caller, Vfs};
 use crate::wire::{InodeKind, InodeRef, InodeRow, SetAttrRequest};
 
 const SUID: u32 = 0o4000;
@@ -27,7 +26,7 @@ pub enum Time {
     At(i64),
 }
 
-/// What setattr changes.
+/// The attributes that setattr changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Changes {
     /// Permission bits.
@@ -42,101 +41,131 @@ pub struct Changes {
     pub atime: Option<Time>,
     /// Last change of content.
     pub mtime: Option<Time>,
+    /// Whether the change clears set-user-id, set-group-id and capabilities (`FATTR_KILL_SUIDGID`).
+    pub kill_privileges: bool,
 }
 
 impl Vfs {
-    /// Changes attributes; all of them or none.
-    pub async fn set_attr(
+    /// Changes attributes atomically.
+    pub(super) async fn live_set_attr(
         self: &Arc<Self>,
-        who: &Who,
+        caller: &Caller,
         ino: u64,
         changes: Changes,
-    ) -> Result<Known> {
-        if objects::is_object(ino) {
-            return self.object_set_attr(who, ino, changes).await;
-        }
+    ) -> Result<AttrReply> {
         let inode = self.inodes.get(ino)?;
-        if changes.uid.is_some() || changes.gid.is_some() || changes.size.is_some() {
-            // The mode that follows from these is worked out here.
-            self.ensure_believed(&inode).await?;
+        // The kernel sends an empty change for chown(-1, -1), without checking the caller.
+        let empty = changes == Changes::default();
+        let kills = changes.kill_privileges
+            || (empty && (caller.uid == 0 || inode.with_row(|row| row.uid == caller.uid)));
+        if kills || changes.size.is_some() {
+            // The new mode is computed from the cached row, which must be current.
+            self.revalidate(&inode).await?;
         }
-        let mut request = request(&inode, who, &changes)?;
+        let mut request = request(&changes)?;
+        if kills && changes.mode.is_none() {
+            let outsider = self.is_outside_sgid_group(caller, &inode).await;
+            inode.with_row(|row| drop_privileges(&mut request, row, outsider));
+        }
         if let Some(uid) = request.uid {
             request.owner_name = self.callers.name(uid).await;
         }
-        if self.set_attr_later(who, &inode, &request) {
-            return Ok(self.known(&inode));
+        if self.queue_set_attr(caller, &inode, &request) {
+            return Ok(self.attr_reply(&inode));
         }
         if changes.size.is_some() || changes.mtime.is_some() {
-            // What is pending would be committed later, and win.
+            // A later commit of buffered data would override this change.
             self.write_out(&inode).await;
         }
         let resized = changes.size.is_some();
         if resized {
-            self.about_to_change(&inode).await;
+            request.locking_session = self.locking_session(inode.id).await?;
+            self.detach_backing_file(&inode).await;
         }
-        self.apply(who, &inode, request).await?;
+        self.apply(caller, &inode, request).await?;
         if resized {
-            self.follow(&inode).await;
+            self.sync_backing_file(&inode).await;
             self.await_pages(&inode).await;
         }
-        Ok(self.known(&inode))
+        Ok(self.attr_reply(&inode))
     }
 
-    /// Sends a change, whose place is filled in, and takes the answer.
+    /// Sends a setattr request for the inode's current location, and caches the reply.
     pub(crate) async fn apply(
         &self,
-        who: &Who,
+        caller: &Caller,
         inode: &Inode,
         request: SetAttrRequest,
     ) -> Result<()> {
         let resized = request.size;
-        let ask = |place: InodeRef| {
+        let call = |location: InodeRef| {
             let request = SetAttrRequest {
-                r#ref: Some(place),
+                r#ref: Some(location),
                 ..request.clone()
             };
-            self.act(who, move |ns| {
+            self.drain_and_call(caller, move |ns| {
                 let request = request.clone();
                 async move { ns.set_attr(request).await }
             })
         };
-        let asked = inode.asked();
-        let found = self.at_place(inode, ask).await?;
+        let issued = inode.request_epoch();
+        let change = self.changing_inode(inode);
+        let found = self.call_with_location(inode, call).await;
+        change.record_outcome(&found);
+        let found = found?;
         let version = found.row.as_ref().map(|row| row.data_version);
-        inode.changed(found, asked);
+        inode.update_from_change(found, issued);
+        if let Some(size) = resized {
+            inode.kernel_shrank(size);
+        }
         match resized {
-            // Of an empty file the kernel has no pages that could be wrong.
+            // An empty file has no pages that could be stale.
             Some(0) => inode.set_cached(version),
             Some(_) => inode.set_cached(None),
             None => {}
         }
+        // If a background commit has started meanwhile, the cached row lacks the change until that commit completes.
+        self.drain_inode(inode).await
+    }
+
+    /// Clears suid, sgid and capabilities before a write.
+    pub(crate) async fn kill_privileges(&self, caller: &Caller, inode: &Inode) -> Result<()> {
+        if !has_privileges(inode) {
+            return Ok(());
+        }
+        self.revalidate(inode).await?;
+        let outsider = self.is_outside_sgid_group(caller, inode).await;
+        let mut request = SetAttrRequest::default();
+        if inode.with_row(|row| drop_privileges(&mut request, row, outsider)) {
+            self.apply(caller, inode, request).await?;
+            // After a write, the kernel refreshes size and times, but not the mode.
+            self.invalidate_kernel_attributes(inode);
+        }
         Ok(())
     }
 
-    /// Takes suid, sgid and capabilities from a file that somebody writes to.
-    pub(crate) async fn kill_privileges(&self, who: &Who, inode: &Inode) -> Result<()> {
-        let wanted = |inode: &Inode| {
-            let mut request = SetAttrRequest::default();
-            let any = inode.with_row(|row| drop_privileges(&mut request, row));
-            any.then_some(request)
-        };
-        if wanted(inode).is_none() {
-            return Ok(());
-        }
-        self.ensure_believed(inode).await?;
-        match wanted(inode) {
-            Some(request) => self.apply(who, inode, request).await,
-            None => Ok(()),
+    /// Whether the inode has set-group-id, and the caller is neither root nor in its group.
+    pub(super) async fn is_outside_sgid_group(&self, caller: &Caller, inode: &Inode) -> bool {
+        let (mode, gid) = inode.with_row(|row| (row.mode, row.gid));
+        mode & SGID != 0
+            && caller.uid != 0
+            && caller.gid != gid
+            && !caller.groups().await.contains(&gid)
+    }
+
+    /// Invalidates the kernel's attributes of an inode. It waits for no page.
+    pub(super) fn invalidate_kernel_attributes(&self, inode: &Inode) {
+        if let Some(kernel) = self.kernel.get() {
+            kernel.invalidate_attributes(inode.id);
         }
     }
 
-    /// Takes capabilities alone, as every write does.
-    pub(crate) async fn kill_capabilities(&self, who: &Who, inode: &Inode) -> Result<()> {
+    /// Clears only the capabilities, which any write does, even by root.
+    pub(crate) async fn kill_capabilities(&self, caller: &Caller, inode: &Inode) -> Result<()> {
         if !has_capabilities(inode) {
             return Ok(());
         }
-        self.ensure_believed(inode).await?;
+        self.revalidate(inode).await?;
         if !has_capabilities(inode) {
             return Ok(());
         }
@@ -144,11 +173,11 @@ impl Vfs {
             remove_xattrs: vec![Bytes::from_static(CAPABILITY)],
             ..Default::default()
         };
-        self.apply(who, inode, request).await
+        self.apply(caller, inode, request).await
     }
 }
 
-fn request(inode: &Inode, who: &Who, changes: &Changes) -> Result<SetAttrRequest> {
+fn request(changes: &Changes) -> Result<SetAttrRequest> {
     if changes
         .size
         .is_some_and(|size| i64::try_from(size).is_err())
@@ -159,7 +188,7 @@ fn request(inode: &Inode, who: &Who, changes: &Changes) -> Result<SetAttrRequest
         Some(Time::At(ns)) => Some(ns.cast_unsigned()),
         _ => None,
     };
-    let mut request = SetAttrRequest {
+    Ok(SetAttrRequest {
         mode: changes.mode,
         uid: changes.uid,
         gid: changes.gid,
@@ -169,33 +198,26 @@ fn request(inode: &Inode, who: &Who, changes: &Changes) -> Result<SetAttrRequest
         atime_now: changes.atime == Some(Time::Now),
         mtime_now: changes.mtime == Some(Time::Now),
         ..Default::default()
-    };
-    // The kernel leaves this to filesystems that ask for HANDLE_KILLPRIV_V2.
-    let chown = changes.uid.is_some() || changes.gid.is_some();
-    let cut = changes.size.is_some() && who.uid != 0;
-    if (chown || cut) && changes.mode.is_none() {
-        inode.with_row(|row| drop_privileges(&mut request, row));
-    }
-    Ok(request)
+    })
 }
 
-/// Whether a write by somebody else than root takes anything from the file.
+/// Whether a write by a user other than root may clear privileges of the file.
 pub(crate) fn has_privileges(inode: &Inode) -> bool {
-    inode.with_row(|row| drop_privileges(&mut SetAttrRequest::default(), row))
+    inode.with_row(|row| drop_privileges(&mut SetAttrRequest::default(), row, true))
 }
 
-/// Whether any write takes capabilities from the file.
 pub(crate) fn has_capabilities(inode: &Inode) -> bool {
     inode.with_row(|row| row.xattrs.iter().any(|x| x.name == CAPABILITY))
 }
 
-/// Adds to a request what takes the privileges from a file. Returns whether it has any.
-fn drop_privileges(request: &mut SetAttrRequest, row: &InodeRow) -> bool {
+/// Extends `request` to clear the file's privileges, and returns whether it has any. Set-group-id without group
+/// execution is cleared only by an `outsider` to the file's group.
+fn drop_privileges(request: &mut SetAttrRequest, row: &InodeRow, outsider: bool) -> bool {
     if row.kind() == InodeKind::Directory {
         return false;
     }
     let mut mode = row.mode & !SUID;
-    if mode & GROUP_EXEC != 0 {
+    if mode & GROUP_EXEC != 0 || outsider {
         mode &= !SGID;
     }
     if mode != row.mode {
@@ -221,12 +243,12 @@ mod tests {
             mode,
             ..Default::default()
         };
-        drop_privileges(&mut request, &row);
+        drop_privileges(&mut request, &row, false);
         request.mode
     }
 
     #[test]
-    fn privileges_fall_as_on_ext4() {
+    fn privileges_are_cleared_as_on_ext4() {
         assert_eq!(dropped(InodeKind::File, 0o6755), Some(0o755));
         assert_eq!(dropped(InodeKind::File, 0o4644), Some(0o644));
         // Without group execution sgid meant mandatory locking, and stays.
@@ -237,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn capabilities_fall_with_them() {
+    fn capabilities_are_cleared_with_privileges() {
         let capability = XAttr {
             name: Bytes::from_static(CAPABILITY),
             value: Bytes::from_static(b"x"),
@@ -248,7 +270,7 @@ mod tests {
             ..Default::default()
         };
         let mut request = SetAttrRequest::default();
-        assert!(drop_privileges(&mut request, &row));
+        assert!(drop_privileges(&mut request, &row, false));
         assert_eq!(request.remove_xattrs, [CAPABILITY]);
         assert_eq!(request.mode, None);
     }

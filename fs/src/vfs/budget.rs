@@ -1,5 +1,4 @@
-//! How much written but uncommitted data a mount may hold in memory. Writers wait for room; what
-//! was committed gives it back.
+//! The mount's memory budget for uncommitted data. It applies backpressure to writers until commits free memory.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -13,7 +12,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Room for `limit` bytes.
+    /// Returns an unused budget of `limit` bytes.
     pub fn new(limit: usize) -> Self {
         Self {
             limit,
@@ -22,31 +21,31 @@ impl Budget {
         }
     }
 
-    /// Bytes that fit.
+    /// Returns the limit in bytes.
     pub fn limit(&self) -> usize {
         self.limit
     }
 
-    /// Bytes taken.
+    /// Returns the number of bytes in use.
     pub fn used(&self) -> usize {
         *self.used.lock()
     }
 
-    /// Takes `bytes`, beyond the limit if need be. Whether they fit: who is told that they do not has to
-    /// [wait](Self::wait) before he brings more. More than the limit fits when nothing else is held.
-    pub fn take(&self, bytes: usize) -> bool {
+    /// Charges `bytes`, even beyond the limit. Returns false if they do not fit: the caller must then
+    /// [wait](Self::wait) before it charges more. Any amount fits into an unused budget.
+    pub fn charge(&self, bytes: usize) -> bool {
         let mut used = self.used.lock();
         let fits = *used == 0 || *used + bytes <= self.limit;
         *used += bytes;
         fits
     }
 
-    /// Waits until no more is taken than there is room for.
+    /// Waits until the usage is within the limit.
     pub async fn wait(&self) {
         loop {
             let freed = self.freed.notified();
             tokio::pin!(freed);
-            // Registered before the look, so that no release in between is missed.
+            // Registers before the check, so that no wakeup is missed.
             freed.as_mut().enable();
             if self.used() <= self.limit {
                 return;
@@ -55,12 +54,16 @@ impl Budget {
         }
     }
 
-    /// Gives `bytes` back.
-    pub fn give(&self, bytes: usize) {
+    /// Releases `bytes` and wakes the waiters.
+    pub fn release(&self, bytes: usize) {
         if bytes == 0 {
             return;
         }
         let mut used = self.used.lock();
+        debug_assert!(
+            bytes <= *used,
+            "{bytes} bytes returned to a dirty budget that has {used} in use"
+        );
         *used = used.saturating_sub(bytes);
         drop(used);
         self.freed.notify_waiters();
@@ -75,30 +78,30 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_is_over_the_limit_waits_until_there_is_room() {
+    async fn a_writer_waits_until_usage_is_within_the_limit() {
         let budget = Arc::new(Budget::new(100));
-        assert!(budget.take(80));
-        assert!(!budget.take(30));
+        assert!(budget.charge(80));
+        assert!(!budget.charge(30));
         let waiter = tokio::spawn({
             let budget = budget.clone();
             async move { budget.wait().await }
         });
         tokio::task::yield_now().await;
         assert!(!waiter.is_finished());
-        budget.give(5);
+        budget.release(5);
         tokio::task::yield_now().await;
         assert!(!waiter.is_finished());
-        budget.give(75);
+        budget.release(75);
         waiter.await.unwrap();
         assert_eq!(budget.used(), 30);
     }
 
     #[test]
-    fn a_request_beyond_the_limit_passes_alone() {
+    fn an_oversized_charge_fits_an_unused_budget() {
         let budget = Budget::new(100);
-        assert!(budget.take(500));
-        assert!(!budget.take(1));
-        budget.give(501);
-        assert!(budget.take(1));
+        assert!(budget.charge(500));
+        assert!(!budget.charge(1));
+        budget.release(501);
+        assert!(budget.charge(1));
     }
 }

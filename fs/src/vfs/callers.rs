@@ -1,20 +1,20 @@
-//! On whose behalf the namespace is asked: the user who made the system call.
+//! Sends requests to the OM on behalf of the user that made the system call.
 
 use std::future::Future;
 
 use dashmap::DashMap;
 use nix::errno::Errno;
 use ozone_client::{Client, ClientError, Namespace, Objects};
-use ozone_common::caller::{Caller, group_name, user_name};
+use ozone_common::caller::{group_name, user_name};
 
 use crate::errno::{FsError, Result};
-use crate::vfs::{Vfs, Who};
+use crate::vfs::{Caller, Vfs};
 
-/// Users that have been seen, ready to ask with.
+/// Caches clients by uid and gid, and user names by uid.
 pub(crate) struct Callers {
     client: Client,
     namespace: Namespace,
-    known: DashMap<(u32, u32), Namespace>,
+    cached: DashMap<(u32, u32), Namespace>,
     objects: DashMap<(u32, u32), Objects>,
     names: DashMap<u32, String>,
 }
@@ -24,73 +24,73 @@ impl Callers {
         Self {
             client,
             namespace,
-            known: DashMap::new(),
+            cached: DashMap::new(),
             objects: DashMap::new(),
             names: DashMap::new(),
         }
     }
 
-    /// The name of a user, to whom something is given.
+    /// Returns the user name of `uid`.
     pub(crate) async fn name(&self, uid: u32) -> String {
-        if let Some(known) = self.names.get(&uid) {
-            return known.value().clone();
+        if let Some(cached) = self.names.get(&uid) {
+            return cached.value().clone();
         }
-        // Names may come from a directory server.
+        // The lookup may block on a directory service.
         let name = tokio::task::spawn_blocking(move || user_name(uid)).await;
         let name = name.unwrap_or_else(|_| uid.to_string());
         self.names.insert(uid, name.clone());
         name
     }
 
-    /// The namespace as user and primary group see it.
-    pub(crate) async fn namespace(&self, who: &Who) -> Namespace {
-        let key = (who.uid, who.gid);
-        if let Some(known) = self.known.get(&key) {
-            return known.value().clone();
+    /// Returns a namespace client for the caller's user and primary group.
+    pub(crate) async fn namespace(&self, caller: &Caller) -> Namespace {
+        let key = (caller.uid, caller.gid);
+        if let Some(cached) = self.cached.get(&key) {
+            return cached.value().clone();
         }
-        let namespace = self.namespace_of(who, vec![who.gid]).await;
-        self.known.insert(key, namespace.clone());
+        let namespace = self.namespace_of(caller, vec![caller.gid]).await;
+        self.cached.insert(key, namespace.clone());
         namespace
     }
 
-    /// The object interface for user and primary group.
-    pub(crate) async fn objects(&self, who: &Who) -> Objects {
-        let key = (who.uid, who.gid);
-        if let Some(known) = self.objects.get(&key) {
-            return known.value().clone();
+    /// Returns an object client for the caller's user and primary group.
+    pub(crate) async fn objects(&self, caller: &Caller) -> Objects {
+        let key = (caller.uid, caller.gid);
+        if let Some(cached) = self.objects.get(&key) {
+            return cached.value().clone();
         }
-        let objects = match caller_of(who, vec![who.gid]).await {
-            Some(caller) => self.client.as_caller(caller).objects().clone(),
+        let objects = match resolve_identity(caller, vec![caller.gid]).await {
+            Some(identity) => self.client.as_caller(identity).objects().clone(),
             None => self.client.objects().clone(),
         };
         self.objects.insert(key, objects.clone());
         objects
     }
 
-    /// The namespace as the process sees it, with all of its groups; `None` when it has no others.
-    async fn namespace_with_groups(&self, who: &Who) -> Option<Namespace> {
-        let gids = who.groups().await;
-        if gids.iter().all(|gid| *gid == who.gid) {
+    /// Returns a namespace client with the caller's supplementary groups; `None` if it has none.
+    async fn namespace_with_groups(&self, caller: &Caller) -> Option<Namespace> {
+        let gids = caller.groups().await;
+        if gids.iter().all(|gid| *gid == caller.gid) {
             return None;
         }
-        Some(self.namespace_of(who, gids).await)
+        Some(self.namespace_of(caller, gids).await)
     }
 
-    async fn namespace_of(&self, who: &Who, gids: Vec<u32>) -> Namespace {
-        match caller_of(who, gids).await {
-            Some(caller) => self.namespace.for_caller(&caller),
+    async fn namespace_of(&self, caller: &Caller, gids: Vec<u32>) -> Namespace {
+        match resolve_identity(caller, gids).await {
+            Some(identity) => self.namespace.for_caller(&identity),
             None => self.namespace.clone(),
         }
     }
 }
 
-/// User and groups by name, as the cluster knows them.
-async fn caller_of(who: &Who, gids: Vec<u32>) -> Option<Caller> {
-    let Who { uid, gid, .. } = *who;
-    // Names may come from a directory server.
+/// Resolves ids to the user and group names that the cluster uses.
+async fn resolve_identity(caller: &Caller, gids: Vec<u32>) -> Option<ozone_common::caller::Caller> {
+    let Caller { uid, gid, .. } = *caller;
+    // The lookups may block on a directory service.
     let names = tokio::task::spawn_blocking(move || {
         let groups = gids.iter().map(|gid| group_name(*gid)).collect();
-        Caller {
+        ozone_common::caller::Caller {
             user: user_name(uid),
             groups,
             uid,
@@ -102,15 +102,15 @@ async fn caller_of(who: &Who, gids: Vec<u32>) -> Option<Caller> {
     names.await.ok()
 }
 
-impl Who {
-    /// The supplementary groups of the process; none if it is gone.
+impl Caller {
+    /// Returns the supplementary groups of the process; empty if it has exited.
     pub(crate) async fn groups(&self) -> Vec<u32> {
         let status = tokio::fs::read_to_string(format!("/proc/{}/status", self.pid)).await;
         status.map_or_else(|_| Vec::new(), |status| groups_of(&status))
     }
 }
 
-/// The supplementary groups in `/proc/<pid>/status`.
+/// Parses the supplementary groups in `/proc/<pid>/status`.
 fn groups_of(status: &str) -> Vec<u32> {
     let line = status
         .lines()
@@ -122,31 +122,31 @@ fn groups_of(status: &str) -> Vec<u32> {
 }
 
 impl Vfs {
-    /// Asks the namespace on behalf of `who`, once it has heard of everything that waits.
-    pub(crate) async fn act<T, F, Fut>(&self, who: &Who, call: F) -> Result<T>
+    /// Drains the write-back queue, then calls the OM like [`Vfs::call_as`].
+    pub(crate) async fn drain_and_call<T, F, Fut>(&self, caller: &Caller, call: F) -> Result<T>
     where
         F: Fn(Namespace) -> Fut,
         Fut: Future<Output = Result<T, ClientError>>,
     {
-        self.backlog.settle().await?;
-        self.ask(who, call).await
+        self.write_back.drain().await?;
+        self.call_as(caller, call).await
     }
 
-    /// Asks the namespace on behalf of `who`. A user whom the primary group does not get in is
-    /// tried again with all groups of the process, which cost a look into `/proc`.
-    pub(crate) async fn ask<T, F, Fut>(&self, who: &Who, call: F) -> Result<T>
+    /// Calls the OM on behalf of `caller`. If access is denied, retries with the supplementary groups, which cost a
+    /// read of `/proc`.
+    pub(crate) async fn call_as<T, F, Fut>(&self, caller: &Caller, call: F) -> Result<T>
     where
         F: Fn(Namespace) -> Fut,
         Fut: Future<Output = Result<T, ClientError>>,
     {
-        let error = match call(self.callers.namespace(who).await).await {
-            Ok(answer) => return Ok(answer),
+        let error = match call(self.callers.namespace(caller).await).await {
+            Ok(reply) => return Ok(reply),
             Err(error) => FsError::from(error),
         };
-        if who.uid == 0 || !(error.is(Errno::EACCES) || error.is(Errno::EPERM)) {
+        if caller.uid == 0 || !(error.is(Errno::EACCES) || error.is(Errno::EPERM)) {
             return Err(error);
         }
-        match self.callers.namespace_with_groups(who).await {
+        match self.callers.namespace_with_groups(caller).await {
             Some(namespace) => Ok(call(namespace).await?),
             None => Err(error),
         }

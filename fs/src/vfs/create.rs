@@ -1,38 +1,40 @@
-//! Making things: create, mkdir, mknod, symlink and link.
+//! create, mkdir, mknod, symlink and link.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
+use ozone_client::acl;
 
-use crate::attr::Known;
+use crate::attr::AttrReply;
 use crate::errno::Result;
 use crate::inode::Inode;
-use crate::objects;
 use crate::vfs::attr::Changes;
-use crate::vfs::leases::{Changing, told};
+use crate::vfs::leases::update_parent;
 use crate::vfs::lookup::check_name;
 use crate::vfs::open::Opened;
-use crate::vfs::past::check_change;
-use crate::vfs::write_back::Opening;
-use crate::vfs::{Vfs, Who};
+use crate::vfs::router::check_not_reserved;
+use crate::vfs::write_back::OpenParams;
+use crate::vfs::{Caller, Vfs};
 use crate::wire::{CreateRequest, InodeKind, InodeRow, LinkRequest};
 
 const SGID: u32 = 0o2000;
-/// Longest target of a symbolic link, bytes.
+/// Size limit of a symbolic link's target in bytes, including the NUL.
 const PATH_MAX: usize = 4096;
 
-/// A thing to make.
+/// The parameters of a new inode.
 #[derive(Debug, Clone)]
 pub struct NewNode {
-    /// What it is.
+    /// File type.
     pub kind: InodeKind,
-    /// Permission bits, the umask taken off.
+    /// Requested permission bits.
     pub mode: u32,
-    /// Device that a device file stands for, else 0.
+    /// Bits to clear in `mode`, unless the directory has a default ACL.
+    pub umask: u32,
+    /// Device number of a device file, else 0.
     pub rdev: u32,
-    /// Where a symbolic link points, else empty.
+    /// Target of a symbolic link, else empty.
     pub target: Bytes,
 }
 
@@ -42,177 +44,205 @@ impl NewNode {
         Self {
             kind,
             mode,
+            umask: 0,
             rdev: 0,
             target: Bytes::new(),
         }
     }
+
+    /// Sets the caller's umask.
+    pub fn with_umask(self, umask: u32) -> Self {
+        Self { umask, ..self }
+    }
 }
 
 impl Vfs {
-    /// Makes a directory, device, pipe, socket, symbolic link or empty file; EEXIST when the name
-    /// is taken. In `/` a directory is a volume, in a volume a bucket. Counts one lookup, as all
-    /// that answers attributes of a name does.
-    pub async fn make(
+    /// Creates a directory, device, pipe, socket, symbolic link or empty file, and counts one lookup. A directory in
+    /// `/` is a volume, and one in a volume is a bucket. Fails with EEXIST if the name exists.
+    pub(super) async fn live_create_node(
         self: &Arc<Self>,
-        who: &Who,
-        parent: u64,
+        caller: &Caller,
+        parent: Arc<Inode>,
         name: &[u8],
         node: NewNode,
-    ) -> Result<Known> {
-        if let Some(dir) = self.object_place(parent)? {
-            return self.object_make(who, &dir, name, node).await;
-        }
-        let parent = self.inodes.get(parent)?;
+    ) -> Result<AttrReply> {
         let directory = node.kind == InodeKind::Directory;
         if node.target.len() >= PATH_MAX {
             return Err(Errno::ENAMETOOLONG.into());
         }
         let request = CreateRequest {
             exclusive: true,
-            ..request(who, &parent, name, node)?
+            ..request(caller, &parent, name, node)?
         };
-        if let Some(made) = self.make_later(who, &parent, &request, None) {
-            return made.map(|(known, _)| known);
+        if let Some(created) = self.queue_create(caller, &parent, &request, None) {
+            return created.map(|(attrs, _)| attrs);
         }
-        let _changing = Changing::new(&parent);
-        let asked = parent.asked();
-        let made = self
-            .act(who, |ns| {
+        let change = self.changing_name(&parent, name);
+        let issued = parent.request_epoch();
+        let created = self
+            .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.create(request).await }
             })
             .await;
-        let made = told(&parent, made, asked, |made| made.parent.take())?;
-        let known = self.looked(&parent, name, made.inode.unwrap_or_default(), asked)?;
-        if directory && !known.valid.is_zero() {
-            self.inodes.get(known.attr.ino)?.names().lock().begin(asked);
+        change.record_outcome(&created);
+        let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
+        let attrs =
+            self.register_entry(&parent, name, created.inode.unwrap_or_default(), issued)?;
+        if directory && !attrs.valid.is_zero() {
+            self.inodes
+                .get(attrs.attr.ino)?
+                .names()
+                .lock()
+                .init_empty(issued);
         }
-        Ok(known)
+        Ok(attrs)
     }
 
-    /// Makes a file and opens it, as open(2) with O_CREAT does; `flags` are those of open(2).
-    pub async fn create(
+    /// Creates and opens a file, like open(2) with `flags` and O_CREAT.
+    pub(super) async fn live_create(
         self: &Arc<Self>,
-        who: &Who,
-        parent: u64,
+        caller: &Caller,
+        parent: Arc<Inode>,
         name: &[u8],
-        mode: u32,
+        node: NewNode,
         flags: i32,
-    ) -> Result<(Known, Opened)> {
-        if let Some(dir) = self.object_place(parent)? {
-            return self.object_create(who, &dir, name, (mode, flags)).await;
-        }
-        let parent = self.inodes.get(parent)?;
+    ) -> Result<(AttrReply, Opened)> {
         let session = self.session().await?;
         let request = CreateRequest {
             exclusive: flags & libc::O_EXCL != 0,
             session: session.id(),
-            ..request(who, &parent, name, NewNode::of(InodeKind::File, mode))?
+            ..request(caller, &parent, name, node)?
         };
-        let opening = Opening {
+        let opening = OpenParams {
             session: &session,
             flags,
         };
-        match self.make_later(who, &parent, &request, Some(opening)) {
-            Some(Ok((known, Some(opened)))) => return Ok((known, opened)),
+        match self.queue_create(caller, &parent, &request, Some(opening)) {
+            Some(Ok((attrs, Some(opened)))) => return Ok((attrs, opened)),
             Some(Err(error)) => return Err(error),
             _ => {}
         }
-        let _changing = Changing::new(&parent);
-        let asked = parent.asked();
-        let made = self
-            .act(who, |ns| {
+        let change = self.changing_name(&parent, name);
+        let issued = parent.request_epoch();
+        let created = self
+            .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.create(request).await }
             })
             .await;
-        let made = told(&parent, made, asked, |made| made.parent.take())?;
-        let known = self.looked(&parent, name, made.inode.unwrap_or_default(), asked)?;
-        let inode = self.inodes.get(known.attr.ino)?;
-        let opened = if made.existed {
-            self.open_existing(who, &inode, known.attr.ino, flags).await
+        change.record_outcome(&created);
+        let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
+        let delegated = created.inode.as_ref().is_some_and(|found| found.delegated);
+        let attrs =
+            self.register_entry(&parent, name, created.inode.unwrap_or_default(), issued)?;
+        let inode = self.inodes.get(attrs.attr.ino)?;
+        if delegated {
+            self.accept_delegation(&inode, issued);
+        }
+        let opened = if created.existed {
+            // Opening can wait for a revocation, which must not wait for this reply.
+            inode.kernel_view.lock().offered = false;
+            self.open_existing(caller, &inode, attrs.attr.ino, flags)
+                .await
         } else {
             Ok(self.opened_new(&session, &inode, flags))
         };
         match opened {
-            // Opening it may have cut it.
-            Ok(opened) if made.existed => Ok((self.known(&inode), opened)),
-            Ok(opened) => Ok((known, opened)),
+            // The open may have truncated the file.
+            Ok(opened) if created.existed => Ok((
+                AttrReply::new(self.attr_reply(&inode).attr, self.ttl),
+                opened,
+            )),
+            Ok(opened) => Ok((attrs, opened)),
             Err(error) => {
-                // The kernel never hears of this lookup.
-                self.inodes.forget(known.attr.ino, 1);
+                // The kernel does not receive this entry, so it sends no FORGET.
+                self.inodes.forget(attrs.attr.ino, 1);
                 Err(error)
             }
         }
     }
 
-    /// Another client made the file between the kernel's lookup and its create: what the kernel
-    /// would have done on open is done here.
+    /// Opens a file that another client created between the kernel's lookup and its create. Checks permissions and
+    /// truncates, as the kernel would have.
     async fn open_existing(
         self: &Arc<Self>,
-        who: &Who,
+        caller: &Caller,
         inode: &Arc<Inode>,
         ino: u64,
         flags: i32,
     ) -> Result<Opened> {
         let (wanted, row) = (wanted_access(flags), inode.with_row(Clone::clone));
-        if !may_access(&row, who, &[], wanted)
-            && !may_access(&row, who, &who.groups().await, wanted)
-        {
+        if !may_access(&row, caller, &caller.groups().await, wanted) {
             return Err(Errno::EACCES.into());
         }
-        let opened = self.open(who, ino, flags, None).await?;
+        let opened = self.live_open(caller, ino, flags, None).await?;
         if flags & libc::O_TRUNC != 0 {
-            let cut = Changes {
+            let truncate = Changes {
                 size: Some(0),
+                kill_privileges: caller.uid != 0,
                 ..Default::default()
             };
-            if let Err(error) = self.set_attr(who, inode.id, cut).await {
-                self.release(opened.handle).await?;
+            if let Err(error) = self.live_set_attr(caller, inode.id, truncate).await {
+                self.live_release(opened.handle).await?;
                 return Err(error);
             }
         }
         Ok(opened)
     }
 
-    /// Gives a file one more name, in its bucket.
-    pub async fn link(&self, who: &Who, ino: u64, parent: u64, name: &[u8]) -> Result<Known> {
-        check_name(name)?;
-        if objects::is_object(ino) || self.object_place(parent)?.is_some() {
-            return Err(Errno::EPERM.into());
-        }
-        let (inode, parent) = (self.inodes.get(ino)?, self.inodes.get(parent)?);
-        check_change(&parent, name)?;
-        self.write_out_left(&inode).await?;
+    /// Creates a hard link within a bucket.
+    pub(super) async fn live_link(
+        &self,
+        caller: &Caller,
+        ino: u64,
+        parent: Arc<Inode>,
+        name: &[u8],
+    ) -> Result<AttrReply> {
+        let inode = self.inodes.get(ino)?;
+        check_not_reserved(&parent, name)?;
+        self.write_out_deferred(&inode).await?;
+        self.commit_tmpfile(&inode).await?;
+        let _links = self.changing_inode(&inode);
         let request = LinkRequest {
             source: Some(inode.reference()),
             dir: Some(parent.children()),
             name: Bytes::copy_from_slice(name),
         };
-        let _changing = Changing::new(&parent);
-        let asked = parent.asked();
-        let made = self
-            .act(who, |ns| {
+        let change = self.changing_name(&parent, name);
+        let issued = parent.request_epoch();
+        let created = self
+            .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.link(request).await }
             })
             .await;
-        let made = told(&parent, made, asked, |made| made.parent.take())?;
-        self.looked(&parent, name, made.inode.unwrap_or_default(), asked)
+        change.record_outcome(&created);
+        let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
+        // The new link count is not cached while a background commit is in flight.
+        self.drain_inode(&inode).await?;
+        self.register_entry(&parent, name, created.inode.unwrap_or_default(), issued)
     }
 }
 
-fn request(who: &Who, parent: &Inode, name: &[u8], node: NewNode) -> Result<CreateRequest> {
-    check_change(parent, name)?;
+pub(super) fn request(
+    caller: &Caller,
+    parent: &Inode,
+    name: &[u8],
+    node: NewNode,
+) -> Result<CreateRequest> {
+    check_not_reserved(parent, name)?;
     check_name(name)?;
-    let (gid, mode) = parent.with_row(|dir| inherit(dir, who, &node));
+    let (gid, mode) = parent.with_row(|dir| inherit(dir, caller, &node));
     Ok(CreateRequest {
         dir: Some(parent.children()),
         name: Bytes::copy_from_slice(name),
         kind: node.kind.into(),
         mode,
-        uid: who.uid,
+        uid: caller.uid,
         gid,
+        umask: node.umask,
+        unnamed: false,
         rdev: node.rdev,
         symlink_target: node.target,
         exclusive: false,
@@ -221,11 +251,11 @@ fn request(who: &Who, parent: &Inode, name: &[u8], node: NewNode) -> Result<Crea
     })
 }
 
-/// Group and mode of something new: a directory with sgid hands its group down, and to directories
-/// the bit itself.
-fn inherit(dir: &InodeRow, who: &Who, node: &NewNode) -> (u32, u32) {
+/// Returns group and mode of a new inode. It inherits the group of an sgid directory, and a subdirectory also inherits
+/// the bit.
+fn inherit(dir: &InodeRow, caller: &Caller, node: &NewNode) -> (u32, u32) {
     if dir.mode & SGID == 0 {
-        return (who.gid, node.mode);
+        return (caller.gid, node.mode);
     }
     let sgid = if node.kind == InodeKind::Directory {
         SGID
@@ -235,21 +265,32 @@ fn inherit(dir: &InodeRow, who: &Who, node: &NewNode) -> (u32, u32) {
     (dir.gid, node.mode | sgid)
 }
 
-/// The permission bits (of `rwx`) that opening with `flags` takes.
+/// Returns the `rwx` bits that an open with `flags` requires.
 fn wanted_access(flags: i32) -> u32 {
     match flags & libc::O_ACCMODE {
-        libc::O_RDONLY => 4,
+        libc::O_RDONLY if flags & libc::O_TRUNC == 0 => 4,
         libc::O_WRONLY => 2,
         _ => 6,
     }
 }
 
-/// Whether mode and owner allow what is wanted, to somebody who is also in `groups`.
-fn may_access(row: &InodeRow, who: &Who, groups: &[u32], wanted: u32) -> bool {
+/// Whether mode, ACL and owner grant the wanted access to a caller that is also in `groups`.
+fn may_access(row: &InodeRow, caller: &Caller, groups: &[u32], wanted: u32) -> bool {
+    if let Some(acl) = row
+        .acl(acl::ACCESS)
+        .filter(|_| caller.uid != 0 && caller.uid != row.uid)
+    {
+        return acl.allows(
+            row,
+            caller.uid,
+            |gid| gid == caller.gid || groups.contains(&gid),
+            wanted,
+        );
+    }
     let shift = match () {
-        () if who.uid == 0 => return true,
-        () if who.uid == row.uid => 6,
-        () if who.gid == row.gid || groups.contains(&row.gid) => 3,
+        () if caller.uid == 0 => return true,
+        () if caller.uid == row.uid => 6,
+        () if caller.gid == row.gid || groups.contains(&row.gid) => 3,
         () => 0,
     };
     (row.mode >> shift) & wanted == wanted
@@ -260,14 +301,14 @@ fn may_access(row: &InodeRow, who: &Who, groups: &[u32], wanted: u32) -> bool {
 mod tests {
     use super::*;
 
-    const WHO: Who = Who {
+    const CALLER: Caller = Caller {
         uid: 5,
         gid: 6,
         pid: 1,
     };
 
     #[test]
-    fn sgid_directories_hand_their_group_down() {
+    fn new_inodes_inherit_the_group_of_an_sgid_directory() {
         let plain = InodeRow {
             mode: 0o755,
             gid: 9,
@@ -282,9 +323,9 @@ mod tests {
             NewNode::of(InodeKind::File, 0o644),
             NewNode::of(InodeKind::Directory, 0o755),
         );
-        assert_eq!(inherit(&plain, &WHO, &file), (6, 0o644));
-        assert_eq!(inherit(&sgid, &WHO, &file), (9, 0o644));
-        assert_eq!(inherit(&sgid, &WHO, &dir), (9, 0o2755));
+        assert_eq!(inherit(&plain, &CALLER, &file), (6, 0o644));
+        assert_eq!(inherit(&sgid, &CALLER, &file), (9, 0o644));
+        assert_eq!(inherit(&sgid, &CALLER, &dir), (9, 0o2755));
     }
 
     #[test]
@@ -295,25 +336,25 @@ mod tests {
             mode,
             ..Default::default()
         };
-        let other = Who {
+        let other = Caller {
             uid: 7,
             gid: 7,
             pid: 1,
         };
-        let group = Who {
+        let group = Caller {
             uid: 7,
             gid: 6,
             pid: 1,
         };
         assert!(may_access(
             &row(0o600),
-            &WHO,
+            &CALLER,
             &[],
             wanted_access(libc::O_RDWR)
         ));
         assert!(!may_access(
             &row(0o077),
-            &WHO,
+            &CALLER,
             &[],
             wanted_access(libc::O_RDONLY)
         ));
@@ -335,7 +376,7 @@ mod tests {
             &[],
             wanted_access(libc::O_RDONLY)
         ));
-        let root = Who {
+        let root = Caller {
             uid: 0,
             gid: 0,
             pid: 1,
@@ -344,5 +385,11 @@ mod tests {
         let read = wanted_access(libc::O_RDONLY);
         assert!(may_access(&row(0o640), &other, &[9, 6], read));
         assert!(!may_access(&row(0o604), &other, &[6], read));
+    }
+
+    #[test]
+    fn truncation_needs_write_access_even_for_a_read_only_open() {
+        let access = wanted_access(libc::O_RDONLY | libc::O_TRUNC);
+        assert_eq!(access, wanted_access(libc::O_RDWR));
     }
 }

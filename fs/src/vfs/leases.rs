@@ -1,9 +1,7 @@
-//! Believing answers without asking again: the kernel may keep names and attributes as long as this
-//! mount's leases live. The namespace tells of every foreign change before it is acknowledged to whoever
-//! made it; what was believed is forgotten here and in the kernel, and then the change may go on. A bucket
-//! that this mount has to itself is given back in the same way: once everything that waits is sent.
+//! Renewal of leases. The kernel may cache names and attributes while the leases of the mount are valid. The OM revokes
+//! them before it proposes another client's change, and the mount acknowledges after it has invalidated its caches. The
+//! mount acknowledges the recall of a bucket after it has sent its write-back queue.
 
-use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,147 +13,164 @@ use tokio::sync::watch;
 
 use crate::errno::Result;
 use crate::inode::Inode;
-use crate::leases::Asked;
+use crate::leases::RequestEpoch;
 use crate::vfs::Vfs;
 use crate::wire::{self, RenewLeasesResponse};
 
-/// Pause before a renewal that failed is tried again.
-const RETRY: Duration = Duration::from_millis(100);
-/// How often leases are renewed while buckets are being given back, and for how long at most. They live
-/// for a second.
-const RENEWAL: Duration = Duration::from_millis(250);
-const RENEWALS: Duration = Duration::from_secs(10);
+/// Delay before a failed renewal is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Interval and maximum total duration of renewals during a recall or an invalidation. A lease lasts one second.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_RENEWAL_TIME: Duration = Duration::from_secs(10);
 
-/// Counts a change of a directory's names by this mount for as long as it lives: meanwhile the kernel
-/// holds the directory, and forgets none of its names.
-pub(crate) struct Changing(Arc<Inode>);
+/// Marks a change in progress during which the kernel locks the directory, or a page of the file. Invalidations of that
+/// inode can block until it ends.
+pub(crate) struct ChangeGuard(Arc<Inode>);
 
-impl Changing {
+impl ChangeGuard {
     pub(crate) fn new(dir: &Arc<Inode>) -> Self {
         dir.changing.fetch_add(1, Ordering::AcqRel);
         Self(dir.clone())
     }
 }
 
-impl Drop for Changing {
+impl Drop for ChangeGuard {
     fn drop(&mut self) {
         self.0.changing.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
-/// Takes what the answer to a change of names, `asked` for then, says of the directory. Without an
-/// answer, or where it says nothing, the directory has to be asked about.
-pub(crate) fn told<T>(
+/// Updates `dir` from the reply to a change of its entries that was sent at `issued`. Invalidates `dir` if the request
+/// failed or the reply lacks its row.
+pub(crate) fn update_parent<T>(
     dir: &Inode,
-    mut answer: Result<T>,
-    asked: Asked,
+    mut reply: Result<T>,
+    issued: RequestEpoch,
     parent: impl FnOnce(&mut T) -> Option<wire::Inode>,
 ) -> Result<T> {
-    match answer.as_mut().ok().and_then(parent) {
-        Some(parent) => dir.changed(parent, asked),
-        None => dir.doubt(),
+    match reply.as_mut().ok().and_then(parent) {
+        Some(parent) => dir.update_from_change(parent, issued),
+        None => dir.invalidate(),
     }
-    answer
+    reply
 }
 
 impl Vfs {
-    /// Forgets what somebody else has changed, here and in the kernel: the answer to a renewal in
-    /// `session` that acknowledged changes up to `seen`.
-    async fn hear(&self, news: &RenewLeasesResponse, session: &Session, seen: u64) {
-        let kept: &[u64] = if news.everything {
+    /// Handles the invalidations and bucket recalls in the reply to a renewal that acknowledged changes up to `seen`.
+    async fn handle_renewal(&self, renewal: &RenewLeasesResponse, session: &Session, seen: u64) {
+        self.end_contention(&renewal.delegated_buckets);
+        self.invalidate_renewing(&renewal.invalidations, session, seen)
+            .await;
+        let kept: &[u64] = if renewal.invalidate_all {
             &[]
         } else {
-            &news.exclusive
+            &renewal.delegated_buckets
         };
-        // Before anything is forgotten: it may be all that tells of what waits.
-        let surrender = self.surrender(self.backlog.held_but(kept));
-        let renew = || self.renew_unheard(session, seen);
-        with_renewals(&*self.clock, surrender, renew).await;
-        if news.everything {
-            self.leases.forget_everything();
-            // The kernel was told to believe things until then at most; but pages it keeps.
-            self.clock.sleep(self.leases.left()).await;
-            with_renewals(&*self.clock, self.forget_pages(), renew).await;
+        // Must precede the cache reset: only the cache shows the queued changes.
+        let return_delegations = self.return_delegations(self.write_back.delegated_except(kept));
+        let renew = || self.renew_while_busy(session, seen);
+        with_renewals(&*self.clock, return_delegations, renew).await;
+        if renewal.invalidate_all {
+            self.leases.invalidate_all();
+            // Names and attributes in the kernel expire with the leases. Pages do not.
+            self.clock.sleep(self.leases.remaining()).await;
+            with_renewals(&*self.clock, self.invalidate_open_files(), renew).await;
         }
-        if news.changes.is_empty() {
+        if renewal.invalidations.is_empty() {
             return;
         }
-        let mut directories = BTreeSet::new();
-        for change in &news.changes {
-            if change.recall {
-                continue;
-            }
-            if change.name.is_empty() {
-                self.inodes.doubt(change.object_id);
-            } else if let Some(dir) = self.inodes.peek(change.object_id) {
-                let epoch = self.leases.next_epoch();
-                dir.names().lock().doubt(&change.name, epoch);
-                directories.insert(change.object_id);
-            }
-        }
-        let changes = news.changes.iter().filter(|change| !change.recall);
-        let stale = self.stale(changes);
-        with_renewals(&*self.clock, self.forget_all(stale, &directories), renew).await;
-        let gone = news.changes.iter().filter(|change| change.gone);
-        self.let_go(gone.map(|change| change.object_id).collect())
-            .await;
+        with_renewals(
+            &*self.clock,
+            self.invalidate_changed_pages(&renewal.invalidations),
+            renew,
+        )
+        .await;
+        let gone = renewal
+            .invalidations
+            .iter()
+            .filter(|change| change.unlinked);
+        let releasing = self.release_unlinked(gone.map(|change| change.object_id).collect());
+        with_renewals(&*self.clock, releasing, renew).await;
     }
 
-    /// Renews the leases without a word that any change after `seen` was heard of: whoever waits for that
-    /// waits on.
-    async fn renew_unheard(&self, session: &Session, seen: u64) {
-        let sent = self.now();
-        match session.renew_leases(seen, Vec::new()).await {
-            // What has ended is not brought back to life.
-            Ok(news) if news.everything => {}
-            Ok(news) => self.leases.renewed(sent + lifetime(&news)),
-            Err(error) => {
-                tracing::debug!(%error, "leases were not renewed while buckets are given back")
+    /// Invalidates names and attributes, and renews the leases if that takes long.
+    async fn invalidate_renewing(&self, changes: &[wire::Change], session: &Session, seen: u64) {
+        let renew = || async { drop(self.extend(session, seen, 0).await) };
+        with_renewals(&*self.clock, self.invalidate(changes), renew).await;
+    }
+
+    /// Renews the leases while the mount works on the changes after `seen`. Carries out revocations meanwhile, because
+    /// that work may wait for a change that waits for them.
+    async fn renew_while_busy(&self, session: &Session, seen: u64) {
+        let mut revoked = 0;
+        while let Some(mut renewal) = self.extend(session, seen, revoked).await {
+            renewal.invalidations.retain(|change| change.revoke);
+            if renewal.invalidations.is_empty() {
+                return;
             }
+            self.invalidate_renewing(&renewal.invalidations, session, seen)
+                .await;
+            revoked = renewal.seq;
         }
     }
 
-    /// Releases inodes whose last name is gone, which the namespace keeps in case that a program was
-    /// about to open them: those that are open when their turn comes stay until they are closed.
-    async fn let_go(&self, gone: Vec<u64>) {
+    /// Renews the leases without requesting delegations. Returns `None` on failure or if the OM demands a cache reset.
+    async fn extend(
+        &self,
+        session: &Session,
+        seen: u64,
+        revoked: u64,
+    ) -> Option<RenewLeasesResponse> {
+        let sent = self.leases.now();
+        let renewal = session.acknowledge_revocations(seen, revoked).await;
+        let renewal = renewal.inspect_err(|error| tracing::debug!(%error, "cannot renew leases"));
+        let renewal = renewal.ok().filter(|renewal| !renewal.invalidate_all)?;
+        self.leases.renewed(sent + lifetime(&renewal));
+        Some(renewal)
+    }
+
+    /// Releases unlinked inodes that the OM keeps in case this mount was about to open them. Those that are open by
+    /// then stay until they are closed.
+    async fn release_unlinked(&self, gone: Vec<u64>) {
         let mut unknown = Vec::new();
         for id in gone {
             match self.inodes.peek(id) {
                 Some(inode) => {
-                    inode.hold();
-                    // The receiver ends with the mount, and so does the session with all it holds.
+                    inode.mark_open_at_om();
+                    // The send fails only at shutdown, when closing the session releases everything.
                     let _ = self.releases.send(inode);
                 }
                 // Released when it is closed.
-                None if self.objects.holds(id) => {}
+                None if self.tables.holds_open(id) => {}
                 None => unknown.push(id),
             }
         }
         if unknown.is_empty() {
             return;
         }
-        let session = self.session_as_it_is();
+        let session = self.current_session();
         if let Err(error) = self.namespace.release(session.id(), unknown).await {
             tracing::debug!(%error, "removed files are held until the session ends");
         }
     }
 }
 
-fn lifetime(news: &RenewLeasesResponse) -> Duration {
-    Duration::from_millis(news.lease_ms)
+/// Returns the lease duration: 5 % shorter than the OM's, in case this host's clock is slower.
+fn lifetime(renewal: &RenewLeasesResponse) -> Duration {
+    Duration::from_millis(renewal.lease_ms - renewal.lease_ms / 20)
 }
 
-/// Does `work`, which may take longer than leases live, and makes renewals meanwhile; not for ever, so
-/// that a mount that cannot be done holds nobody up for long.
+/// Runs `work`, which may outlast a lease, and renews the leases meanwhile. Renewals stop after [`MAX_RENEWAL_TIME`],
+/// so that a stuck mount cannot block other clients indefinitely.
 async fn with_renewals<R: Future<Output = ()>>(
     clock: &dyn Clock,
     work: impl Future<Output = ()>,
     renew: impl Fn() -> R,
 ) {
-    let until = clock.monotonic() + RENEWALS;
+    let until = clock.monotonic() + MAX_RENEWAL_TIME;
     let renewing = async {
         loop {
-            clock.sleep(RENEWAL).await;
+            clock.sleep(RENEWAL_INTERVAL).await;
             if clock.monotonic() > until {
                 return std::future::pending::<()>().await;
             }
@@ -169,48 +184,57 @@ async fn with_renewals<R: Future<Output = ()>>(
     }
 }
 
-/// Renews the leases of a mount, and hears of changes, until `stop`.
-pub(crate) async fn keeper(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>) {
-    let (mut seen, mut of) = (0, 0);
-    // Whether everything was to be forgotten. What is read until the namespace has heard that it was, it tells nobody
-    // of when it changes.
-    let mut forgetful = false;
+/// Renews the mount's leases and handles invalidations, until `stop`.
+pub(crate) async fn renewal_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>) {
+    let (mut seen, mut session_id) = (0, 0);
+    // Whether the last reply demanded a cache reset. Until the reset is acknowledged, the OM sends no invalidations, so
+    // pages read meanwhile are dropped again.
+    let mut was_reset = false;
     loop {
-        let session = vfs.session_as_it_is();
-        if session.id() != of {
-            (seen, of) = (0, session.id());
+        let session = vfs.current_session();
+        if session.id() != session_id {
+            (seen, session_id) = (0, session.id());
         }
-        let sent = vfs.now();
-        let answer = tokio::select! {
-            answer = session.renew_leases(seen, vfs.backlog.wanted()) => answer,
+        let sent = vfs.leases.now();
+        let reply = tokio::select! {
+            reply = session.renew_leases(seen, vfs.write_back.wanted()) => reply,
             _ = stop.changed() => return,
         };
-        match answer {
-            Ok(news) => {
-                vfs.hear(&news, &session, seen).await;
-                vfs.leases.renewed(sent + lifetime(&news));
-                let renew = || vfs.renew_unheard(&session, seen);
-                if forgetful && !news.everything {
-                    with_renewals(&*vfs.clock, vfs.forget_pages(), renew).await;
+        match reply {
+            Ok(renewal) => {
+                vfs.resetting
+                    .fetch_or(renewal.invalidate_all, Ordering::AcqRel);
+                vfs.recall_locks(&renewal.invalidations);
+                vfs.handle_recalls(&renewal.invalidations, session_id);
+                if renewal.invalidate_all && !vfs.dirty.is_empty() {
+                    // A new leader learns of buffered writes before its grace period ends.
+                    vfs.probe_session().await;
                 }
-                forgetful = news.everything;
-                with_renewals(&*vfs.clock, vfs.follow_all(), renew).await;
-                if !news.everything && vfs.session_as_it_is().id() == of {
-                    vfs.backlog.hold(&news.exclusive);
+                vfs.handle_renewal(&renewal, &session, seen).await;
+                vfs.leases.renewed(sent + lifetime(&renewal));
+                let renew = || vfs.renew_while_busy(&session, seen);
+                if was_reset && !renewal.invalidate_all {
+                    with_renewals(&*vfs.clock, vfs.invalidate_open_files(), renew).await;
                 }
-                seen = news.seq;
+                was_reset = renewal.invalidate_all;
+                vfs.resetting.store(was_reset, Ordering::Release);
+                with_renewals(&*vfs.clock, vfs.sync_backing_files(), renew).await;
+                if !renewal.invalidate_all && vfs.current_session().id() == session_id {
+                    vfs.write_back.add_delegations(&renewal.delegated_buckets);
+                }
+                seen = renewal.seq;
             }
             Err(ClientError::SessionExpired) => {
-                vfs.leases.forget_everything();
+                vfs.leases.invalidate_all();
                 seen = 0;
                 if let Err(error) = vfs.session().await {
-                    tracing::warn!(%error, "no new session with the OM");
+                    tracing::warn!(%error, "cannot open a new session with the OM: retrying");
                 }
-                vfs.clock.sleep(RETRY).await;
+                vfs.clock.sleep(RETRY_DELAY).await;
             }
             Err(error) => {
-                tracing::debug!(%error, "leases were not renewed: the OM is asked about everything");
-                vfs.clock.sleep(RETRY).await;
+                tracing::debug!(%error, "cannot renew leases: caching stops when they expire");
+                vfs.clock.sleep(RETRY_DELAY).await;
             }
         }
     }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::*;
 
 #[tokio::test]
-async fn leases_are_renewed_while_buckets_are_given_back_but_not_for_ever() {
+async fn slow_work_renews_leases_for_a_bounded_time() {
     let clock = ManualClock::new(0);
     let (sent, sending) = oneshot::channel::<()>();
     let renewals = AtomicU32::new(0);
@@ -19,21 +19,21 @@ async fn leases_are_renewed_while_buckets_are_given_back_but_not_for_ever() {
     let renew = || async {
         renewals.fetch_add(1, Ordering::Relaxed);
     };
-    let mut giving_back = Box::pin(with_renewals(&clock, work, renew));
-    let most = (RENEWALS.as_millis() / RENEWAL.as_millis()) as u32;
-    for round in 0..2 * most {
-        assert!(poll!(&mut giving_back).is_pending());
-        assert_eq!(renewals.load(Ordering::Relaxed), round.min(most));
-        clock.advance(RENEWAL);
+    let mut returning = Box::pin(with_renewals(&clock, work, renew));
+    let max_renewals = (MAX_RENEWAL_TIME.as_millis() / RENEWAL_INTERVAL.as_millis()) as u32;
+    for round in 0..2 * max_renewals {
+        assert!(poll!(&mut returning).is_pending());
+        assert_eq!(renewals.load(Ordering::Relaxed), round.min(max_renewals));
+        clock.advance(RENEWAL_INTERVAL);
     }
     sent.send(()).unwrap();
-    giving_back.await;
+    returning.await;
 }
 
 #[tokio::test]
-async fn what_is_given_back_at_once_takes_no_renewal() {
+async fn fast_work_needs_no_renewal() {
     let clock = ManualClock::new(0);
     let renew = || async { panic!("a renewal") };
-    let mut giving_back = Box::pin(with_renewals(&clock, async {}, renew));
-    assert!(poll!(&mut giving_back).is_ready());
+    let mut returning = Box::pin(with_renewals(&clock, async {}, renew));
+    assert!(poll!(&mut returning).is_ready());
 }

@@ -1,26 +1,26 @@
 //! lookup, getattr and readlink.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use nix::errno::Errno;
-use ozone_client::namespace::Found;
+use ozone_client::namespace::LookupResult;
 
-use crate::attr::Known;
+use crate::alias::Entry;
+use crate::attr::AttrReply;
 use crate::errno::{FsError, Result};
 use crate::inode::Inode;
-use crate::leases::Asked;
-use crate::names::Belief;
-use crate::objects;
-use crate::past;
-use crate::vfs::{Vfs, Who};
+use crate::leases::RequestEpoch;
+use crate::name_cache::CachedName;
+use crate::vfs::{Caller, Vfs};
 use crate::wire::{self, InodeKind, InodeRef};
 
-/// Longest name of one file, bytes.
+/// Maximum length of a name, in bytes.
 const NAME_MAX: usize = 255;
 
-/// Refuses names that no directory entry can have.
+/// Fails with ENAMETOOLONG above [`NAME_MAX`].
 pub(crate) fn check_name(name: &[u8]) -> Result<()> {
     if name.len() > NAME_MAX {
         return Err(Errno::ENAMETOOLONG.into());
@@ -28,157 +28,165 @@ pub(crate) fn check_name(name: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// What a name stands for.
+/// The result of a lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Looked {
-    /// An inode; one lookup was counted, which [`Vfs::forget`] takes off.
-    Inode(Known),
-    /// Nothing, which may be believed for a while.
-    Nothing(Duration),
+pub enum LookupReply {
+    /// The name exists. One lookup was counted, which [`Vfs::forget`] subtracts.
+    Inode(AttrReply),
+    /// The name does not exist. The kernel may cache that for this long.
+    Absent(Duration),
 }
 
 impl Vfs {
-    /// What `name` in the directory `parent` is.
-    pub async fn lookup(&self, who: &Who, parent: u64, name: &[u8]) -> Result<Looked> {
-        check_name(name)?;
-        if past::is_past(parent) {
-            return self.past_lookup(who, parent, name).await;
+    /// Looks up `name` in the cache, or else at the OM.
+    pub(super) async fn live_lookup(
+        &self,
+        caller: &Caller,
+        parent: Arc<Inode>,
+        name: &[u8],
+    ) -> Result<LookupReply> {
+        if let Some(result) = self.cached_lookup(&parent, name) {
+            return Ok(result);
         }
-        if let Some(dir) = self.object_place(parent)? {
-            return self.object_lookup(who, &dir, name).await;
+        if parent.has_queued_changes() {
+            self.write_back.drain().await?;
         }
-        let parent = self.inodes.get(parent)?;
-        if let Some(known) = self.snapshots_of(&parent, name) {
-            return Ok(Looked::Inode(known));
-        }
-        if let Some(looked) = self.remembered(&parent, name) {
-            return Ok(looked);
-        }
-        if parent.waits() {
-            self.backlog.settle().await?;
-        }
-        let (dir, asked) = (parent.children(), parent.asked());
+        let (dir, issued) = (parent.children(), parent.request_epoch());
         let found = self
-            .ask(who, |ns| async move { ns.find(dir, name).await })
+            .call_as(caller, |ns| async move { ns.find(dir, name).await })
             .await?;
         match found {
-            Found::Inode(found) => self.looked(&parent, name, *found, asked).map(Looked::Inode),
-            Found::Nothing { leased } => {
-                let believed = leased && parent.names().lock().learn_absence(name, asked);
-                Ok(Looked::Nothing(self.valid(believed)))
+            LookupResult::Inode(found) => Ok(LookupReply::Inode(
+                self.cache_entry(&parent, name, *found, issued)?.1,
+            )),
+            LookupResult::Absent { leased } => {
+                let mut names = parent.names().lock();
+                let cached = leased && names.insert_negative(name, issued);
+                Ok(LookupReply::Absent(
+                    match cached && self.leases.is_valid(issued.generation) {
+                        true => self.absence_validity(&parent, &mut names),
+                        false => self.ttl,
+                    },
+                ))
             }
         }
     }
 
-    /// What is believed of a name.
-    fn remembered(&self, parent: &Inode, name: &[u8]) -> Option<Looked> {
-        let belief = parent.names().lock().find(name, &self.leases);
-        match belief {
-            Belief::Inode(id) => {
-                let inode = self.inodes.look_again(id)?;
-                Some(Looked::Inode(self.known(&inode)))
+    /// Serves a lookup from the cache. Returns `None` on a miss.
+    fn cached_lookup(&self, parent: &Inode, name: &[u8]) -> Option<LookupReply> {
+        let mut names = parent.names().lock();
+        match names.find(name, &self.leases) {
+            CachedName::Inode(id) => {
+                let entry_valid = self.entry_validity(parent, &mut names);
+                drop(names);
+                let inode = self.inodes.lookup_leased(id)?;
+                Some(LookupReply::Inode(AttrReply {
+                    entry_valid,
+                    ..self.attr_reply(&inode)
+                }))
             }
-            Belief::Nothing => Some(Looked::Nothing(self.valid(true))),
-            Belief::Unknown => None,
+            CachedName::Absent => Some(LookupReply::Absent(
+                self.absence_validity(parent, &mut names),
+            )),
+            CachedName::Unknown => None,
         }
     }
 
-    /// Takes an answer about a name, and counts one lookup.
-    pub(crate) fn looked(
+    /// Caches an entry that was created or listed, and counts one lookup.
+    pub(crate) fn register_entry(
         &self,
         parent: &Inode,
         name: &[u8],
         found: wire::Inode,
-        asked: Asked,
-    ) -> Result<Known> {
-        let leased = found.leased;
-        let inode = self.inodes.remember(found, asked)?;
-        let known = self.known(&inode);
+        issued: RequestEpoch,
+    ) -> Result<AttrReply> {
+        let (inode, attrs) = self.cache_entry(parent, name, found, issued)?;
+        let leased = (attrs.valid > self.ttl).then_some(issued);
+        let entry = Entry::new(parent.id, name, &attrs.attr, leased);
+        inode.kernel_view.lock().record_entry(entry);
+        Ok(self.offer(&inode, attrs))
+    }
+
+    /// Caches a reply about a name, and counts one lookup.
+    fn cache_entry(
+        &self,
+        parent: &Inode,
+        name: &[u8],
+        found: wire::Inode,
+        issued: RequestEpoch,
+    ) -> Result<(Arc<Inode>, AttrReply)> {
+        let leased = found.leased && self.leases.is_valid(issued.generation);
+        let inode = self.inodes.insert(found, issued)?;
+        let mut attrs = self.attr_reply(&inode);
         let mut names = parent.names().lock();
-        match leased {
-            true if names.learn(name, inode.id, asked) => return Ok(known),
-            true => {}
-            false => names.unlearn(name),
+        if leased && names.insert(name, inode.id, issued) {
+            attrs.entry_valid = self.entry_validity(parent, &mut names);
+        } else {
+            names.evict(name);
+            attrs.valid = self.ttl;
         }
-        Ok(Known {
-            valid: self.valid(false),
-            ..known
-        })
+        Ok((inode, attrs))
     }
 
-    /// The attributes of an inode.
-    pub async fn get_attr(&self, ino: u64) -> Result<Known> {
-        if past::is_past(ino) {
-            return self.past_attr(ino);
-        }
-        if objects::is_object(ino) {
-            return self.object_attr(ino).await;
-        }
+    pub(super) async fn live_get_attr(&self, ino: u64) -> Result<AttrReply> {
         let inode = self.inodes.get(ino)?;
-        self.ensure_believed(&inode).await?;
-        Ok(self.known(&inode))
+        self.revalidate(&inode).await?;
+        let attrs = self.attr_reply(&inode);
+        self.before_reporting_size(&inode, attrs.attr.size).await;
+        Ok(attrs)
     }
 
-    /// Asks for the row of an inode, unless it is believed.
-    pub(crate) async fn ensure_believed(&self, inode: &Inode) -> Result<()> {
-        if inode.believed() {
+    /// Fetches the inode's row unless a lease covers the cached one.
+    pub(crate) async fn revalidate(&self, inode: &Inode) -> Result<()> {
+        if inode.is_leased() {
             return Ok(());
         }
         self.refresh(inode).await
     }
 
-    /// Asks for the row of an inode. One that has lost its last name and is kept by nobody stays as
-    /// it was last heard of, for those who still refer to it.
+    /// Fetches the inode's row. An unlinked inode that the OM has deleted keeps its cached row.
     pub(crate) async fn refresh(&self, inode: &Inode) -> Result<()> {
-        let asked = inode.asked();
+        let issued = inode.request_epoch();
         match self
-            .at_place(inode, |place| self.namespace.get_attr(place))
+            .call_with_location(inode, |location| self.namespace.get_attr(location))
             .await
         {
-            Ok(found) => inode.heard(found, asked),
+            Ok(found) => inode.update_from_read(found, issued),
             Err(error)
-                if inode.nameless() && (error.is(Errno::ENOENT) || error.is(Errno::ESTALE)) => {}
+                if inode.is_unlinked() && (error.is(Errno::ENOENT) || error.is(Errno::ESTALE)) => {}
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// Asks for something of an inode by its place, once the namespace has heard of everything that
-    /// waits. When it is not there because a rename by this
-    /// mount is on its way, asks again when that is done.
-    pub(crate) async fn at_place<T, E, F, Fut>(&self, inode: &Inode, ask: F) -> Result<T>
+    /// Drains the write-back queue, then calls `call` with the inode's location. On ESTALE, waits for this mount's
+    /// renames in flight and retries if the location has changed.
+    pub(crate) async fn call_with_location<T, E, F, Fut>(&self, inode: &Inode, call: F) -> Result<T>
     where
         F: Fn(InodeRef) -> Fut,
         Fut: Future<Output = Result<T, E>>,
         FsError: From<E>,
     {
-        self.backlog.settle().await?;
+        self.write_back.drain().await?;
         loop {
-            let place = inode.reference();
-            let error = match ask(place.clone()).await {
-                Ok(answer) => return Ok(answer),
+            let location = inode.reference();
+            let error = match call(location.clone()).await {
+                Ok(reply) => return Ok(reply),
                 Err(error) => FsError::from(error),
             };
             if !error.is(Errno::ESTALE) {
                 return Err(error);
             }
             drop(self.renaming.write().await);
-            if inode.reference() == place {
+            if inode.reference() == location {
                 return Err(error);
             }
         }
     }
 
-    /// Where a symbolic link points.
-    pub async fn read_link(&self, ino: u64) -> Result<Bytes> {
-        if past::is_past(ino) {
-            return self.past_link(ino);
-        }
-        if objects::is_object(ino) {
-            return Err(Errno::EINVAL.into());
-        }
+    pub(super) async fn live_read_link(&self, ino: u64) -> Result<Bytes> {
         let inode = self.inodes.get(ino)?;
-        self.ensure_believed(&inode).await?;
+        self.revalidate(&inode).await?;
         inode.with_row(|row| match row.kind() {
             InodeKind::Symlink => Ok(row.symlink_target.clone()),
             _ => Err(Errno::EINVAL.into()),

@@ -1,39 +1,56 @@
-//! The filesystem without the kernel: what each system call does, as async methods with typed
-//! results. [`crate::fuse`] drives it from `/dev/fuse`; anything else may drive it as well.
+//! The filesystem, independent of the kernel: system calls as async methods with typed results. [`crate::fuse`] drives
+//! it from `/dev/fuse`. Each call enters in `router`, which passes it to the tree that owns the inode or handle.
 //!
-//! What it promises: names and attributes are the namespace's at the time of the call, asked for or
-//! believed by a lease; a write is seen by every later read through this mount, is committed by `fsync`
-//! and by `flush` (close), and after a second or two in any case; a failure to commit is told once to each
-//! handle of the file. In a bucket that is this mount's alone for the time being, what is made and
-//! closed may wait in memory for about a second, or until somebody else looks ([`crate::backlog`]).
-//! Permission bits are checked by the kernel (`default_permissions`), not here.
+//! Guarantees:
+//!
+//! - Names and attributes are current at the time of the call: fetched from the OM, or cached under a lease.
+//! - A write is visible to every later read on this mount. It is committed by `fsync`, by `flush` (close), or within
+//!   about two seconds.
+//! - A failed commit is reported once to each handle of the file.
+//! - Under a bucket delegation, new inodes and small closed files may stay in memory for about a second, or until
+//!   another client accesses the bucket ([`crate::write_back_queue`]).
+//!
+//! The kernel checks permission bits (`default_permissions`).
 
+mod atime;
 pub mod attr;
+mod batches;
 pub mod budget;
 mod callers;
 pub mod create;
+mod delegation;
 pub mod dir;
 pub mod dirty;
+pub(crate) mod end_of_file;
+mod export;
+pub mod fallocate;
 mod flush;
-mod forget;
+mod invalidate;
 mod leases;
+mod live;
+pub mod locks;
 pub mod lookup;
+mod mmap_writes;
+mod nodes;
 pub(crate) mod objects;
 pub mod open;
+mod overlay;
+mod own_changes;
 mod pages;
-mod passing;
-mod past;
-mod patience;
 mod read;
 mod rename;
-mod sender;
+mod revoke;
+pub(crate) mod router;
 mod sessions;
-pub mod space;
+mod snapshots;
 pub mod statfs;
-mod stores;
+mod timeouts;
+mod tmpfile;
+mod tree;
 mod unlink;
 pub mod write;
 mod write_back;
+mod write_through;
 pub mod xattr;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -47,100 +64,110 @@ use ozone_common::clock::{Clock, SystemClock};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, RwLock, mpsc, watch};
 
-use crate::attr::Known;
-use crate::backlog::Backlog;
+use crate::attr::AttrReply;
+use crate::boot_clock::BootClock;
 use crate::data::Commit;
 use crate::errno::Result;
 use crate::handle::HandleTable;
 use crate::inode::{Inode, InodeTable, ROOT, ROOT_DIR};
 use crate::leases::Leases;
-use crate::objects::{self as live, Objects};
-use crate::past::{self as snapshots, Past};
+use crate::locks::Locks;
 use crate::vfs::budget::Budget;
 use crate::vfs::callers::Callers;
-use crate::vfs::patience::Patience;
 use crate::vfs::sessions::Sessions;
+use crate::vfs::timeouts::Timeouts;
 use crate::wire;
+use crate::write_back_queue::WriteBackQueue;
 
-pub use forget::{KernelCache, Stale};
+pub use invalidate::{KernelCache, Stale};
 pub use rename::{Name, Target};
 
-/// Who makes a system call.
+/// The identity behind a system call, as the kernel reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Who {
+pub struct Caller {
     /// User id.
     pub uid: u32,
     /// Primary group id.
     pub gid: u32,
-    /// Process, whose other groups are looked up where they matter.
+    /// Id of the calling thread, used to look up supplementary groups on demand.
     pub pid: u32,
 }
 
-impl Who {
+impl Caller {
     /// Whether user and group are the same.
     pub(crate) fn same_user(&self, other: &Self) -> bool {
         (self.uid, self.gid) == (other.uid, other.gid)
     }
 }
 
-/// What a [`Vfs`] may use and how the OM shows it to operators.
+/// The configuration of a [`Vfs`].
 #[derive(Debug, Clone)]
 pub struct VfsOptions {
-    /// Description of the session, such as host and mount point.
+    /// Describes the session to operators, for example by host and mount point.
     pub description: String,
-    /// Most bytes of written, uncommitted data.
+    /// Limit of uncommitted data, in bytes.
     pub dirty_limit: usize,
-    /// How long the kernel may believe what no lease covers.
+    /// How long the kernel may cache names and attributes that no lease covers.
     pub ttl: Duration,
-    /// How long a cluster that does not answer is waited for; `None`: until it does.
+    /// How long to wait for an unavailable cluster; `None` waits indefinitely.
     pub soft: Option<Duration>,
-    /// Whether every change is durable before it is answered.
+    /// Whether every change is durable before its call returns.
     pub sync: bool,
-    /// Whether the kernel may read by itself what was verified before.
-    pub pass_through: bool,
+    /// Whether reading updates access times.
+    pub relatime: bool,
+    /// Whether verified files may be read by passthrough.
+    pub passthrough: bool,
 }
 
-/// The filesystem; see the module.
+/// The filesystem of one mount.
 pub struct Vfs {
     client: Client,
-    namespace: Namespace,
+    pub(crate) namespace: Namespace,
     callers: Callers,
     sessions: Sessions,
     inodes: InodeTable,
-    past: Past,
-    objects: Objects,
+    tables: router::Tables,
     handles: HandleTable,
+    locks: Locks,
     budget: Budget,
-    patience: Patience,
+    timeouts: Timeouts,
     /// Files with uncommitted data.
     dirty: DashMap<u64, Arc<Inode>>,
-    flushing: flush::Flushing,
-    /// How often something that was written or made could not be committed, and how often by the first [`Vfs::sync`].
+    flushing: flush::BackgroundFlushes,
+    recalls: delegation::Recalls,
+    /// Number of lost changes: in total, and at the first [`Vfs::sync`].
     losses: AtomicU64,
     losses_before: OnceLock<u64>,
-    /// How many of them an fsync of the mount's root has told.
-    losses_told: AtomicU64,
+    /// The value of `losses` at the last fsync of the mount's root.
+    losses_reported: AtomicU64,
     /// Wakes the flusher when writers wait for memory.
     pressure: Notify,
-    /// Held, shared, by renames on their way.
+    /// Each rename in flight holds a read lock.
     renaming: RwLock<()>,
     releases: mpsc::UnboundedSender<Arc<Inode>>,
     stop: watch::Sender<bool>,
     leases: Arc<Leases>,
-    /// What was made in memory and not sent.
-    backlog: Backlog,
-    /// Files that the kernel reads by itself, and whether it does.
-    lent: DashMap<u64, Arc<Inode>>,
-    passes: AtomicBool,
-    /// Whether the kernel maps files that are read past its pages.
-    maps_direct: AtomicBool,
+    /// Whether the mount is invalidating all its caches.
+    resetting: AtomicBool,
+    write_back: WriteBackQueue,
+    /// The inodes in passthrough mode.
+    pub(crate) passthrough_inodes: DashMap<u64, Arc<Inode>>,
+    pub(crate) passthrough_enabled: AtomicBool,
+    /// Whether the kernel allows mmap on direct I/O handles.
+    direct_mmap: AtomicBool,
     /// The kernel's cache, once the filesystem is mounted.
     kernel: OnceLock<Arc<dyn KernelCache>>,
+    kernel_names: revoke::KernelNames,
+    own_changes: parking_lot::Mutex<own_changes::OwnChanges>,
     ttl: Duration,
     /// Whether every change is sent at once.
     sync: bool,
-    clock: Arc<dyn Clock>,
-    /// Where tasks run that are started by threads of the kernel's requests.
+    relatime: bool,
+    positions: dir::Positions,
+    /// Whether an [`overlay`] was detected.
+    overlaid: AtomicBool,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// Lets the FUSE threads spawn tasks.
     runtime: Handle,
 }
 
@@ -150,13 +177,13 @@ impl Vfs {
         let sessions = Sessions::open(&client, options.description).await?;
         let namespace = client.namespace().for_session(sessions.number());
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-        let leases = Arc::new(Leases::new(clock.clone()));
-        let place = wire::InodeRef {
+        let leases = Arc::new(Leases::new(Arc::new(BootClock::default())));
+        let location = wire::InodeRef {
             dir: Some(ROOT_DIR),
             name: bytes::Bytes::new(),
             object_id: ROOT,
         };
-        let root = namespace.get_attr(place).await?;
+        let root = namespace.get_attr(location).await?;
         let (releases, queue) = mpsc::unbounded_channel();
         let vfs = Arc::new(Self {
             callers: Callers::new(client.clone(), namespace.clone()),
@@ -164,48 +191,55 @@ impl Vfs {
             client,
             sessions,
             inodes: InodeTable::new(root.row.unwrap_or_default(), leases.clone()),
-            past: Past::default(),
-            objects: Objects::default(),
+            tables: router::Tables::default(),
             handles: HandleTable::default(),
+            locks: Locks::default(),
             budget: Budget::new(options.dirty_limit),
-            patience: Patience::new(options.soft, clock.clone()),
+            timeouts: Timeouts::new(options.soft, clock.clone()),
             dirty: DashMap::new(),
-            flushing: flush::Flushing::default(),
+            flushing: flush::BackgroundFlushes::default(),
+            recalls: delegation::Recalls::default(),
             losses: AtomicU64::new(0),
             losses_before: OnceLock::new(),
-            losses_told: AtomicU64::new(0),
+            losses_reported: AtomicU64::new(0),
             pressure: Notify::new(),
             renaming: RwLock::default(),
             releases,
             stop: watch::Sender::new(false),
-            backlog: Backlog::new(clock.clone(), leases.clone()),
+            write_back: WriteBackQueue::new(clock.clone(), leases.clone()),
             leases,
-            lent: DashMap::new(),
-            passes: AtomicBool::new(options.pass_through),
-            maps_direct: AtomicBool::new(false),
+            resetting: AtomicBool::new(false),
+            passthrough_inodes: DashMap::new(),
+            passthrough_enabled: AtomicBool::new(options.passthrough),
+            direct_mmap: AtomicBool::new(false),
             kernel: OnceLock::new(),
+            kernel_names: revoke::KernelNames::default(),
+            own_changes: parking_lot::Mutex::default(),
             ttl: options.ttl,
             sync: options.sync,
+            relatime: options.relatime,
+            positions: dir::Positions::default(),
+            overlaid: AtomicBool::new(false),
             clock,
             runtime: Handle::current(),
         });
-        tokio::spawn(flush::flusher(vfs.clone(), vfs.stop.subscribe()));
-        tokio::spawn(leases::keeper(vfs.clone(), vfs.stop.subscribe()));
-        tokio::spawn(sender::sender(vfs.clone(), vfs.stop.subscribe()));
-        tokio::spawn(open::releaser(vfs.clone(), queue, vfs.stop.subscribe()));
+        tokio::spawn(flush::flush_loop(vfs.clone(), vfs.stop.subscribe()));
+        tokio::spawn(leases::renewal_loop(vfs.clone(), vfs.stop.subscribe()));
+        tokio::spawn(batches::send_loop(vfs.clone(), vfs.stop.subscribe()));
+        tokio::spawn(open::release_loop(vfs.clone(), queue, vfs.stop.subscribe()));
         Ok(vfs)
     }
 
-    /// Commits everything that was made and written, at the end of a mount. False if something could not be, since this
-    /// was called first.
+    /// Commits all changes before an unmount, and starts the shutdown timeout. Returns false if changes remain unsent
+    /// or any was lost since the first call.
     pub async fn sync(self: &Arc<Self>) -> bool {
         let losses = || self.losses.load(Ordering::Relaxed);
         let before = *self.losses_before.get_or_init(losses);
-        self.patience.end();
+        self.timeouts.begin_shutdown();
         let sent = tokio::select! {
             biased;
             sent = self.commit_all() => sent,
-            () = self.patience.run_out() => Err(Errno::ETIMEDOUT.into()),
+            () = self.timeouts.expired() => Err(Errno::ETIMEDOUT.into()),
         };
         if let Err(error) = &sent {
             tracing::error!(%error, "changes could not be sent");
@@ -213,69 +247,63 @@ impl Vfs {
         sent.is_ok() && losses() == before
     }
 
-    /// The same while the mount goes on. The kernel does not tell mounts of sync(2).
+    /// Commits all changes while the mount keeps running. Substitutes for sync(2), which the kernel does not forward.
+    /// Fails with EIO if a change was lost since the last call.
     pub(crate) async fn sync_all(self: &Arc<Self>) -> Result<()> {
         self.commit_all().await?;
         let losses = self.losses.load(Ordering::Relaxed);
-        match self.losses_told.swap(losses, Ordering::Relaxed) == losses {
+        match self.losses_reported.swap(losses, Ordering::Relaxed) == losses {
             true => Ok(()),
             false => Err(Errno::EIO.into()),
         }
     }
 
     async fn commit_all(self: &Arc<Self>) -> Result<()> {
-        let passed: Vec<_> = self.lent.iter().map(|e| e.value().clone()).collect();
-        for inode in &passed {
-            self.take_stores(inode).await?;
+        let inodes: Vec<_> = self
+            .passthrough_inodes
+            .iter()
+            .map(|e| e.value().clone())
+            .collect();
+        for inode in &inodes {
+            self.collect_mmap_writes(inode).await?;
         }
         self.flush_dirty(Commit::All, |_| true).await;
-        self.backlog.settle().await
+        self.write_back.drain().await
     }
 
-    /// Commits everything, ends the background work and closes the session. False as [`Vfs::sync`].
+    /// Commits all changes, stops the background tasks and closes the session. Returns the result of [`Vfs::sync`].
     pub async fn shutdown(self: &Arc<Self>) -> bool {
-        let whole = self.sync().await;
+        let committed = self.sync().await;
         self.stop.send_replace(true);
         self.sessions.close().await;
-        whole
+        committed
     }
 
-    /// Something that was written or made is lost.
     fn count_loss(&self) {
         self.losses.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The kernel forgets `count` lookups of an inode.
-    pub fn forget(&self, ino: u64, count: u64) {
-        if live::is_object(ino) {
-            return self.objects.forget(ino, count);
-        }
-        if snapshots::is_past(ino) {
-            return self.past.forget(ino, count);
-        }
-        self.inodes.forget(ino, count);
-    }
-
-    fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.clock.monotonic()
     }
 
-    /// What the kernel is told of an inode. Attributes that a commit is about to change are not to be
-    /// believed for longer than an answer.
-    fn known(&self, inode: &Inode) -> Known {
-        let pending = inode
+    /// Returns the attributes for a reply to the kernel. While data is buffered they get no lease, because the commit
+    /// will change them.
+    fn attr_reply(&self, inode: &Inode) -> AttrReply {
+        let dirty = inode
             .data_if_any()
-            .is_some_and(|data| !data.pending.lock().is_clean());
-        inode.tell();
-        Known {
-            valid: self.valid(!pending && inode.believed()),
+            .is_some_and(|data| !data.buffer.lock().is_clean());
+        inode.mark_size_reported();
+        AttrReply {
+            valid: self.valid(!dirty && inode.lease_to_kernel()),
+            entry_valid: self.ttl,
             attr: inode.attr(),
         }
     }
 
-    fn valid(&self, believed: bool) -> Duration {
-        if believed {
-            self.ttl.max(self.leases.left())
+    fn valid(&self, leased: bool) -> Duration {
+        if leased {
+            self.ttl.max(self.leases.remaining())
         } else {
             self.ttl
         }

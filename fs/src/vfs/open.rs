@@ -1,6 +1,5 @@
-//! open and release. The namespace is told of every file that this mount has open, so that one
-//! which is unlinked meanwhile lives on; it hears of the end in batches, a moment later, so that
-//! a file that is opened again and again costs no more than its opens.
+//! open and release. The mount registers each open file with the OM, so that the file survives an unlink. Releases are
+//! delayed and batched, so that reopening a file repeatedly costs only the opens.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,145 +8,150 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream;
 use nix::libc;
-use ozone_client::Session;
+use ozone_client::{ClientError, Session};
 use tokio::sync::{mpsc, watch};
 
-use crate::behind::Behind;
-use crate::errno::Result;
+use crate::drop_behind::DropBehind;
+use crate::errno::{FsError, Result};
 use crate::handle::FileHandle;
 use crate::inode::Inode;
-use crate::lent::{Lent, PassThrough};
-use crate::objects;
-use crate::past;
-use crate::vfs::passing::Reads;
-use crate::vfs::{Vfs, Who};
+use crate::passthrough::backing_file::{BackingFile, BackingRegistry};
+use crate::passthrough::policy::IoPath;
+use crate::vfs::{Caller, Vfs};
 use crate::wire::InodeRef;
 
-/// How long ends of opens are gathered.
-const GATHER: Duration = Duration::from_millis(100);
-/// Writers that are closed at a time.
-const CLOSING: usize = 16;
+/// How long releases are collected into a batch.
+const RELEASE_DELAY: Duration = Duration::from_millis(100);
+/// Maximum number of writers that are closed concurrently.
+const CLOSE_CONCURRENCY: usize = 16;
 
 /// An open file.
 #[derive(Clone)]
 pub struct Opened {
     /// Number of the handle.
     pub handle: u64,
-    /// Whether the pages that the kernel has of the file are still right.
+    /// Whether the kernel's cached pages of the file are still valid.
     pub keep_cache: bool,
-    /// Whether the kernel is to keep no pages of what goes through the handle.
+    /// Whether the handle bypasses the page cache.
     pub direct: bool,
     /// The backing file, if the inode is in passthrough mode. Reads go there, unless the handle is `direct`.
-    pub(crate) lent: Option<Arc<Lent>>,
+    pub(crate) backing_file: Option<Arc<BackingFile>>,
 }
 
 impl Vfs {
-    /// Opens a file with the flags of open(2), those about creation left out. With `kernel`, what is opened for
-    /// reading may be passed to it.
-    pub(crate) async fn open(
+    /// Opens an existing file with the `flags` of open(2). Passthrough requires `kernel`.
+    pub(super) async fn live_open(
         self: &Arc<Self>,
-        who: &Who,
+        caller: &Caller,
         ino: u64,
         flags: i32,
-        kernel: Option<&dyn PassThrough>,
+        kernel: Option<&dyn BackingRegistry>,
     ) -> Result<Opened> {
-        if past::is_past(ino) {
-            return self.past_open(ino, flags);
-        }
-        if objects::is_object(ino) {
-            return self.object_open(who, ino, flags).await;
-        }
         let inode = self.inodes.get(ino)?;
         let session = self.session().await?;
         let _opening = inode.opening.lock().await;
-        let write = is_writable(flags);
         session.track_open(inode.id);
-        let (id, asked) = (session.id(), inode.asked());
-        let ask = |place: InodeRef| {
-            self.act(who, move |ns| {
-                let place = place.clone();
-                async move { ns.open(place, id, write).await }
-            })
-        };
-        let opened = self.at_place(&inode, ask).await;
-        match opened {
-            Ok(found) => inode.heard(found, asked),
-            Err(error) => {
-                if !inode.held() {
-                    session.track_close(inode.id);
-                }
-                return Err(error);
-            }
+        let mut opened = self.open_at_om(caller, &inode, flags).await;
+        if matches!(opened, Err(FsError::Client(ClientError::SessionExpired))) {
+            self.probe_session().await;
+            opened = self.open_at_om(caller, &inode, flags).await;
         }
-        let reads = self.pass(&inode, flags, kernel).await;
-        let reads = reads.inspect_err(|_| {
-            // The namespace has heard of an open: it hears of its end as well.
-            inode.hold();
+        if opened.is_err() && !inode.is_open_at_om() {
+            session.track_close(inode.id);
+        }
+        opened?;
+        let io_path = self.choose_io_path(&inode, flags, kernel).await;
+        let io_path = io_path.inspect_err(|_| {
+            // The OM has registered the open, so it needs a release.
+            inode.mark_open_at_om();
             let _ = self.releases.send(inode.clone());
         })?;
-        let opened = self.add_handle(&inode, flags, reads);
+        let opened = self.add_handle(&inode, flags, io_path);
         self.await_pages(&inode).await;
         Ok(opened)
     }
 
-    /// Says whether the kernel maps files that are read past its pages.
-    pub fn map_direct(&self, maps: bool) {
-        self.maps_direct.store(maps, Ordering::Relaxed);
+    async fn open_at_om(&self, caller: &Caller, inode: &Inode, flags: i32) -> Result<()> {
+        let (session, issued) = (self.session().await?.id(), inode.request_epoch());
+        let call = |location: InodeRef| {
+            self.drain_and_call(caller, move |ns| {
+                let location = location.clone();
+                async move { ns.open(location, session, is_writable(flags)).await }
+            })
+        };
+        let found = self.call_with_location(inode, call).await?;
+        let delegated = found.delegated;
+        inode.update_from_read(found, issued);
+        if delegated {
+            self.accept_delegation(inode, issued);
+        }
+        Ok(())
     }
 
-    /// Opens a file that `session` has just made.
+    /// Sets whether the kernel allows mmap on direct I/O handles.
+    pub fn set_direct_mmap(&self, direct_mmap: bool) {
+        self.direct_mmap.store(direct_mmap, Ordering::Relaxed);
+    }
+
+    /// Opens a file that `session` has just created.
     pub(crate) fn opened_new(&self, session: &Session, inode: &Arc<Inode>, flags: i32) -> Opened {
         session.track_open(inode.id);
-        self.add_handle(inode, flags, Reads::Here)
+        self.add_handle(inode, flags, IoPath::Mount)
     }
 
-    fn add_handle(&self, inode: &Arc<Inode>, flags: i32, reads: Reads) -> Opened {
+    fn add_handle(&self, inode: &Arc<Inode>, flags: i32, io_path: IoPath) -> Opened {
         // In passthrough mode the kernel has no pages of its own.
-        let passed = reads.lent().is_some();
-        let direct = passed || (is_direct(flags) && !inode.is_paged());
-        inode.add_handle(direct);
-        let (version, empty) = inode.with_row(|row| (row.data_version, row.size == 0));
-        let outgrown = inode.outgrown();
-        let keep_cache = !outgrown && inode.cache(version);
-        // The kernel reads no further than it takes the file to reach, and drops an answer about that which another
-        // change has overtaken. What goes past its pages it does not judge.
-        let maps = self.maps_direct.load(Ordering::Relaxed);
-        let unsure = !is_writable(flags) && maps && (outgrown || empty);
-        let by_kernel = matches!(reads, Reads::ByKernel(_));
+        let passthrough = io_path.backing_file().is_some();
+        let direct_mmap = self.direct_mmap.load(Ordering::Relaxed);
+        let write_only = flags & libc::O_ACCMODE == libc::O_WRONLY;
+        // The page cache would split an append at page boundaries, and keep it at an offset that may be out of date.
+        let appends =
+            flags & libc::O_APPEND != 0 && is_writable(flags) && (write_only || direct_mmap);
+        let direct = passthrough || appends || (is_direct(flags) && !inode.uses_page_cache());
+        inode.add_handle(passthrough || (direct && write_only));
+        let version = inode.with_row(|row| row.data_version);
+        let empty = inode.attr().size == 0;
+        let size_stale = inode.has_unreported_size();
+        let overtakes = inode.open_may_find_old_pages();
+        let keep_cache = !size_stale && inode.cache(version) && !overtakes;
+        // Cached reads stop at the kernel's file size, which may be stale: the kernel discards a size that an
+        // invalidation has overtaken. Direct reads ignore that size.
+        let size_uncertain =
+            !is_writable(flags) && direct_mmap && (size_stale || empty || inode.recently_resized());
+        let by_kernel = matches!(io_path, IoPath::Passthrough(_));
+        // Earlier losses are reported by the handles that were open then, if any is left.
+        let failures = match inode.is_open_once() {
+            true => inode.failures_reported(),
+            false => inode.failure_count(),
+        };
         let handle = FileHandle {
             inode: inode.clone(),
             writable: is_writable(flags),
             direct,
-            passed,
-            behind: matches!(reads, Reads::HereOnce).then(Behind::default),
+            passthrough,
+            drop_behind: matches!(io_path, IoPath::MountUntilVerified).then(DropBehind::default),
             closing: AtomicBool::new(false),
-            failures_seen: AtomicU64::new(inode.failures_told()),
+            failures_seen: AtomicU64::new(failures),
+            failures_closed: AtomicU64::new(failures),
         };
         Opened {
             handle: self.handles.add_file(handle),
             keep_cache,
-            direct: (direct || unsure) && !by_kernel,
-            lent: reads.lent().cloned(),
+            direct: (direct || size_uncertain) && !by_kernel,
+            backing_file: io_path.backing_file().cloned(),
         }
     }
 
-    /// The last descriptor of a handle is closed and its mappings are gone.
-    pub async fn release(self: &Arc<Self>, handle: u64) -> Result<()> {
-        if past::is_handle(handle) {
-            self.past.close(handle);
-            return Ok(());
-        }
-        if objects::is_handle(handle) {
-            return self.object_release(handle).await;
-        }
+    /// Releases a handle after its last descriptor and mapping are gone.
+    pub(super) async fn live_release(self: &Arc<Self>, handle: u64) -> Result<()> {
         let file = self.handles.remove_file(handle)?;
-        if file.passed {
+        if file.passthrough {
             if file.writable
-                && let Some(lent) = file.inode.lent()
+                && let Some(backing_file) = file.inode.backing_file()
             {
-                lent.drop_writer();
+                backing_file.drop_writer();
             }
-            self.unpass(&file.inode).await;
+            self.release_passthrough(&file.inode).await;
         }
         if file.closing.load(Ordering::Relaxed) {
             file.inode.end_closing();
@@ -156,20 +160,22 @@ impl Vfs {
             return Ok(());
         }
         if let Some(data) = file.inode.data_if_any() {
-            let mut pending = data.pending.lock();
+            data.delegation.lock().end_append();
+            data.end.lock().clear_padding();
+            let mut buffer = data.buffer.lock();
             if !file.inode.is_open() {
-                pending.closed();
+                buffer.closed();
             }
         }
-        // What a mapping wrote after the last close.
-        if !self.leave_to_background(&file.inode) {
+        // A mapping may have written after the last close.
+        if !self.defer_close_commit(&file.inode) {
             self.write_out(&file.inode).await;
         }
-        // Nobody hears of it here: whoever opens the file next does, or renames it over another.
-        if let Some(error) = file.inode.untold_failure(&file.failures_seen) {
-            tracing::warn!(inode = file.inode.id, %error, "data written through a mapping was lost");
+        // A release cannot report errors. The file's next handle, or a rename of it, reports this one.
+        if let Some(error) = file.inode.unreported_failure(&file.failures_seen) {
+            tracing::warn!(inode = file.inode.id, %error, "a file was closed after a loss of written data");
         }
-        // The receiver ends with the mount, and so does the session with all that it holds.
+        // The send fails only at shutdown, when closing the session releases everything.
         let _ = self.releases.send(file.inode.clone());
         Ok(())
     }
@@ -177,30 +183,34 @@ impl Vfs {
     async fn release_all(&self, mut batch: Vec<Arc<Inode>>) {
         batch.sort_by_key(|inode| inode.id);
         batch.dedup_by_key(|inode| inode.id);
-        let session = self.session_as_it_is();
-        if batch.iter().any(|inode| inode.waits() && !inode.unborn()) {
-            // The namespace has to hear of an open before it hears of its end.
-            let _ = self.backlog.settle().await;
+        let session = self.current_session();
+        if batch
+            .iter()
+            .any(|inode| inode.has_queued_changes() && !inode.is_create_unsent())
+        {
+            // A create in flight must open the file at the OM before the release arrives.
+            let _ = self.write_back.drain().await;
         }
-        let (mut ids, mut held) = (Vec::new(), Vec::new());
+        let (mut ids, mut locked) = (Vec::new(), Vec::new());
         for inode in &batch {
             let opening = inode.opening.lock().await;
-            if inode.to_release() && !inode.unborn() {
+            if inode.needs_release() && !inode.is_create_unsent() {
                 session.track_close(inode.id);
+                self.revoke_delegation(inode);
                 ids.push(inode.id);
-                held.push((inode, opening));
+                locked.push((inode, opening));
             }
         }
-        stream::iter(&held)
-            .for_each_concurrent(CLOSING, |(inode, _)| close_data(inode))
+        stream::iter(&locked)
+            .for_each_concurrent(CLOSE_CONCURRENCY, |(inode, _)| close_data(inode))
             .await;
         if !ids.is_empty() {
-            // What the OM does not hear of now, it learns from the next announcement of opens.
+            // If this fails, the next announcement of open files corrects the OM.
             if let Err(error) = self.namespace.release(session.id(), ids).await {
                 tracing::warn!(%error, "closed files are still held open by the OM");
             }
         }
-        for (inode, opening) in held {
+        for (inode, opening) in locked {
             inode.released();
             drop(opening);
             self.inodes.drop_unused(inode.id);
@@ -208,7 +218,7 @@ impl Vfs {
     }
 }
 
-/// Gives up what reading and writing a file took.
+/// Frees the file's reader and writer.
 async fn close_data(inode: &Inode) {
     let Some(data) = inode.data_if_any() else {
         return;
@@ -224,15 +234,14 @@ fn is_writable(flags: i32) -> bool {
     flags & libc::O_ACCMODE != libc::O_RDONLY
 }
 
-/// Whether the bytes of what is opened so go past the kernel's pages, unless somebody has it open otherwise: into
-/// those, they are copied once more, in small pieces, while the program waits. Who waits for the disk at each write does
-/// not notice, and his fsyncs are the kernel's.
+/// Whether these flags favour direct I/O, which saves a page-by-page copy into the page cache (docs/adr/0006).
+/// Synchronous writers gain nothing from it, and rely on the kernel's fsync after each cached write.
 fn is_direct(flags: i32) -> bool {
     flags & libc::O_ACCMODE == libc::O_WRONLY && flags & (libc::O_SYNC | libc::O_DSYNC) == 0
 }
 
-/// Tells the OM, in batches, of files that nobody has open any more, until `stop`.
-pub(crate) async fn releaser(
+/// Releases closed files at the OM in batches, until `stop`.
+pub(crate) async fn release_loop(
     vfs: Arc<Vfs>,
     mut queue: mpsc::UnboundedReceiver<Arc<Inode>>,
     mut stop: watch::Receiver<bool>,
@@ -243,7 +252,7 @@ pub(crate) async fn releaser(
             _ = stop.changed() => return,
         };
         let Some(first) = first else { return };
-        vfs.clock.sleep(GATHER).await;
+        vfs.clock.sleep(RELEASE_DELAY).await;
         let mut batch = vec![first];
         while let Ok(next) = queue.try_recv() {
             batch.push(next);

@@ -1,12 +1,12 @@
-//! The kernel's pages of files that are written past them.
+//! Keeps the page cache consistent with writes that bypass it (docs/adr/0006).
 //!
-//! What a program writes through a handle that is opened for nothing else goes past the kernel's pages: into those it
-//! would be copied once more, page by page, while the program waits. Before the kernel brings such a write, it gives
-//! up the pages of what was there. Somebody who reads the file meanwhile may bring them in again, so those pages go
-//! once more, before the write is answered. Files that are small are likely to be read soon: the kernel is given their
-//! pages when they are closed.
+//! Write-only handles use direct I/O, which saves a copy. The kernel drops the affected pages before it sends such a
+//! write, but a concurrent reader can cache the old data again. The mount therefore invalidates the range once more
+//! before it replies. Small files are likely to be read soon, so the mount stores them in the page cache on close.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -14,55 +14,87 @@ use crate::handle::FileHandle;
 use crate::inode::Inode;
 use crate::vfs::{Stale, Vfs};
 
-/// Bytes of a file of which the kernel is given the pages. The file of a longer one is read by the kernel itself
-/// (adr/0004).
-const KEPT: u64 = 1 << 20;
+/// Largest file that is stored in the page cache on close, in bytes. Larger files can use passthrough (docs/adr/0004).
+const MAX_POPULATE_SIZE: u64 = 1 << 20;
+
+/// Longest wait for the invalidation of a page that the waiting write itself may have locked.
+const LOCKED_PAGE_TIMEOUT: Duration = Duration::from_millis(50);
 
 impl Vfs {
-    /// The kernel gives up its pages of these bytes of a file.
+    pub(super) fn count_page_read(&self, handle: u64) {
+        if let Ok(file) = self.handles.file(handle) {
+            file.inode.data().page_reads.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Drops the pages of a committed write that came through the page cache. The kernel unlocks a valid page before it
+    /// sends the write, so an invalidation and a read may have replaced it with the old data. `page_reads` is the count
+    /// from the start of the write.
+    pub(super) async fn drop_reread_pages(
+        &self,
+        inode: &Inode,
+        bytes: Range<u64>,
+        page_reads: u64,
+    ) {
+        self.before_invalidation(inode).await;
+        let stale = vec![vec![Stale::Bytes(inode.id, bytes)]];
+        if inode.data().page_reads.load(Ordering::Relaxed) == page_reads {
+            let running = inode.data().end.lock().background.clone();
+            let done = self.spawn_invalidation(stale);
+            self.runtime.spawn(async move {
+                done.await;
+                drop(running);
+            });
+        } else {
+            self.invalidate_within(stale, &[], LOCKED_PAGE_TIMEOUT)
+                .await;
+        }
+    }
+
+    /// Invalidates a byte range in the page cache, and waits for completion.
     pub(super) async fn drop_pages(&self, inode: &Inode, bytes: Range<u64>) {
         self.await_pages(inode).await;
         let stale = vec![vec![Stale::Bytes(inode.id, bytes)]];
-        if !self.forget_soon(stale).await {
+        if !self.spawn_invalidation(stale).await {
             tracing::warn!(
                 inode = inode.id,
-                "the kernel may show what was there before a write"
+                "cannot invalidate pages after a write: reads may return stale data"
             );
         }
     }
 
-    /// Waits until the kernel has the pages that it is being given: what changes the file must not be answered
-    /// before that.
+    /// Waits for a running [`Vfs::populate_page_cache`]. A change of the file must not return earlier, or old content
+    /// could overwrite it in the cache.
     pub(super) async fn await_pages(&self, inode: &Inode) {
         if let Some(data) = inode.data_if_any() {
-            drop(data.keeping.lock().await);
+            drop(data.populating.lock().await);
         }
     }
 
-    /// Gives the kernel the pages of a small file that a program has written and is closing. Once, until nobody
-    /// has it open: it may be one of several descriptors, through which is written on.
-    pub(super) async fn keep_pages(&self, file: &FileHandle) {
+    /// Stores a small, newly written file in the page cache on close. Does so only once until the last release, because
+    /// other descriptors of the handle may keep writing.
+    pub(super) async fn populate_page_cache(&self, file: &FileHandle) {
         let (inode, Some(kernel)) = (&file.inode, self.kernel.get()) else {
             return;
         };
         let Some(data) = inode.data_if_any().filter(|_| file.direct) else {
             return;
         };
-        let _keeping = data.keeping.lock().await;
-        if let Some(content) = self.to_be_kept(inode) {
-            // Nobody else has the file open: the kernel has no page of it that somebody holds.
-            kernel.keep_bytes(inode.id, &content);
+        let _populating = data.populating.lock().await;
+        if let Some(content) = self.cacheable_content(inode) {
+            // No other handle is open, so no page is locked and the call cannot block.
+            kernel.store_pages(inode.id, &content);
         }
     }
 
-    /// The content of a file, if all of it is in memory, and only this handle can change it.
-    fn to_be_kept(&self, inode: &Inode) -> Option<Bytes> {
-        let mut pending = inode.data().pending.lock();
-        let sole = inode.is_open_once() && inode.lent().is_none();
-        let size = inode.with_row(|row| row.size).max(pending.end());
-        if !sole || size > KEPT {
+    /// Returns the file's content if it is small, fully buffered, and only one handle can change it.
+    fn cacheable_content(&self, inode: &Inode) -> Option<Bytes> {
+        let mut buffer = inode.data().buffer.lock();
+        let sole = inode.is_open_once() && inode.backing_file().is_none();
+        let size = inode.with_row(|row| row.size).max(buffer.end());
+        if !sole || size > MAX_POPULATE_SIZE {
             return None;
         }
-        pending.keep(size)
+        buffer.content_for_cache(size)
     }
 }

@@ -1,4 +1,4 @@
-//! read: committed bytes, with what was written and is not committed laid over them.
+//! read: overlays the write buffer on the committed data.
 
 use std::sync::Arc;
 
@@ -8,37 +8,29 @@ use nix::errno::Errno;
 use crate::data::Reader;
 use crate::errno::Result;
 use crate::inode::Inode;
-use crate::objects;
-use crate::past;
 use crate::vfs::Vfs;
 use crate::vfs::dirty::Piece;
 
-/// How often a read starts over because the file was changed under it.
-const ATTEMPTS: usize = 16;
+/// Bounds the retries when a file changes during a read.
+const MAX_ATTEMPTS: usize = 16;
 
 impl Vfs {
-    /// Up to `len` bytes from `offset`; fewer only at the end of the file.
-    pub async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
-        if past::is_handle(handle) {
-            return self.past_read(handle, offset, len).await;
-        }
-        if objects::is_handle(handle) {
-            return self.object_read(handle, offset, len).await;
-        }
+    /// Reads up to `len` bytes; fewer only at the end of the file.
+    pub(super) async fn live_read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
         let file = self.handles.file(handle)?;
-        if file.passed
-            && let Some(data) = self.read_stored(&file.inode, offset, len).await
+        if file.passthrough
+            && let Some(data) = self.read_mapped(&file.inode, offset, len).await
         {
             return Ok(data);
         }
         let data = self.read_inode(&file.inode, offset, len).await?;
-        self.leave_behind(&file, offset..offset + data.len() as u64);
+        self.evict_behind(&file, offset..offset + data.len() as u64);
         Ok(data)
     }
 
-    /// The same of a file that need not be open.
+    /// Like [`Vfs::live_read`], without a handle.
     pub(crate) async fn read_inode(&self, inode: &Inode, offset: u64, len: usize) -> Result<Bytes> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             if let Some(data) = self.read_once(inode, offset, len).await? {
                 return Ok(data);
             }
@@ -46,25 +38,24 @@ impl Vfs {
         Err(Errno::EIO.into())
     }
 
-    /// One attempt; `None` when the committed data ended before the size said so, because another
-    /// change came in between.
+    /// Returns `None` if a concurrent change made the committed data shorter than expected.
     async fn read_once(&self, inode: &Inode, offset: u64, len: usize) -> Result<Option<Bytes>> {
         if self.leases.alive() {
-            self.ensure_believed(inode).await?;
+            self.revalidate(inode).await?;
         }
-        // Before the committed data: what is committed in between is then in both.
-        let (pieces, pending_end) = match inode.data_if_any() {
+        // Reads the buffer first, so that a concurrent commit is seen twice rather than missed.
+        let (pieces, buffer_end) = match inode.data_if_any() {
             Some(data) => {
-                let pending = data.pending.lock();
+                let buffer = data.buffer.lock();
                 (
-                    pending.overlay(offset, offset.saturating_add(len as u64)),
-                    pending.end(),
+                    buffer.overlay(offset, offset.saturating_add(len as u64)),
+                    buffer.end(),
                 )
             }
             None => (Vec::new(), 0),
         };
         let (committed, version) = inode.with_row(|row| (row.size, row.data_version));
-        let size = committed.max(pending_end);
+        let size = committed.max(buffer_end);
         let len = len.min(distance(offset, size));
         if len == 0 {
             return Ok(Some(Bytes::new()));
@@ -92,19 +83,21 @@ impl Vfs {
         Ok(Some(merge(&base, &pieces, offset, len)))
     }
 
-    /// The reader of a file, told of the newest map.
+    /// Returns the file's reader, updated to the cached row.
     pub(crate) fn reader(&self, inode: &Inode) -> Arc<ozone_client::FileReader> {
         let mut slot = inode.data().reader.lock();
-        let (found, version) = inode.found();
+        let (found, version) = inode.to_wire();
         match &mut *slot {
-            Some(known) if known.version == version => known.reader.clone(),
-            Some(known) => {
-                known.reader.set_inode(found);
-                known.version = version;
-                known.reader.clone()
+            Some(cached) if cached.version == version => cached.reader.clone(),
+            Some(cached) => {
+                cached.reader.set_inode(found);
+                cached.version = version;
+                cached.reader.clone()
             }
             None => {
-                let reader = Arc::new(self.client.data().reader(found));
+                // Without the session, the OM would take the reader for another client.
+                let data = self.client.data().with(self.namespace.clone());
+                let reader = Arc::new(data.reader(found));
                 *slot = Some(Reader {
                     reader: reader.clone(),
                     version,
@@ -119,13 +112,13 @@ fn distance(from: u64, to: u64) -> usize {
     usize::try_from(to.saturating_sub(from)).unwrap_or(usize::MAX)
 }
 
-/// The bytes, if the last piece alone has them all.
+/// Returns the range without copying if the last piece covers it.
 fn covering(pieces: &[Piece], offset: u64, len: usize) -> Option<Bytes> {
     let (start, data) = pieces.last()?;
     (*start == offset && data.len() >= len).then(|| data.slice(..len))
 }
 
-/// `base` from `offset` on, zeros behind it, and the pieces over both.
+/// Pads `base`, which starts at `offset`, with zeros to `len` bytes and overlays `pieces`.
 fn merge(base: &Bytes, pieces: &[Piece], offset: u64, len: usize) -> Bytes {
     let mut out = BytesMut::zeroed(len);
     out[..base.len()].copy_from_slice(base);
@@ -156,13 +149,13 @@ mod tests {
     }
 
     #[test]
-    fn pieces_past_what_is_wanted_are_cut() {
+    fn pieces_are_clipped_to_the_requested_range() {
         let merged = merge(&Bytes::new(), &[piece(3, "abcdef"), piece(20, "x")], 3, 4);
         assert_eq!(merged, &b"abcd"[..]);
     }
 
     #[test]
-    fn one_piece_that_has_everything_is_not_copied() {
+    fn a_covering_piece_is_not_copied() {
         let pieces = [piece(5, "hello")];
         assert_eq!(
             covering(&pieces, 5, 5).unwrap().as_ptr(),

@@ -1,15 +1,15 @@
-//! rename, with NOREPLACE and EXCHANGE.
+//! rename, with NOREPLACE, EXCHANGE and WHITEOUT.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
-use nix::errno::Errno;
 
 use crate::errno::Result;
 use crate::inode::Inode;
-use crate::names::Belief;
-use crate::vfs::leases::{Changing, told};
-use crate::vfs::lookup::check_name;
-use crate::vfs::past::check_change;
-use crate::vfs::{Vfs, Who};
+use crate::name_cache::CachedName;
+use crate::vfs::leases::update_parent;
+use crate::vfs::router::check_not_reserved;
+use crate::vfs::{Caller, Vfs};
 use crate::wire::RenameRequest;
 
 /// A name in a directory.
@@ -21,41 +21,37 @@ pub struct Name<'a> {
     pub name: &'a [u8],
 }
 
-/// What becomes of a target that exists.
+/// How a rename treats an existing target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
-    /// It is replaced where POSIX allows it.
+    /// Replaces the target where POSIX allows it.
     Replace,
-    /// EEXIST.
-    Keep,
-    /// It takes the other name; ENOENT when there is none.
+    /// Fails with EEXIST.
+    NoReplace,
+    /// Swaps the two names. Fails with ENOENT if the target does not exist.
     Exchange,
 }
 
 impl Vfs {
-    /// Moves `from` to `to`, at once for every client.
-    pub async fn rename(
+    /// Renames atomically for all clients. With `whiteout`, a character device 0:0 takes the old name.
+    pub(super) async fn live_rename(
         &self,
-        who: &Who,
-        from: Name<'_>,
-        to: Name<'_>,
+        caller: &Caller,
+        (source, from): (Arc<Inode>, &[u8]),
+        (destination, to): (Arc<Inode>, &[u8]),
         target: Target,
+        whiteout: bool,
     ) -> Result<()> {
-        check_name(to.name)?;
-        match (
-            self.object_place(from.parent)?,
-            self.object_place(to.parent)?,
-        ) {
-            (None, None) => {}
-            (Some(source), Some(destination)) => {
-                let (from, to) = ((&source, from.name), (&destination, to.name));
-                return self.object_rename(who, from, to, target).await;
-            }
-            _ => return Err(Errno::EXDEV.into()),
-        }
-        let (source, destination) = (self.inodes.get(from.parent)?, self.inodes.get(to.parent)?);
-        check_change(&source, from.name)?;
-        check_change(&destination, to.name)?;
+        let from = Name {
+            parent: source.id,
+            name: from,
+        };
+        let to = Name {
+            parent: destination.id,
+            name: to,
+        };
+        check_not_reserved(&source, from.name)?;
+        check_not_reserved(&destination, to.name)?;
         let (from_dir, to_dir) = (source.children(), destination.children());
         let (from_name, to_name) = (
             Bytes::copy_from_slice(from.name),
@@ -66,79 +62,101 @@ impl Vfs {
             from_name: from_name.clone(),
             to_dir: Some(to_dir),
             to_name: to_name.clone(),
-            no_replace: target == Target::Keep,
+            no_replace: target == Target::NoReplace,
             exchange: target == Target::Exchange,
-            keep: None,
+            whiteout,
+            holders: None,
         };
-        // Whoever replaces a file by renaming expects to find the old content or the new: with the new one lost, the
-        // old one stays.
+        // Replacing a file by rename must leave the old or the new content. If the new content was lost, the rename
+        // fails.
         self.write_out_at(&source, from.name).await?;
         if target == Target::Exchange {
             self.write_out_at(&destination, to.name).await?;
         }
         let _renaming = self.renaming.read().await;
-        let asked = self.leases.asked();
-        let _changing = (Changing::new(&source), Changing::new(&destination));
-        let answer = self
-            .act(who, |ns| {
+        let issued = self.leases.request_epoch();
+        let change = self.changing_name(&source, from.name);
+        let _target = self.changing_name(&destination, to.name);
+        share_validity(&source, &destination);
+        let reply = self
+            .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.rename(request).await }
             })
             .await;
-        self.names_moved(&source, &from, &destination, &to);
-        let answer = told(&source, answer, asked, |answer| answer.from_parent.take());
-        let answer = told(&destination, answer, asked, |answer| {
-            answer.to_parent.take()
-        })?;
+        change.record_outcome(&reply);
+        self.invalidate_renamed(&source, &from, &destination, &to);
+        share_validity(&source, &destination);
+        let reply = update_parent(&source, reply, issued, |reply| reply.from_parent.take());
+        let reply = update_parent(&destination, reply, issued, |reply| reply.to_parent.take())?;
         match target {
-            Target::Exchange => self.inodes.moved(answer.replaced_id, from_dir, from_name),
-            _ if answer.replaced_id != 0 && answer.replaced_id != answer.object_id => {
-                let left = answer.replaced_nlink;
-                self.inodes.lost_name(answer.replaced_id, left);
+            Target::Exchange => {
+                self.inodes.moved(reply.replaced_id, from_dir, from_name);
+                self.entry_moved(reply.replaced_id, from);
+            }
+            _ if reply.replaced_id != 0 && reply.replaced_id != reply.object_id => {
+                let left = reply.replaced_nlink;
+                self.inodes.record_unlink(reply.replaced_id, left);
             }
             _ => {}
         }
-        self.inodes.moved(answer.object_id, to_dir, to_name);
+        self.inodes.moved(reply.object_id, to_dir, to_name);
+        self.entry_moved(reply.object_id, to);
         Ok(())
     }
 
-    /// Commits what closes have left of the file that has a name in `dir`, or fails; commits that of each which may
-    /// have it, if that is not sure.
+    /// Performs the deferred commit of the file at `name`, and fails if its data was lost. If the name is not cached,
+    /// commits every file that it may refer to.
     async fn write_out_at(&self, dir: &Inode, name: &[u8]) -> Result<()> {
-        let belief = dir.names().lock().find(name, &self.leases);
-        match belief {
-            Belief::Inode(id) => {
+        let cached = dir.names().lock().find(name, &self.leases);
+        match cached {
+            CachedName::Inode(id) => {
                 if let Some(inode) = self.inodes.peek(id) {
-                    self.write_out_left(&inode).await?;
+                    self.write_out_deferred(&inode).await?;
                 }
             }
-            Belief::Unknown => {
-                let place = dir.children();
+            CachedName::Unknown => {
+                let location = dir.children();
                 let dirty = self.dirty.iter().map(|entry| entry.value().clone());
-                let there = self.inodes.at(&place, name);
-                let may_be: Vec<_> = dirty.filter(|i| i.may_be_at(&place, name)).collect();
-                for inode in may_be {
-                    let is_there = there.as_ref().is_some_and(|there| there.id == inode.id);
-                    // What is lost of another file is not for who renames this one.
-                    if !is_there && inode.data().pending.lock().is_left() {
+                let current = self.inodes.at(&location, name);
+                let candidates: Vec<_> = dirty.filter(|i| i.may_be_at(&location, name)).collect();
+                for inode in candidates {
+                    let is_current = current
+                        .as_ref()
+                        .is_some_and(|current| current.id == inode.id);
+                    // Another file's write-back error must not fail this rename.
+                    if !is_current && inode.data().buffer.lock().is_deferred() {
                         self.write_out(&inode).await;
                     }
                 }
-                if let Some(inode) = there {
-                    self.write_out_left(&inode).await?;
+                if let Some(inode) = current {
+                    self.write_out_deferred(&inode).await?;
                 }
             }
-            Belief::Nothing => {}
+            CachedName::Absent => {}
         }
         Ok(())
     }
 
-    /// Nothing is believed of the two names any more: the next look at them asks. An answer that was
-    /// lost may have been a yes.
-    fn names_moved(&self, source: &Inode, from: &Name<'_>, destination: &Inode, to: &Name<'_>) {
+    /// Invalidates both names, even after an error: a rename whose reply was lost may have been applied.
+    fn invalidate_renamed(
+        &self,
+        source: &Inode,
+        from: &Name<'_>,
+        destination: &Inode,
+        to: &Name<'_>,
+    ) {
         for (dir, name) in [(source, from.name), (destination, to.name)] {
             let epoch = self.leases.next_epoch();
-            dir.names().lock().doubt(name, epoch);
+            dir.names().lock().invalidate(name, epoch);
         }
+    }
+}
+
+/// An entry keeps its validity when the kernel moves it between two directories.
+fn share_validity(one: &Inode, other: &Inode) {
+    for (from, to) in [(one, other), (other, one)] {
+        let validity = from.names().lock().validity;
+        to.names().lock().validity.extend(validity);
     }
 }

@@ -1,21 +1,22 @@
-//! The mount's session with the OM, and what happens when it is lost: a new one is opened, and the
-//! namespace is told again of every open file. Unlinked files that only the old session kept alive
-//! are gone then; their handles answer ESTALE.
+//! The mount's session with the OM. After an expiry the mount resumes it under a new id and announces its open files.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use ozone_client::{Client, ClientError, Session};
 use parking_lot::RwLock;
 
 use crate::errno::Result;
-use crate::inode::Inode;
 use crate::vfs::Vfs;
+
+/// Timeout of a check whether the session still exists.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Sessions {
     description: String,
     current: RwLock<Arc<Session>>,
-    /// Its number, in whose name the namespace is asked.
+    /// The id of the current session, shared with the namespace clients.
     number: Arc<AtomicU64>,
     renewing: tokio::sync::Mutex<()>,
 }
@@ -31,7 +32,6 @@ impl Sessions {
         })
     }
 
-    /// The number of the session at any time.
     pub(crate) fn number(&self) -> Arc<AtomicU64> {
         self.number.clone()
     }
@@ -46,9 +46,12 @@ impl Sessions {
 }
 
 impl Vfs {
-    /// The session; a new one if it has expired.
+    /// Returns the session, after replacing it if it has expired.
     pub(crate) async fn session(&self) -> Result<Arc<Session>> {
         let session = self.sessions.current();
+        if session.lost() && session.check().is_ok() {
+            self.probe_session().await;
+        }
         if session.check().is_ok() {
             return Ok(session);
         }
@@ -61,34 +64,23 @@ impl Vfs {
             session = session.id(),
             "the session with the OM was lost: opening a new one"
         );
-        let session = Session::open(&self.client, &self.sessions.description).await?;
-        self.leases.forget_everything();
-        self.backlog.lose();
+        self.locks.lose();
+        let session = session.resume(&self.sessions.description).await?;
+        self.leases.invalidate_all();
+        self.write_back.session_expired();
         self.sessions.number.store(session.id(), Ordering::Release);
-        for inode in self.inodes.open() {
-            self.reopen(&session, &inode).await;
-        }
         *self.sessions.current.write() = session.clone();
         Ok(session)
     }
 
-    async fn reopen(&self, session: &Session, inode: &Inode) {
-        session.track_open(inode.id);
-        let asked = inode.asked();
-        let opened = self
-            .namespace
-            .open(inode.reference(), session.id(), true)
-            .await;
-        match opened {
-            Ok(found) => inode.heard(found, asked),
-            Err(error) => {
-                tracing::warn!(inode = inode.id, %error, "an open file was lost with the session")
-            }
-        }
+    /// Renews the session now, and announces the open files if the OM requests them.
+    pub(crate) async fn probe_session(&self) {
+        // After a timeout, the next request detects an expiry.
+        let _ = tokio::time::timeout(PROBE_TIMEOUT, self.sessions.current().probe()).await;
     }
 
-    /// The session as it is, for what ends with it anyway.
-    pub(crate) fn session_as_it_is(&self) -> Arc<Session> {
+    /// Returns the session even if it has expired, for requests about state that ends with it.
+    pub(crate) fn current_session(&self) -> Arc<Session> {
         self.sessions.current()
     }
 }

@@ -1,58 +1,50 @@
-//! unlink and rmdir. A file that is open here or on another mount lives on until its last close.
+//! unlink and rmdir. A file that is open on any mount survives until its last close.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::errno::Result;
-use crate::vfs::leases::{Changing, told};
-use crate::vfs::lookup::check_name;
-use crate::vfs::past::check_change;
-use crate::vfs::{Vfs, Who};
+use crate::inode::Inode;
+use crate::vfs::leases::update_parent;
+use crate::vfs::router::check_not_reserved;
+use crate::vfs::{Caller, Vfs};
 use crate::wire::UnlinkRequest;
 
 impl Vfs {
-    /// Removes the name of something that is no directory.
-    pub async fn unlink(&self, who: &Who, parent: u64, name: &[u8]) -> Result<()> {
-        self.remove(who, parent, name, false).await
-    }
-
-    /// Removes an empty directory; in a volume an empty bucket, in `/` an empty volume.
-    pub async fn rmdir(&self, who: &Who, parent: u64, name: &[u8]) -> Result<()> {
-        self.remove(who, parent, name, true).await
-    }
-
-    async fn remove(&self, who: &Who, parent: u64, name: &[u8], directory: bool) -> Result<()> {
-        check_name(name)?;
-        if let Some(dir) = self.object_place(parent)? {
-            return match directory {
-                true => self.object_rmdir(who, &dir, name).await,
-                false => self.object_unlink(who, &dir, name).await,
-            };
-        }
-        let parent = self.inodes.get(parent)?;
-        check_change(&parent, name)?;
+    /// Removes a name: as rmdir(2) if `directory`, else as unlink(2).
+    pub(super) async fn live_remove(
+        &self,
+        caller: &Caller,
+        parent: Arc<Inode>,
+        name: &[u8],
+        directory: bool,
+    ) -> Result<()> {
+        check_not_reserved(&parent, name)?;
         let request = UnlinkRequest {
             dir: Some(parent.children()),
             name: Bytes::copy_from_slice(name),
             object_id: 0,
             directory,
-            keep: None,
+            holders: None,
         };
-        let _changing = Changing::new(&parent);
-        let asked = parent.asked();
-        let answer = self
-            .act(who, |ns| {
+        let change = self.changing_name(&parent, name);
+        let issued = parent.request_epoch();
+        let reply = self
+            .drain_and_call(caller, |ns| {
                 let request = request.clone();
                 async move { ns.unlink(request).await }
             })
             .await;
+        change.record_outcome(&reply);
         let epoch = self.leases.next_epoch();
-        match &answer {
+        match &reply {
             Ok(_) => parent.names().lock().remove(name, epoch),
-            // The answer may have been lost on its way.
-            Err(_) => parent.names().lock().doubt(name, epoch),
+            // The unlink may have been applied although its reply was lost.
+            Err(_) => parent.names().lock().invalidate(name, epoch),
         }
-        let answer = told(&parent, answer, asked, |answer| answer.parent.take())?;
-        self.inodes.lost_name(answer.object_id, answer.nlink);
+        let reply = update_parent(&parent, reply, issued, |reply| reply.parent.take())?;
+        self.inodes.record_unlink(reply.object_id, reply.nlink);
         Ok(())
     }
 }

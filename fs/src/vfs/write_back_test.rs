@@ -17,25 +17,25 @@ fn inode() -> Arc<Inode> {
 }
 
 #[test]
-fn content_shows_the_time_that_a_program_set_while_it_was_on_its_way() {
+fn a_commit_uses_an_mtime_set_during_the_flush() {
     let inode = inode();
     let piece = (0, b"content".as_slice());
-    let pending = &inode.data().pending;
-    pending.lock().write(piece, 7, Duration::ZERO);
-    pending.lock().take(Commit::All, 0);
+    let buffer = &inode.data().buffer;
+    buffer.lock().write(piece, 7, Duration::ZERO);
+    buffer.lock().take(Commit::All, 0);
     let commit = CommitRequest {
         mtime_ns: 7,
         ..Default::default()
     };
-    pending.lock().set_mtime(42);
-    let (sent, _) = as_it_is(&commit, &inode, 100);
+    buffer.lock().set_mtime(42);
+    let (sent, _) = finalize_commit(&commit, &inode, 100);
     assert_eq!(sent.mtime_ns, 42);
 }
 
 #[test]
-fn a_change_that_sets_no_time_of_its_own_is_made_now() {
+fn a_commit_without_mtime_uses_the_current_time() {
     let inode = inode();
-    let (sent, time_ns) = as_it_is(&CommitRequest::default(), &inode, 100);
+    let (sent, time_ns) = finalize_commit(&CommitRequest::default(), &inode, 100);
     assert_eq!((sent.mtime_ns, time_ns), (0, 100));
 }
 
@@ -54,5 +54,5 @@ fn a_part_is_as_large_as_its_extents() {
         extents: [block.clone(), block, inline].map(extent).to_vec(),
         ..Default::default()
     };
-    assert_eq!(extent_bytes(&commit), 3 * EXTENT + 7);
+    assert_eq!(extent_bytes(&commit), 3 * EXTENT_OVERHEAD + 7);
 }

@@ -1,71 +1,57 @@
 //! Extended attributes.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
+use ozone_client::acl::{self, Acl};
 
 use crate::errno::Result;
 use crate::inode::Inode;
-use crate::objects;
-use crate::past;
-use crate::vfs::{Vfs, Who};
+use crate::vfs::{Caller, Vfs};
 use crate::wire::{SetAttrRequest, XAttr};
 
-/// Attributes that the kernel asks for at every write.
+/// The kernel reads an attribute of this namespace before every write.
 const SECURITY: &[u8] = b"security.";
-/// Attributes that root alone sees.
+/// Only root sees the attributes of this namespace.
 const TRUSTED: &[u8] = b"trusted.";
-/// What the names of attributes begin with. `system.` is the kernel's own business: POSIX ACLs are not kept.
+/// The supported namespaces. In `system.`, only the two POSIX ACLs are supported.
 const NAMESPACES: [&[u8]; 3] = [b"user.", TRUSTED, SECURITY];
 
 impl Vfs {
-    /// The value of an attribute; ENODATA when there is none of that name.
-    pub async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {
-        if past::is_past(ino) {
-            return self.past_xattr(ino, name);
-        }
-        if objects::is_object(ino) {
-            return self.object_xattr(ino, name);
-        }
+    /// Fails with ENODATA if the attribute does not exist.
+    pub(super) async fn live_get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {
         let inode = self.inodes.get(ino)?;
         check(name)?;
-        // The row of an open file is recent enough for the question before each write.
+        // The row of an open file is recent enough for the kernel's check before each write.
         if !(name.starts_with(SECURITY) && inode.is_open()) {
-            self.ensure_believed(&inode).await?;
+            self.revalidate(&inode).await?;
         }
         value(&inode, name).ok_or_else(|| Errno::ENODATA.into())
     }
 
-    /// All names that `who` may see, each ended by a NUL.
-    pub async fn list_xattrs(&self, who: &Who, ino: u64) -> Result<Bytes> {
-        if past::is_past(ino) {
-            return self.past_xattrs(ino);
-        }
-        if objects::is_object(ino) {
-            return self.object_xattrs(ino);
-        }
+    pub(super) async fn live_xattrs(&self, ino: u64) -> Result<Vec<XAttr>> {
         let inode = self.inodes.get(ino)?;
-        self.ensure_believed(&inode).await?;
-        Ok(inode.with_row(|row| {
-            let mut names = Vec::new();
-            let seen = |xattr: &&XAttr| who.uid == 0 || !xattr.name.starts_with(TRUSTED);
-            for xattr in row.xattrs.iter().filter(seen) {
-                names.extend_from_slice(&xattr.name);
-                names.push(0);
-            }
-            names.into()
-        }))
+        self.revalidate(&inode).await?;
+        Ok(inode.with_row(|row| row.xattrs.clone()))
     }
 
     /// Sets an attribute; `flags` are those of setxattr(2).
-    pub async fn set_xattr(&self, who: &Who, ino: u64, xattr: XAttr, flags: i32) -> Result<()> {
-        if objects::is_object(ino) {
-            return Err(Errno::EOPNOTSUPP.into());
-        }
+    pub(super) async fn live_set_xattr(
+        &self,
+        caller: &Caller,
+        ino: u64,
+        xattr: XAttr,
+        flags: i32,
+    ) -> Result<()> {
         let inode = self.inodes.get(ino)?;
         check(&xattr.name)?;
+        if xattr.name == acl::ACCESS {
+            return self.set_access_acl(caller, &inode, xattr).await;
+        }
         if flags != 0 {
-            self.ensure_believed(&inode).await?;
+            self.revalidate(&inode).await?;
             match (value(&inode, &xattr.name), flags) {
                 (Some(_), libc::XATTR_CREATE) => return Err(Errno::EEXIST.into()),
                 (None, libc::XATTR_REPLACE) => return Err(Errno::ENODATA.into()),
@@ -76,22 +62,62 @@ impl Vfs {
             set_xattrs: vec![xattr],
             ..Default::default()
         };
-        self.apply(who, &inode, request).await
+        self.apply(caller, &inode, request).await
     }
 
-    /// Removes an attribute; ENODATA when there is none of that name.
-    pub async fn remove_xattr(&self, who: &Who, ino: u64, name: Bytes) -> Result<()> {
-        if objects::is_object(ino) {
-            return Err(Errno::EOPNOTSUPP.into());
+    /// Sets the access ACL. As chmod(2) does, it clears set-group-id if the caller is not in the file's group.
+    async fn set_access_acl(
+        &self,
+        caller: &Caller,
+        inode: &Arc<Inode>,
+        xattr: XAttr,
+    ) -> Result<()> {
+        let parsed = Acl::parse(&xattr.value).ok_or(Errno::EINVAL)?;
+        self.revalidate(inode).await?;
+        let mut special = inode.with_row(|row| row.mode & !0o777);
+        if self.is_outside_sgid_group(caller, inode).await {
+            special &= !libc::S_ISGID;
         }
+        let mut request = SetAttrRequest {
+            mode: Some(special | parsed.mode()),
+            ..Default::default()
+        };
+        // `cp -p` and `mv` set the mode of every file by a minimal ACL: it is buffered like a chmod.
+        let is_chmod = parsed.is_minimal() && value(inode, acl::ACCESS).is_none();
+        if is_chmod && self.queue_set_attr(caller, inode, &request) {
+            return Ok(());
+        }
+        request.set_xattrs.push(xattr);
+        self.apply(caller, inode, request).await
+    }
+
+    /// Fails with ENODATA if the attribute does not exist, unless it is an ACL.
+    pub(super) async fn live_remove_xattr(
+        &self,
+        caller: &Caller,
+        ino: u64,
+        name: Bytes,
+    ) -> Result<()> {
         let inode = self.inodes.get(ino)?;
         check(&name)?;
+        if acl::is_acl(&name) && inode.is_leased() && value(&inode, &name).is_none() {
+            return Ok(());
+        }
         let request = SetAttrRequest {
             remove_xattrs: vec![name],
             ..Default::default()
         };
-        self.apply(who, &inode, request).await
+        self.apply(caller, &inode, request).await
     }
+}
+
+/// Encodes the reply to listxattr(2). The kernel protects the values in `trusted.`, but does not filter the names.
+pub(super) fn visible_names(caller: &Caller, xattrs: &[XAttr]) -> Bytes {
+    xattrs
+        .iter()
+        .filter(|xattr| caller.uid == 0 || !xattr.name.starts_with(TRUSTED))
+        .flat_map(|xattr| xattr.name.iter().copied().chain([0]))
+        .collect()
 }
 
 fn check(name: &[u8]) -> Result<()> {
@@ -101,6 +127,7 @@ fn check(name: &[u8]) -> Result<()> {
     match rest {
         Some(b"") => Err(Errno::EINVAL.into()),
         Some(_) => Ok(()),
+        None if acl::is_acl(name) => Ok(()),
         None => Err(Errno::EOPNOTSUPP.into()),
     }
 }
@@ -120,12 +147,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_are_kept_in_the_namespaces_that_ext4_has() {
+    fn only_the_namespaces_of_ext4_are_supported() {
         for kept in ["user.a", "trusted.overlay.opaque", "security.capability"] {
             check(kept.as_bytes()).unwrap();
         }
         assert!(check(b"user.").unwrap_err().is(Errno::EINVAL));
-        for refused in ["bogus.b", "system.posix_acl_access", "user", "User.a", ""] {
+        for refused in ["bogus.b", "system.nfs4_acl", "user", "User.a", ""] {
             let error = check(refused.as_bytes()).unwrap_err();
             assert!(error.is(Errno::EOPNOTSUPP), "{refused}");
         }

@@ -1,9 +1,9 @@
-//! What the leader does on its own: gives up silent sessions, takes apart what was deleted, hands
-//! freed blocks to SCM, folds inline bytes into blocks. All of it is bounded pieces of work, put into the log like any request.
+//! The leader's background workers. They expire sessions, purge deleted files and snapshots, and hand freed blocks to
+//! SCM. Each bounded unit of work goes through the Raft log like a client request.
 
-mod fold;
-mod old;
+mod expired_rows;
 mod open_keys;
+mod retained_sessions;
 mod snapshots;
 mod trash;
 mod uploads;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::namespace::{
-    CloseSessionRequest, DeletedRow, FreedBlockRow, InodeRow, Keep, PurgeRequest,
+    CloseSessionRequest, DeletedRow, FreedBlockRow, InodeRow, OpenHolders, PurgeRequest,
 };
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
@@ -23,33 +23,32 @@ use tokio_util::sync::CancellationToken;
 use crate::error::Result;
 use crate::ops::session;
 use crate::rows::{Rows, decode};
-use crate::runner::{Runner, own_request};
+use crate::runner::{Runner, internal_request};
 use crate::tables::{self, Table};
 
-pub use fold::Fold;
-pub use open_keys::OpenKeys;
+pub use open_keys::OpenKeyCleanup;
+pub use retained_sessions::RetainedSessions;
 pub use snapshots::ReclaimSnapshots;
 pub use trash::EmptyTrash;
-pub use uploads::Uploads;
+pub use uploads::UploadCleanup;
 
-/// Deleted files or directories taken up by one command.
-const KEYS: usize = 200;
-/// Rows touched by one command at most.
-const ROWS: u32 = 2000;
-/// Blocks handed to SCM at a time.
-const BLOCKS: usize = 1000;
-/// Between looks for silent sessions.
-const SESSION_ROUND: Duration = Duration::from_secs(1);
+/// Maximum number of deleted files, and of deleted directories, in one command.
+const MAX_KEYS: usize = 200;
+/// Maximum number of rows that one command touches.
+const MAX_ROWS: u32 = 2000;
+/// Maximum number of blocks in one request to SCM.
+const MAX_BLOCKS: usize = 1000;
+/// Interval between checks for silent sessions.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Between two looks at most. Whoever looks later stood still, and so did perhaps the sessions: who was silent is not known.
-const STANDSTILL: Duration = Duration::from_secs(3);
+/// A longer gap between two checks means that the OM itself was paused, so the silence of a session proves nothing.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(3);
 
-/// Gives up silent sessions.
+/// Expires silent sessions.
 pub struct SessionWatch {
-    /// Knows them.
     pub runner: Arc<Runner>,
-    /// When it looked last, in monotonic time.
-    pub looked: Option<Duration>,
+    /// Monotonic time of the last check.
+    pub last_check: Option<Duration>,
 }
 
 #[async_trait]
@@ -61,20 +60,19 @@ impl Worker for SessionWatch {
     async fn work(&mut self, _gate: &CancellationToken) -> Result<Next, WorkError> {
         let leader = &self.runner.leader;
         let now = leader.now();
-        let before = self.looked.replace(now);
-        if before.is_some_and(|before| now.saturating_sub(before) > STANDSTILL) {
-            leader.opens.all_seen(now);
+        let before = self.last_check.replace(now);
+        if before.is_some_and(|before| now.saturating_sub(before) > PAUSE_THRESHOLD) {
+            leader.open_files.keep_all_alive(now);
         }
         if leader.group.is_leader() {
             self.runner.expire_sessions().await?;
         }
-        Ok(Next::After(SESSION_ROUND))
+        Ok(Next::After(SESSION_CHECK_INTERVAL))
     }
 }
 
-/// Reclaims what was deleted.
+/// Reclaims the rows and blocks of deleted files and directories.
 pub struct Reclaim {
-    /// Answers requests.
     pub runner: Arc<Runner>,
     /// Pause when there is nothing to do.
     pub interval: Duration,
@@ -104,30 +102,30 @@ impl Worker for Reclaim {
 }
 
 impl Reclaim {
-    /// Takes a page of deleted directories and files apart; false when there are none.
+    /// Purges one page of deleted directories and files. Returns false if there are none.
     async fn purge(&self) -> Result<bool> {
         let deleted_dirs = self.keys(tables::DELETED_DIRECTORY).await?;
         let deleted_rows = self.keys(tables::DELETED).await?;
         if deleted_dirs.is_empty() && deleted_rows.is_empty() {
             return Ok(false);
         }
-        let keeps = self.open_files(deleted_dirs.clone()).await?;
+        let all_holders = self.open_files(deleted_dirs.clone()).await?;
         let request = PurgeRequest {
             deleted_rows: deleted_rows.into_iter().map(Into::into).collect(),
             deleted_dirs: deleted_dirs.into_iter().map(Into::into).collect(),
-            limit: ROWS,
-            keeps,
+            limit: MAX_ROWS,
+            holders: all_holders,
             ..Default::default()
         };
         self.runner
             .leader
-            .propose(own_request(Type::Purge, Body::Purge(request)))
+            .propose(internal_request(Type::Purge, Body::Purge(request)))
             .await?;
         Ok(true)
     }
 
-    /// The files in deleted directories that somebody has open.
-    async fn open_files(&self, deleted_dirs: Vec<Vec<u8>>) -> Result<Vec<Keep>> {
+    /// Returns the open files in deleted directories, with their sessions.
+    async fn open_files(&self, deleted_dirs: Vec<Vec<u8>>) -> Result<Vec<OpenHolders>> {
         let files = self.runner.leader.read(move |rows| {
             let mut files = Vec::new();
             for key in deleted_dirs {
@@ -136,40 +134,42 @@ impl Reclaim {
                 };
                 let id = deleted.inode.map_or(0, |inode| inode.object_id);
                 let prefix = tables::children_prefix(deleted.volume_id, deleted.bucket_id, id);
-                for (_, value) in rows.scan(tables::FILE, &prefix, None, ROWS as usize)? {
+                for (_, value) in rows.scan(tables::FILE, &prefix, None, MAX_ROWS as usize)? {
                     let row: InodeRow = decode(tables::FILE, &value)?;
                     files.push(row.object_id);
                 }
             }
             Ok(files)
         });
-        let opens = &self.runner.leader.opens;
-        let keep = |object_id| Keep {
+        let opens = &self.runner.leader.open_files;
+        let keep = |object_id| OpenHolders {
             object_id,
             sessions: opens.holders(object_id),
         };
-        let keeps = files.await?.into_iter().map(keep);
-        Ok(keeps.filter(|keep| !keep.sessions.is_empty()).collect())
+        let all_holders = files.await?.into_iter().map(keep);
+        Ok(all_holders
+            .filter(|keep| !keep.sessions.is_empty())
+            .collect())
     }
 
     async fn keys(&self, table: Table) -> Result<Vec<Vec<u8>>> {
-        let look = move |rows: &crate::store::Store| {
+        let scan = move |rows: &crate::store::Store| {
             Ok(rows
-                .scan(table, &[], None, KEYS)?
+                .scan(table, &[], None, MAX_KEYS)?
                 .into_iter()
                 .map(|(key, _)| key)
                 .collect())
         };
-        self.runner.leader.read(look).await
+        self.runner.leader.read(scan).await
     }
 
-    /// Hands the oldest blocks whose grace is over to SCM; false when there are none.
+    /// Hands the oldest blocks whose grace period has ended to SCM. Returns false if there are none.
     async fn send_blocks(&self) -> Result<bool> {
         let grace = i64::try_from(self.grace.as_millis()).unwrap_or(i64::MAX);
         let now = i64::try_from(self.runner.leader.clock.wall_ms()).unwrap_or(i64::MAX);
-        let ripe = now.saturating_sub(grace);
-        let look = move |rows: &crate::store::Store| ripe_blocks(rows, ripe, BLOCKS);
-        let keys = self.runner.leader.read(look).await?;
+        let cutoff_ms = now.saturating_sub(grace);
+        let scan = move |rows: &crate::store::Store| deletable_blocks(rows, cutoff_ms, MAX_BLOCKS);
+        let keys = self.runner.leader.read(scan).await?;
         let blocks: Vec<_> = keys
             .iter()
             .filter_map(|key| tables::block_of_freed_key(key))
@@ -180,39 +180,42 @@ impl Reclaim {
         self.runner.leader.blocks.delete(&blocks).await?;
         let request = PurgeRequest {
             sent_blocks: keys.into_iter().map(Into::into).collect(),
-            limit: ROWS,
+            limit: MAX_ROWS,
             ..Default::default()
         };
         self.runner
             .leader
-            .propose(own_request(Type::Purge, Body::Purge(request)))
+            .propose(internal_request(Type::Purge, Body::Purge(request)))
             .await?;
         Ok(true)
     }
 
-    /// Gives up what is left of sessions that held much when they ended.
+    /// Finishes the cleanup of ended sessions that held more than one command can release.
     async fn end_sessions(&self) -> Result<()> {
         let leader = &self.runner.leader;
         while let Some(session) = leader
-            .read(|rows| session::one_with_rests(&rows.view()))
+            .read(|rows| session::find_incomplete_cleanup(&rows.view()))
             .await?
         {
             let body = Body::CloseSession(CloseSessionRequest {
                 session,
                 expired: true,
+                resumable: None,
             });
-            leader.ask(own_request(Type::CloseSession, body)).await?;
+            leader
+                .propose_checked(internal_request(Type::CloseSession, body))
+                .await?;
         }
         Ok(())
     }
 }
 
-/// Keys of at most `limit` blocks that were freed at `ripe` or before, the oldest first.
-pub fn ripe_blocks(rows: &impl Rows, ripe: i64, limit: usize) -> Result<Vec<Vec<u8>>> {
+/// Returns the keys of up to `limit` blocks that were freed no later than `cutoff_ms` (ms since the epoch), oldest first.
+pub fn deletable_blocks(rows: &impl Rows, cutoff_ms: i64, limit: usize) -> Result<Vec<Vec<u8>>> {
     let mut found = Vec::new();
     for (key, value) in rows.scan(tables::FREED_BLOCK, &[], None, limit)? {
         let row: FreedBlockRow = decode(tables::FREED_BLOCK, &value)?;
-        if row.freed_ms > ripe {
+        if row.freed_ms > cutoff_ms {
             break;
         }
         found.push(key);

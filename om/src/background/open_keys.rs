@@ -1,5 +1,5 @@
-//! Keys that were opened for writing and never committed: whoever wrote them is gone. Their blocks went
-//! with the session; what is left is a row, which is removed when it is old.
+//! Cleanup of keys that were opened for writing and never committed. Their blocks were freed with the writer's session,
+//! so only the row remains.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,23 +11,22 @@ use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
 
-use super::old::OldRows;
+use super::expired_rows::ExpiredRows;
 use crate::error::Result;
-use crate::runner::{Runner, own_request};
+use crate::runner::{Runner, internal_request};
 use crate::tables;
 
-/// Removes old open keys.
-pub struct OpenKeys {
-    /// Answers requests.
+/// Removes abandoned open keys.
+pub struct OpenKeyCleanup {
     pub runner: Arc<Runner>,
-    /// Pause between looks.
+    /// Interval between scans.
     pub interval: Duration,
     /// Age at which a key counts as abandoned.
     pub age: Duration,
 }
 
 #[async_trait]
-impl Worker for OpenKeys {
+impl Worker for OpenKeyCleanup {
     fn name(&self) -> String {
         "open-keys".to_owned()
     }
@@ -35,14 +34,14 @@ impl Worker for OpenKeys {
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
         let leader = &self.runner.leader;
         let opened = |row: &OpenKeyRow| row.opened_ms;
-        let mut old = OldRows::new(leader, tables::OPEN_KEY, self.age, opened);
+        let mut old = ExpiredRows::new(leader, tables::OPEN_KEY, self.age, opened);
         while let Some(keys) = old.next(gate).await? {
-            tracing::info!(keys = keys.len(), "abandoned open keys are removed");
+            tracing::info!(keys = keys.len(), "removing abandoned open keys");
             let request = PurgeRequest {
                 open_keys: keys.into_iter().map(Into::into).collect(),
                 ..Default::default()
             };
-            let request = own_request(Type::Purge, Body::Purge(request));
+            let request = internal_request(Type::Purge, Body::Purge(request));
             leader.propose(request).await?;
         }
         Ok(Next::After(self.interval))

@@ -1,4 +1,4 @@
-//! Gives up what only deleted snapshots still see.
+//! Reclaims the space that only deleted snapshots still reference.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,18 +11,17 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use tokio_util::sync::CancellationToken;
 
-use super::ROWS;
+use super::MAX_ROWS;
 use crate::error::Result;
 use crate::rows::Rows;
-use crate::runner::{Runner, own_request};
+use crate::runner::{Runner, internal_request};
 use crate::tables;
 
-/// Deleted snapshots looked at in a round.
-const SNAPSHOTS: usize = 100;
+/// Maximum number of deleted snapshots in one round.
+const MAX_SNAPSHOTS: usize = 100;
 
 /// Reclaims deleted snapshots.
 pub struct ReclaimSnapshots {
-    /// Answers requests.
     pub runner: Arc<Runner>,
     /// Pause between rounds.
     pub interval: Duration,
@@ -49,22 +48,22 @@ impl ReclaimSnapshots {
         let found = self
             .runner
             .leader
-            .read(|rows| rows.scan(tables::SNAPSHOT_DELETED, &[], None, SNAPSHOTS));
+            .read(|rows| rows.scan(tables::SNAPSHOT_DELETED, &[], None, MAX_SNAPSHOTS));
         let keys = found.await?.into_iter().map(|(key, _)| key);
         Ok(keys
             .filter_map(|key| tables::parse_number_key::<2>(&key))
             .collect())
     }
 
-    /// One piece; true when nothing is left of the snapshot.
+    /// Proposes one bounded command. Returns false while the snapshot has more to reclaim.
     async fn reclaim(&self, bucket_id: u64, index: u64) -> Result<bool> {
         let request = ReclaimSnapshotRequest {
             bucket_id,
             index,
-            limit: ROWS,
+            limit: MAX_ROWS,
         };
-        let request = own_request(Type::ReclaimSnapshot, Body::ReclaimSnapshot(request));
-        let answer = self.runner.leader.propose(request).await?;
-        Ok(!matches!(answer.body, Some(Reply::ReclaimSnapshot(r)) if !r.done))
+        let request = internal_request(Type::ReclaimSnapshot, Body::ReclaimSnapshot(request));
+        let response = self.runner.leader.propose(request).await?;
+        Ok(!matches!(response.body, Some(Reply::ReclaimSnapshot(r)) if !r.done))
     }
 }

@@ -1,12 +1,12 @@
-//! The emptier of the trash: removes the checkpoints that have been kept long enough, and gives what was thrown
-//! away since the last one the time as its name, in every bucket and for every user.
+//! The trash emptier. For every bucket and user, it removes expired trash checkpoints and renames the current trash to
+//! a new checkpoint, named after the time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use ozone_common::config::{Config, ConfigError};
-use ozone_common::trash::{self, CURRENT, TRASH, made_at, stamp};
+use ozone_common::trash::{self, CURRENT, TRASH, checkpoint_name, checkpoint_time};
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::om_request::Body;
@@ -17,17 +17,16 @@ use tokio_util::sync::CancellationToken;
 use crate::error::{OmError, Result};
 use crate::reads::listing::children;
 use crate::rows::{Rows, decode};
-use crate::runner::{Runner, own_request};
+use crate::runner::{Runner, internal_request};
 use crate::{namespace, tables};
 
-/// Buckets looked at, at a time.
-const BUCKETS: usize = 100;
-/// Between looks whether this is the leader by now.
-const LOOK: Duration = Duration::from_secs(1);
+/// Buckets per scan.
+const BUCKET_PAGE: usize = 100;
+/// Interval at which a follower checks whether it has become the leader.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Empties the trash.
 pub struct EmptyTrash {
-    /// Answers requests.
     pub runner: Arc<Runner>,
     /// How long a checkpoint is kept.
     pub keep: Duration,
@@ -35,21 +34,21 @@ pub struct EmptyTrash {
     pub interval: Duration,
 }
 
-/// What is to be done in a bucket.
+/// An action on the trash of a bucket.
 enum Step {
-    /// Remove a checkpoint.
+    /// Removes a checkpoint.
     Remove(String),
-    /// Make one.
+    /// Renames the current trash to a new checkpoint.
     Rename(String, String),
 }
 
 type Steps = Vec<(KeyArgs, Step)>;
 
 impl EmptyTrash {
-    /// As the configuration says; none where nothing is to be emptied.
+    /// Returns `None` if the configuration disables the emptier.
     pub fn from_config(config: &Config, runner: &Arc<Runner>) -> Result<Option<Self>> {
         let start = |error: ConfigError| OmError::Start(error.to_string());
-        let Some(keep) = trash::keep(config).map_err(start)? else {
+        let Some(keep) = trash::retention(config).map_err(start)? else {
             return Ok(None);
         };
         let interval = trash::checkpoint_interval(config, keep).map_err(start)?;
@@ -61,35 +60,39 @@ impl EmptyTrash {
         }))
     }
 
-    /// What is to be done in some buckets after `after`, and the last of them if there are more.
+    /// Plans the actions for one page of buckets after the key `after`. Also returns the last key if more may follow.
     async fn steps(&self, after: Vec<u8>) -> Result<(Steps, Option<Vec<u8>>)> {
         let now_ns = i128::from(self.runner.leader.clock.wall_ns());
         let now = OffsetDateTime::from_unix_timestamp_nanos(now_ns)
             .map_err(|error| OmError::Storage(format!("the OM's clock is wrong: {error}")))?;
         let oldest = now - self.keep;
-        let look = move |rows: &crate::store::Store| {
+        let scan = move |rows: &crate::store::Store| {
             let view = rows.view();
             let start = (!after.is_empty()).then_some(after.as_slice());
-            let page = view.scan(tables::BUCKET, &[], start, BUCKETS)?;
-            let last = page.last().filter(|_| page.len() == BUCKETS);
+            let page = view.scan(tables::BUCKET, &[], start, BUCKET_PAGE)?;
+            let last = page.last().filter(|_| page.len() == BUCKET_PAGE);
             let last = last.map(|(key, _)| key.clone());
             let mut steps = Vec::new();
             for (_, value) in page {
                 let bucket: BucketRow = decode(tables::BUCKET, &value)?;
-                let found = in_bucket(&bucket, &view, oldest, &stamp(now))?;
+                let found = in_bucket(&bucket, &view, oldest, &checkpoint_name(now))?;
                 steps.extend(found.into_iter().map(|step| (args_of(&bucket), step)));
             }
             Ok((steps, last))
         };
-        self.runner.leader.read(look).await
+        self.runner.leader.read(scan).await
     }
 
-    /// Does it as a client would: who has the bucket to itself gives it back before.
-    async fn take(&self, (args, step): (KeyArgs, Step)) {
-        let place = format!("{}/{}", args.volume_name, args.bucket_name);
+    /// Runs the action like a client request, so that a bucket delegation is recalled first.
+    async fn run(&self, (args, step): (KeyArgs, Step)) {
+        let bucket_path = format!("{}/{}", args.volume_name, args.bucket_name);
         let (kind, body) = match step {
             Step::Remove(key_name) => {
-                tracing::info!(bucket = place, key = key_name, "old trash is removed");
+                tracing::info!(
+                    bucket = bucket_path,
+                    key = key_name,
+                    "removing an expired trash checkpoint"
+                );
                 let key_args = KeyArgs {
                     key_name,
                     recursive: Some(true),
@@ -111,11 +114,11 @@ impl EmptyTrash {
                 (Type::RenameKey, Body::RenameKeyRequest(request))
             }
         };
-        let answer = self.runner.run(own_request(kind, body)).await;
-        // Somebody else may have emptied it meanwhile.
-        if answer.status() != Status::Ok && answer.status() != Status::KeyNotFound {
-            let message = answer.message();
-            tracing::warn!(bucket = place, message, "the trash is not emptied");
+        let response = self.runner.run(internal_request(kind, body)).await;
+        // A client may have emptied the trash concurrently.
+        if response.status() != Status::Ok && response.status() != Status::KeyNotFound {
+            let message = response.message();
+            tracing::warn!(bucket = bucket_path, message, "cannot empty the trash");
         }
     }
 }
@@ -128,7 +131,7 @@ fn args_of(bucket: &BucketRow) -> KeyArgs {
     }
 }
 
-/// What is to be done in a bucket: checkpoints are kept that were made after `oldest`.
+/// Plans the actions for one bucket. Checkpoints created after `oldest` are kept.
 fn in_bucket(
     bucket: &BucketRow,
     rows: &impl Rows,
@@ -140,7 +143,7 @@ fn in_bucket(
     for (user, dir) in directories(rows, directory(rows, &root, TRASH)?)? {
         let path = |name: &str| format!("{TRASH}/{user}/{name}");
         for (name, _) in directories(rows, Some(dir))? {
-            if made_at(&name).is_some_and(|made| made <= oldest) {
+            if checkpoint_time(&name).is_some_and(|created| created <= oldest) {
                 steps.push(Step::Remove(path(&name)));
             }
         }
@@ -151,7 +154,7 @@ fn in_bucket(
     Ok(steps)
 }
 
-/// A directory in another one.
+/// Returns the subdirectory `name` of `dir`.
 fn directory(rows: &impl Rows, dir: &DirRef, name: &str) -> Result<Option<DirRef>> {
     let found = namespace::child(rows, dir, name.as_bytes())?;
     let found = found.filter(|found| namespace::is_dir(&found.row));
@@ -161,18 +164,21 @@ fn directory(rows: &impl Rows, dir: &DirRef, name: &str) -> Result<Option<DirRef
     }))
 }
 
-/// The directories in one, by name. There are as many as users, or checkpoints of one.
+/// Returns all subdirectories, sorted by name. Needs no paging: there is one for each user or checkpoint.
 fn directories(rows: &impl Rows, dir: Option<DirRef>) -> Result<Vec<(String, DirRef)>> {
     let Some(dir) = dir else {
         return Ok(Vec::new());
     };
     let mut found = Vec::new();
     for inode in children(rows, &dir, b"", usize::MAX)? {
-        let (Some(place), Some(row)) = (inode.r#ref, inode.row) else {
+        let (Some(bucket_path), Some(row)) = (inode.r#ref, inode.row) else {
             continue;
         };
         let parent_id = row.object_id;
-        if let (true, Ok(name)) = (namespace::is_dir(&row), std::str::from_utf8(&place.name)) {
+        if let (true, Ok(name)) = (
+            namespace::is_dir(&row),
+            std::str::from_utf8(&bucket_path.name),
+        ) {
             found.push((name.to_owned(), DirRef { parent_id, ..dir }));
         }
     }
@@ -187,7 +193,7 @@ impl Worker for EmptyTrash {
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
         if !self.runner.leader.group.is_leader() {
-            return Ok(Next::After(LOOK.min(self.interval)));
+            return Ok(Next::After(LEADER_CHECK_INTERVAL.min(self.interval)));
         }
         let mut after = Some(Vec::new());
         while let Some(from) = after.take()
@@ -196,7 +202,7 @@ impl Worker for EmptyTrash {
         {
             let (steps, last) = self.steps(from).await?;
             for step in steps {
-                self.take(step).await;
+                self.run(step).await;
             }
             after = last;
         }

@@ -1,5 +1,4 @@
-//! Multipart uploads that nobody has completed: their parts take room for as long as they are kept, which is not
-//! for ever.
+//! Cleanup of multipart uploads that were never completed. Their parts would otherwise occupy space forever.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,40 +10,39 @@ use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
 
-use super::old::OldRows;
+use super::expired_rows::ExpiredRows;
 use crate::error::Result;
-use crate::runner::{Runner, own_request};
+use crate::runner::{Runner, internal_request};
 use crate::tables;
 
-/// Gives up old uploads.
-pub struct Uploads {
-    /// Answers requests.
+/// Aborts abandoned uploads.
+pub struct UploadCleanup {
     pub runner: Arc<Runner>,
-    /// Pause between looks.
+    /// Interval between scans.
     pub interval: Duration,
     /// Age at which an upload counts as abandoned.
     pub age: Duration,
 }
 
 #[async_trait]
-impl Worker for Uploads {
+impl Worker for UploadCleanup {
     fn name(&self) -> String {
         "multipart-uploads".to_owned()
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
         let leader = &self.runner.leader;
-        let made = |row: &MultipartRow| row.created_ms;
-        let mut old = OldRows::new(leader, tables::MULTIPART_INFO, self.age, made);
+        let created = |row: &MultipartRow| row.created_ms;
+        let mut old = ExpiredRows::new(leader, tables::MULTIPART_INFO, self.age, created);
         while let Some(uploads) = old.next(gate).await? {
             for upload in uploads {
-                tracing::info!("an abandoned multipart upload is given up");
-                // It may have thousands of parts: each goes with a command of its own.
+                tracing::info!("aborting an abandoned multipart upload");
+                // An upload can have thousands of parts, so each upload gets its own command.
                 let request = PurgeRequest {
                     uploads: vec![upload.into()],
                     ..Default::default()
                 };
-                let request = own_request(Type::Purge, Body::Purge(request));
+                let request = internal_request(Type::Purge, Body::Purge(request));
                 leader.propose(request).await?;
             }
         }

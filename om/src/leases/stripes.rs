@@ -1,11 +1,10 @@
-//! When something last changed, by object id modulo a fixed number: tells a reader whether what it has
-//! looked up may have changed before it was filed as a holder of a lease.
+//! The latest change numbers, striped by object id. They reveal whether an object may have changed between a read and
+//! the registration of its lease.
 
 use parking_lot::Mutex;
 
 const COUNT: usize = 4096;
 
-/// Numbers of changes; see the module.
 pub(super) struct Stripes(Box<[Mutex<Stripe>]>);
 
 #[derive(Default, Clone, Copy)]
@@ -13,7 +12,7 @@ struct Stripe {
     /// Number and author of the last change.
     last: u64,
     by: u64,
-    /// Number of the last change by anybody else than `by`.
+    /// Number of the last change by a session other than `by`.
     others: u64,
 }
 
@@ -26,7 +25,7 @@ impl Stripes {
         &self.0[usize::try_from(object % COUNT as u64).unwrap_or_default()]
     }
 
-    /// The change `number` by the session `by` concerns the object.
+    /// Records that the session `by` has changed the object in change `number`.
     pub(super) fn note(&self, object: u64, by: u64, number: u64) {
         let mut stripe = self.of(object).lock();
         if stripe.by != by {
@@ -36,8 +35,8 @@ impl Stripes {
         stripe.last = stripe.last.max(number);
     }
 
-    /// Whether nobody else than `session` has changed the object after the change `number`.
-    pub(super) fn quiet_for(&self, object: u64, session: u64, number: u64) -> bool {
+    /// Returns true if only `session` has changed the object's stripe after change `number`.
+    pub(super) fn unchanged_by_others(&self, object: u64, session: u64, number: u64) -> bool {
         let stripe = *self.of(object).lock();
         let foreign = if stripe.by == session {
             stripe.others
@@ -53,15 +52,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_changes_do_not_disturb_and_those_of_others_do() {
+    fn only_changes_by_other_sessions_count() {
         let stripes = Stripes::new();
-        assert!(stripes.quiet_for(7, 1, 10));
+        assert!(stripes.unchanged_by_others(7, 1, 10));
         stripes.note(7, 1, 11);
-        assert!(stripes.quiet_for(7, 1, 10));
-        assert!(!stripes.quiet_for(7, 2, 10));
+        assert!(stripes.unchanged_by_others(7, 1, 10));
+        assert!(!stripes.unchanged_by_others(7, 2, 10));
         stripes.note(7, 2, 12);
         stripes.note(7, 1, 13);
-        assert!(!stripes.quiet_for(7, 1, 11));
-        assert!(stripes.quiet_for(7, 1, 12));
+        assert!(!stripes.unchanged_by_others(7, 1, 11));
+        assert!(stripes.unchanged_by_others(7, 1, 12));
     }
 }

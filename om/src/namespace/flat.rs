@@ -1,24 +1,23 @@
-//! The object-store layout: a bucket has no directories, and a name in it is a whole key, by S3's rules. `a` and `a/b`
-//! are two keys that know nothing of each other, and a slash is a byte like others.
+//! The object-store layout. A bucket has no directories, and each name is a whole key under S3's rules. A slash has no
+//! special meaning, so `a` and `a/b` are independent keys.
 
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::Status;
 
 use super::layout::Layout;
-use super::{Found, Slot, reserved};
+use super::{Slot, StoredInode, reserved};
 use crate::error::{OmError, Result, refuse};
 use crate::reads::{keys, objects};
 use crate::rows::{Rows, decode};
 use crate::snapshots;
 use crate::tables::{self, Table};
 
-/// The longest key, in bytes, as Amazon has it.
+/// Maximum key length in bytes, as in Amazon S3.
 const MAX_KEY: usize = 1024;
 
-/// See the module.
 pub struct Flat;
 
-/// What the rows of the bucket's keys begin with.
+/// Returns the prefix of the bucket's rows in `keyTable`.
 pub fn prefix(rows: &dyn Rows, dir: &DirRef) -> Result<Vec<u8>> {
     let key = tables::bucket_id_key(dir.volume_id, dir.bucket_id);
     let mut names = rows
@@ -31,19 +30,19 @@ pub fn prefix(rows: &dyn Rows, dir: &DirRef) -> Result<Vec<u8>> {
 fn check_key(key: &[u8]) -> Result<()> {
     let invalid = |message: &str| OmError::refused(Status::InvalidKeyName, message);
     let Ok(text) = std::str::from_utf8(key) else {
-        return Err(invalid("a key is UTF-8"));
+        return Err(invalid("a key must be valid UTF-8"));
     };
     if key.is_empty() {
         return Err(invalid("Key name is missing."));
     }
     if key.contains(&0) {
-        return Err(invalid("a key contains no NUL"));
+        return Err(invalid("a key must not contain NUL"));
     }
     if key.len() > MAX_KEY {
-        let message = format!("a key has {MAX_KEY} bytes at most, not {}", key.len());
+        let message = format!("a key of {} bytes: the limit is {MAX_KEY}", key.len());
         return Err(OmError::refused(Status::NameTooLong, message));
     }
-    // What is read by such a key is in a snapshot.
+    // Reads of such a key are routed to a snapshot.
     let first = text.trim_start_matches('/').split('/').next();
     match first == Some(snapshots::DIRECTORY) {
         true => Err(reserved()),
@@ -67,11 +66,11 @@ impl Layout for Flat {
 
     fn check_filesystem(&self) -> Result<()> {
         let message = "keys of an object-store bucket are written whole: there are no directories, no \
-                       links, and no changes in the middle";
+                       links, and no partial writes";
         Err(OmError::refused(Status::NotSupportedOperation, message))
     }
 
-    fn child(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Found>> {
+    fn child(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<Option<StoredInode>> {
         let (table, key) = self.row_key(rows, dir, name)?;
         let rows = &rows;
         let row: Option<InodeRow> = rows.get(table, &key)?;
@@ -79,7 +78,7 @@ impl Layout for Flat {
             dir: *dir,
             name: name.to_vec(),
         };
-        Ok(row.map(|row| Found { slot: slot(), row }))
+        Ok(row.map(|row| StoredInode { slot: slot(), row }))
     }
 
     fn row_key(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<(Table, Vec<u8>)> {
@@ -98,7 +97,7 @@ impl Layout for Flat {
         dir: &DirRef,
         after: &[u8],
         limit: usize,
-    ) -> Result<Vec<(Vec<u8>, Found)>> {
+    ) -> Result<Vec<(Vec<u8>, StoredInode)>> {
         let prefix = prefix(rows, dir)?;
         let from = [prefix.as_slice(), after].concat();
         let page = rows.scan(tables::KEY, &prefix, Some(&from), limit)?;
@@ -110,16 +109,16 @@ impl Layout for Flat {
                     name: name.clone(),
                 };
                 let row = decode(tables::KEY, &value)?;
-                Ok((name, Found { slot, row }))
+                Ok((name, StoredInode { slot, row }))
             })
             .collect()
     }
 
-    fn list_keys(&self, root: &DirRef, listing: &mut keys::Walk<'_>) -> Result<()> {
+    fn list_keys(&self, root: &DirRef, listing: &mut keys::PageBuilder<'_>) -> Result<()> {
         listing.keys(root)
     }
 
-    fn list_objects(&self, root: &DirRef, listing: &mut objects::Walk<'_>) -> Result<()> {
+    fn list_objects(&self, root: &DirRef, listing: &mut objects::PageBuilder<'_>) -> Result<()> {
         listing.keys(root)
     }
 }

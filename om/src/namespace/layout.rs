@@ -1,54 +1,53 @@
-//! How buckets keep names. Layouts differ in this and in nothing else: what is done with the inode under a
-//! name is written once, for all of them.
+//! Bucket layouts. They differ only in how they store names; all code that handles inodes is shared.
 
 use ozone_proto::namespace::DirRef;
 
-use super::{Found, flat::Flat, tree::Tree};
+use super::{StoredInode, flat::Flat, tree::Tree};
 use crate::error::Result;
 use crate::reads::{keys, objects};
 use crate::rows::Rows;
 use crate::tables::Table;
 
-/// The names of a bucket.
+/// The storage of the names in a bucket.
 pub trait Layout: Sync {
-    /// The names that lead to a key from the bucket's root. Refuses what no key can be called.
+    /// Splits a key into its path components. Refuses an invalid key.
     fn path<'k>(&self, key: &'k str) -> Result<Vec<&'k [u8]>>;
 
-    /// Whether a key of this name is a directory, which has no content.
+    /// Returns whether the key's syntax denotes a directory.
     fn is_directory_name(&self, key: &str) -> bool;
 
-    /// Refuses names that nothing new in `dir` can have.
+    /// Refuses a name that is invalid or reserved in `dir`.
     fn check_new_name(&self, dir: &DirRef, name: &[u8]) -> Result<()>;
 
-    /// Refuses what only a filesystem has: directories, links, and files that change in part.
+    /// Fails unless the layout supports directories, links and partial writes.
     fn check_filesystem(&self) -> Result<()>;
 
-    /// What `name` in `dir` is, with hard links followed to their inode.
-    fn child(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Found>>;
+    /// Looks up `name` in `dir`, following a hard link to its inode.
+    fn child(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<Option<StoredInode>>;
 
-    /// Where the row under a name in `dir` is, of anything but a directory.
+    /// Returns the table and key of an entry that is not a directory.
     fn row_key(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<(Table, Vec<u8>)>;
 
-    /// Whether nothing is in `dir`.
+    /// Returns whether `dir` has no entries.
     fn is_empty(&self, rows: &dyn Rows, dir: &DirRef) -> Result<bool>;
 
-    /// What is in `dir` after a name, in the order of names.
+    /// Returns up to `limit` entries of `dir` after the name `after`, sorted by name.
     fn children(
         &self,
         rows: &dyn Rows,
         dir: &DirRef,
         after: &[u8],
         limit: usize,
-    ) -> Result<Vec<(Vec<u8>, Found)>>;
+    ) -> Result<Vec<(Vec<u8>, StoredInode)>>;
 
-    /// Gives the keys of the bucket of `root` to a listing of keys.
-    fn list_keys(&self, root: &DirRef, listing: &mut keys::Walk<'_>) -> Result<()>;
+    /// Fills one page of ListKeys.
+    fn list_keys(&self, root: &DirRef, listing: &mut keys::PageBuilder<'_>) -> Result<()>;
 
-    /// Gives the keys of the bucket of `root` to a listing of objects.
-    fn list_objects(&self, root: &DirRef, listing: &mut objects::Walk<'_>) -> Result<()>;
+    /// Fills one page of ListObjects.
+    fn list_objects(&self, root: &DirRef, listing: &mut objects::PageBuilder<'_>) -> Result<()>;
 }
 
-/// The layout of the bucket that `dir` is in: chosen when the bucket was made, and told by its id.
+/// Returns the layout of the bucket that contains `dir`. It is fixed at creation and encoded in the bucket id.
 pub fn of(dir: &DirRef) -> &'static dyn Layout {
     match dir.is_object_store() {
         true => &Flat,

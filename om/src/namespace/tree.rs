@@ -1,10 +1,10 @@
-//! The filesystem-optimised layout: a bucket is a tree of directories, each of which has its names filed under its
-//! id. Keys of the object interface are paths in it.
+//! The filesystem-optimized layout. A bucket is a tree, and entries are keyed by their parent's id. Keys of the object
+//! interface are paths in that tree.
 
 use ozone_proto::namespace::{DirRef, InodeRow};
 
 use super::layout::Layout;
-use super::{Found, Slot, check_name, follow, reserved, too_deep};
+use super::{Slot, StoredInode, check_name, follow, reserved, too_deep};
 use crate::error::{OmError, Result};
 use crate::limits;
 use crate::reads::{keys, objects};
@@ -13,11 +13,10 @@ use crate::snapshots;
 use crate::tables::{self, Table};
 use ozone_proto::om::Status;
 
-/// See the module.
 pub struct Tree;
 
 impl Layout for Tree {
-    /// At least one name, none of them special; empty ones count for nothing.
+    /// Ignores empty components. Requires at least one component, and refuses reserved names.
     fn path<'k>(&self, key: &'k str) -> Result<Vec<&'k [u8]>> {
         let names: Vec<&[u8]> = key
             .split('/')
@@ -57,7 +56,7 @@ impl Layout for Tree {
         Ok(())
     }
 
-    fn child(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Found>> {
+    fn child(&self, rows: &dyn Rows, dir: &DirRef, name: &[u8]) -> Result<Option<StoredInode>> {
         let rows = &rows;
         let (volume, bucket) = (dir.volume_id, dir.bucket_id);
         let key = tables::child_key(volume, bucket, dir.parent_id, name);
@@ -66,7 +65,7 @@ impl Layout for Tree {
         }
         let row = rows.get(tables::DIRECTORY, &key)?;
         let table = tables::DIRECTORY;
-        Ok(row.map(|row| Found {
+        Ok(row.map(|row| StoredInode {
             slot: Slot::Row { table, key },
             row,
         }))
@@ -82,14 +81,14 @@ impl Layout for Tree {
         Ok(!rows.any(tables::FILE, &prefix)? && !rows.any(tables::DIRECTORY, &prefix)?)
     }
 
-    /// Directories and files are in tables of their own: one page of each, merged by name.
+    /// Merges one page of the directory table with one page of the file table.
     fn children(
         &self,
         rows: &dyn Rows,
         dir: &DirRef,
         after: &[u8],
         limit: usize,
-    ) -> Result<Vec<(Vec<u8>, Found)>> {
+    ) -> Result<Vec<(Vec<u8>, StoredInode)>> {
         let prefix = tables::children_prefix(dir.volume_id, dir.bucket_id, dir.parent_id);
         let from = (!after.is_empty()).then(|| [prefix.as_slice(), after].concat());
         let page = |table: Table| rows.scan(table, &prefix, from.as_deref(), limit);
@@ -113,11 +112,11 @@ impl Layout for Tree {
             .collect()
     }
 
-    fn list_keys(&self, root: &DirRef, listing: &mut keys::Walk<'_>) -> Result<()> {
+    fn list_keys(&self, root: &DirRef, listing: &mut keys::PageBuilder<'_>) -> Result<()> {
         listing.tree(root)
     }
 
-    fn list_objects(&self, root: &DirRef, listing: &mut objects::Walk<'_>) -> Result<()> {
+    fn list_objects(&self, root: &DirRef, listing: &mut objects::PageBuilder<'_>) -> Result<()> {
         listing.tree(root)
     }
 }

@@ -9,33 +9,72 @@ use super::volume_create::container_inode;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::namespace::{self, ROW_VERSION, Slot};
+use crate::operation::{
+    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::rights::Owner;
 use crate::rows::Rows;
 use crate::{limits, snapshots, tables};
 
-/// What a new bucket is given.
+/// The properties of a new bucket.
 pub struct NewBucket {
-    /// Its name.
     pub name: String,
-    /// Its owner.
     pub owner: String,
-    /// How its keys are laid out.
     pub layout: BucketLayoutProto,
-    /// How its data is kept; `None`: as the cluster's default says.
+    /// `None` selects the cluster's default.
     pub replication: Option<Replication>,
-    /// -1: none.
+    /// -1 for no quota.
     pub quota_bytes: i64,
-    /// -1: none.
+    /// -1 for no quota.
     pub quota_namespace: i64,
 }
 
-/// Applies the request.
+impl Operation for CreateBucketRequest {
+    type Reply = CreateBucketResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Create
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        let info = &self.bucket_info;
+        visit(Target::BucketMetadata(&info.volume_name, &info.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for CreateBucketRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.check_name(self.bucket_info.owner.as_deref(), "buckets")
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(self.bucket_info.owner())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::GLOBAL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<CreateBucketResponse> {
     let info = &request.bucket_info;
     let volume = namespace::volume(apply, &info.volume_name)?;
     let owner = info
         .owner
         .clone()
-        .unwrap_or_else(|| apply.given.asker.user.clone());
+        .unwrap_or_else(|| apply.command.caller.user.clone());
     if !info.source_bucket().is_empty() || !info.source_volume().is_empty() {
         let source = (info.source_volume(), info.source_bucket());
         link(apply, volume, (&info.bucket_name, owner), source)?;
@@ -65,12 +104,12 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
     Ok(CreateBucketResponse {})
 }
 
-/// Makes a bucket and returns it as an inode.
+/// Creates a bucket and returns its inode.
 pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Result<InodeRow> {
     if new.layout == BucketLayoutProto::Legacy {
         return Err(OmError::refused(
             Status::NotSupportedOperation,
-            "bucket layout LEGACY is not served: use FILE_SYSTEM_OPTIMIZED or OBJECT_STORE",
+            "bucket layout LEGACY is not supported: use FILE_SYSTEM_OPTIMIZED or OBJECT_STORE",
         ));
     }
     new.replication
@@ -97,11 +136,11 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
         replication: new.replication,
         ..Default::default()
     };
-    enter(apply, volume, &bucket)?;
+    insert(apply, volume, &bucket)?;
     Ok(row)
 }
 
-/// Makes a bucket that stands for another one, which need not be there yet.
+/// Creates a bucket link. Its source need not exist yet.
 fn link(
     apply: &mut Apply<'_>,
     volume: VolumeRow,
@@ -114,7 +153,7 @@ fn link(
         .map_err(|e| OmError::refused(Status::InvalidBucketName, e.to_string()))?;
     check_name(apply, &volume, name)?;
     let target = format!("../{source_volume}/{source_bucket}");
-    // What a mount shows: it walks through the link as it does through any.
+    // A mount shows the link as an ordinary symbolic link.
     let row = InodeRow {
         kind: InodeKind::Symlink.into(),
         mode: 0o777,
@@ -137,10 +176,10 @@ fn link(
         source_bucket: source_bucket.to_owned(),
         ..Default::default()
     };
-    enter(apply, volume, &bucket)
+    insert(apply, volume, &bucket)
 }
 
-/// Refuses names that no new bucket of the volume can have.
+/// Refuses a bucket name that is invalid or already in use.
 fn check_name(apply: &Apply<'_>, volume: &VolumeRow, name: &str) -> Result<()> {
     names::validate_bucket_name(name, true)
         .map_err(|e| OmError::refused(Status::InvalidBucketName, e.to_string()))?;
@@ -154,8 +193,8 @@ fn check_name(apply: &Apply<'_>, volume: &VolumeRow, name: &str) -> Result<()> {
     }
 }
 
-/// Puts a bucket, or a link, into its volume.
-fn enter(apply: &mut Apply<'_>, volume: VolumeRow, bucket: &BucketRow) -> Result<()> {
+/// Inserts a bucket or a link into its volume.
+fn insert(apply: &mut Apply<'_>, volume: VolumeRow, bucket: &BucketRow) -> Result<()> {
     apply.put_bucket(bucket);
     apply.put_raw(
         tables::BUCKET_ID,
@@ -163,22 +202,28 @@ fn enter(apply: &mut Apply<'_>, volume: VolumeRow, bucket: &BucketRow) -> Result
         tables::bucket_key(&bucket.volume, &bucket.name),
     );
     let dir = namespace::inside_volume(bucket.volume_id);
+    namespace::locations::set(
+        apply,
+        snapshots::bucket_id(bucket),
+        &dir,
+        bucket.name.as_bytes(),
+    );
     apply.name_changed(&dir, bucket.name.as_bytes());
-    count(apply, volume, bucket, 1)
+    adjust_bucket_count(apply, volume, bucket, 1)
 }
 
-/// A bucket more or less in its volume; only directories count among its links.
-pub fn count(
+/// Adds `change` to the volume's bucket count. A bucket link is no directory, so it leaves `nlink` unchanged.
+pub fn adjust_bucket_count(
     apply: &mut Apply<'_>,
     mut volume: VolumeRow,
     bucket: &BucketRow,
     change: i32,
 ) -> Result<()> {
-    volume.used_namespace = volume.used_namespace.saturating_add_signed(change.into());
+    volume.used_namespace = apply.adjust("bucket count", volume.used_namespace, change.into());
     apply.put_volume(&volume);
     let mut inode = volume.inode.unwrap_or_default();
     if !namespace::is_link(bucket) {
-        inode.nlink = inode.nlink.saturating_add_signed(change);
+        apply.adjust_nlink(&mut inode, change);
     }
     inode.mtime_ns = apply.time_ns;
     inode.ctime_ns = apply.time_ns;

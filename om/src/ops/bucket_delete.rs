@@ -1,22 +1,54 @@
-//! DeleteBucket: of a link, the link alone.
+//! DeleteBucket. Deleting a link does not affect its source.
 
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::{DeleteBucketRequest, DeleteBucketResponse, Status};
 
-use super::bucket_create::count;
+use super::bucket_create::adjust_bucket_count;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::namespace;
+use crate::operation::{
+    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+};
 use crate::rows::Rows;
 use crate::{snapshots, tables};
 
-/// Applies the request.
+impl Operation for DeleteBucketRequest {
+    type Reply = DeleteBucketResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Delete
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Bucket(&self.volume_name, &self.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for DeleteBucketRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::GLOBAL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &DeleteBucketRequest, apply: &mut Apply<'_>) -> Result<DeleteBucketResponse> {
     delete(apply, &request.volume_name, &request.bucket_name)?;
     Ok(DeleteBucketResponse {})
 }
 
-/// Deletes a bucket that holds nothing, or a link, whatever it leads to.
+/// Deletes an empty bucket, or a link regardless of its source's content.
 pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()> {
     let bucket = namespace::bucket_entry(apply, volume_name, name)?;
     if !namespace::is_link(&bucket) {
@@ -28,13 +60,15 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
         tables::BUCKET_ID,
         &tables::bucket_id_key(bucket.volume_id, id),
     );
-    apply.name_changed(&namespace::inside_volume(bucket.volume_id), name.as_bytes());
+    let dir = namespace::inside_volume(bucket.volume_id);
+    namespace::locations::remove(apply, id, &dir);
+    apply.name_changed(&dir, name.as_bytes());
     apply.inode_changed(id);
     let volume = namespace::volume(apply, volume_name)?;
-    count(apply, volume, &bucket, -1)
+    adjust_bucket_count(apply, volume, &bucket, -1)
 }
 
-/// Refuses to delete what holds anything.
+/// Refuses a bucket that has entries, unfinished uploads or snapshots.
 fn check_empty(apply: &Apply<'_>, bucket: &BucketRow) -> Result<()> {
     let (volume_name, name) = (&bucket.volume, &bucket.name);
     if !namespace::is_empty(apply, &namespace::bucket_root(bucket))? {

@@ -1,62 +1,140 @@
-//! Commit: written bytes become part of a file. They are on the datanodes' disks already, or ride
-//! in this command as inline extents.
+//! Commit: adds written data to a file. The data is already durable on the datanodes, or is inline in the command.
+
+use std::borrow::Cow;
 
 use bytes::Bytes;
 use ozone_common::checksum::crc32c;
-use ozone_proto::namespace::{CommitRequest, CommitResponse, Extent, InodeKind, extent::Source};
+use ozone_proto::namespace::{
+    CommitRequest, CommitResponse, Extent, InodeKind, WriteMode, extent::Source,
+};
 use ozone_proto::om::Status;
 
 use crate::apply::Apply;
+use crate::delegations::Grantor;
 use crate::error::{OmError, Result, refuse};
+use crate::file_id::FileId;
 use crate::file_map::{self, Change};
+use crate::incremental::Steps;
+use crate::leases::Leasable;
 use crate::namespace::{self, Slot, layout};
+use crate::operation::{
+    Access, ContentAccess, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+};
 use crate::rows::Rows;
 use crate::unlink::{self, replicated};
-use crate::{block_refs, fold_queue, limits, tables};
+use crate::{block_refs, fencing, inline_packing, limits, tables};
 
 /// Bytes that one commit may carry inline.
 pub const MAX_INLINE: usize = 64 << 10;
-/// Inline bytes of files that one command may copy. They do not stay inline for long.
+/// Maximum inline bytes that one command copies from a file. Packing soon moves them to blocks.
 const MAX_COPIED: usize = 64 << 20;
-/// Inline values that one command may file: they are numbered below its index.
+/// Maximum number of inline values in one command. An inline id is the log index followed by a 16-bit counter.
 const MAX_VALUES: u64 = 1 << 16;
 
-/// Applies the request.
+impl Operation for CommitRequest {
+    type Reply = CommitResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Write
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(item_count(self))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        // A buffered write recalls nothing: `apply` checks its fencing token instead.
+        if self.fencing_token.is_some() {
+            return None;
+        }
+        let file = self.r#ref.as_ref()?;
+        Some(match self.mode() {
+            WriteMode::Plain => ContentAccess::Write(file),
+            _ => ContentAccess::WriteThrough(file),
+        })
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(&mut reply.inode))
+    }
+
+    fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
+        if self.mode() != WriteMode::Plain {
+            grantor.grant_if_unshared(reply.inode.as_mut());
+        }
+        if self.mode() == WriteMode::AppendPart {
+            grantor.reserve_for_append();
+        }
+    }
+}
+
+impl WriteOperation for CommitRequest {
+    fn space(&self) -> Space {
+        Space::takes_if(self.holes.is_empty() || !self.extents.is_empty())
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        ctx.leader.open_files.refresh_location(self.r#ref.as_mut());
+        Ok(())
+    }
+
+    async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
+        crate::incremental::punch(self, steps).await
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+/// Returns the number of ranges that the request changes.
+pub(super) fn item_count(request: &CommitRequest) -> usize {
+    request.extents.len() + request.holes.len()
+}
+
 pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitResponse> {
-    let (place, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
     layout::of(dir).check_filesystem()?;
     check_session(apply, request.session)?;
-    let found = namespace::find(apply, place)?;
+    let found = namespace::find(apply, location)?;
     let mut row = found.row;
     if namespace::kind(&row) != InodeKind::File {
         return Err(OmError::refused(
             Status::NotAFile,
-            "only a file has content",
+            "only a regular file can be written",
         ));
     }
+    fencing::check_and_stamp(&mut row.content_stamp, request.fencing_token, apply.command)?;
     if request
         .expected_data_version
         .is_some_and(|v| v != row.data_version)
     {
         return Err(OmError::refused(
             Status::AtomicWriteConflict,
-            "the file has changed meanwhile",
+            "the file was modified concurrently",
         ));
     }
     let size = limits::file_size(request.size)?;
-    let extents = keep_inline(apply, row.object_id, &request.extents)?;
+    let file = FileId::of(dir, &row);
+    let extents = store_extents(apply, file, &positioned(request, row.size))?;
     let reach = extents.iter().map(crate::extents::end).max().unwrap_or(0);
-    fold_queue::add(apply, dir, &place.name, row.object_id, &extents)?;
+    inline_packing::queue::add(apply, dir, &location.name, &row, &extents)?;
     let holes = request
         .holes
         .iter()
         .map(|h| (h.offset, h.offset.saturating_add(h.length)))
         .collect();
-    let holder = unlink::holder(apply, dir, &found.slot)?;
-    let grown = file_map::change(apply, holder, &mut row, Change { holes, extents })?;
+    let referrer = unlink::referrer(apply, file, &found.slot)?;
+    let grown = file_map::change(apply, referrer, &mut row, Change { holes, extents })?;
     if !matches!(found.slot, Slot::Orphan(_)) {
         apply.account(dir, 0, replicated(&row, grown))?;
     }
+    super::preallocate::apply(request, &mut row)?;
     row.size = row.size.max(size).max(reach);
     row.mtime_ns = if request.mtime_ns == 0 {
         apply.time_ns
@@ -65,14 +143,25 @@ pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitRes
     };
     row.ctime_ns = apply.time_ns;
     row.update_id = apply.index;
-    apply.given.asker.written(&mut row);
+    apply.command.caller.drop_privileges_on_write(&mut row);
     apply.store(&found.slot, &row)?;
     Ok(CommitResponse {
-        inode: Some(namespace::inode(dir, &place.name, row)),
+        inode: Some(namespace::inode(dir, &location.name, row)),
     })
 }
 
-/// Refuses what comes from a session that has been given up: its locks and blocks are others' now.
+/// Returns the extents with absolute offsets. The offsets of an append are relative to the file size `size`.
+fn positioned(request: &CommitRequest, size: u64) -> Cow<'_, [Extent]> {
+    let mut extents = Cow::from(&request.extents);
+    if matches!(request.mode(), WriteMode::Append | WriteMode::AppendPart) {
+        for extent in extents.to_mut() {
+            extent.file_offset = extent.file_offset.saturating_add(size);
+        }
+    }
+    extents
+}
+
+/// Refuses a session that has ended, because it has lost its locks and blocks. Accepts 0.
 pub fn check_session(apply: &Apply<'_>, session: u64) -> Result<()> {
     if session == 0
         || apply
@@ -84,25 +173,32 @@ pub fn check_session(apply: &Apply<'_>, session: u64) -> Result<()> {
     Err(refuse::session(session))
 }
 
-/// Files the inline bytes of the extents and checks that blocks may be referred to.
-/// Returns the extents as they are kept.
-pub fn keep_inline(apply: &mut Apply<'_>, object: u64, extents: &[Extent]) -> Result<Vec<Extent>> {
-    keep(apply, object, extents, MAX_INLINE)
-}
-
-/// As [`keep_inline`], for extents that the OM has made of files of its own: [`MAX_COPIED`] bytes.
-pub fn keep_all(apply: &mut Apply<'_>, object: u64, extents: &[Extent]) -> Result<Vec<Extent>> {
-    keep(apply, object, extents, MAX_COPIED)
-}
-
-fn keep(
+/// Stores the inline data of the extents and validates their block references. Returns the extents in stored form.
+pub fn store_extents(
     apply: &mut Apply<'_>,
-    object: u64,
+    file: FileId,
     extents: &[Extent],
-    most: usize,
 ) -> Result<Vec<Extent>> {
-    let mut inline = Inline { bytes: 0, most };
-    let mut kept = Vec::with_capacity(extents.len());
+    store_with_limit(apply, file, extents, MAX_INLINE)
+}
+
+/// Like [`store_extents`], for extents that the OM copies from another file. The limit is [`MAX_COPIED`].
+pub fn store_copied_extents(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    extents: &[Extent],
+) -> Result<Vec<Extent>> {
+    store_with_limit(apply, file, extents, MAX_COPIED)
+}
+
+fn store_with_limit(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    extents: &[Extent],
+    limit: usize,
+) -> Result<Vec<Extent>> {
+    let mut inline = InlineWriter { bytes: 0, limit };
+    let mut stored = Vec::with_capacity(extents.len());
     for extent in extents {
         limits::check_file_range(extent.file_offset, extent.length)?;
         match &extent.source {
@@ -111,30 +207,30 @@ fn keep(
                 if !block_refs::may_refer(apply, block.container, block.local)? {
                     return Err(refuse::block(block));
                 }
-                kept.push(extent.clone());
+                stored.push(extent.clone());
             }
-            Some(Source::Inline(_)) => inline.keep(apply, object, extent, &mut kept)?,
+            Some(Source::Inline(_)) => inline.store(apply, file, extent, &mut stored)?,
             None => return Err(refuse::invalid("an extent without a source")),
         }
     }
-    Ok(kept)
+    Ok(stored)
 }
 
 /// The inline values of one operation.
-struct Inline {
+struct InlineWriter {
     bytes: usize,
-    /// At most so many.
-    most: usize,
+    /// Limit of `bytes`.
+    limit: usize,
 }
 
-impl Inline {
-    /// Files the bytes of one extent, a value for each row of the map that it touches.
-    fn keep(
+impl InlineWriter {
+    /// Stores the data of one extent, as one value for each segment that it touches.
+    fn store(
         &mut self,
         apply: &mut Apply<'_>,
-        object: u64,
+        file: FileId,
         extent: &Extent,
-        kept: &mut Vec<Extent>,
+        stored: &mut Vec<Extent>,
     ) -> Result<()> {
         let mut extent = extent.clone();
         let (data, crc) = match &mut extent.source {
@@ -145,13 +241,15 @@ impl Inline {
             _ => (Bytes::new(), None),
         };
         if crc.is_some_and(|crc| crc != crc32c(&data)) {
-            return Err(refuse::invalid("inline bytes were damaged on their way"));
+            return Err(refuse::invalid(
+                "inline data was damaged in transit: checksum mismatch",
+            ));
         }
         self.bytes += data.len();
-        if data.len() as u64 != extent.length || self.bytes > self.most {
+        if data.len() as u64 != extent.length || self.bytes > self.limit {
             return Err(refuse::invalid(format!(
-                "inline extents carry their bytes, {} at most",
-                self.most
+                "inline data must match its extent's length and total at most {} bytes",
+                self.limit
             )));
         }
         for (_, mut piece) in file_map::by_segment(&extent) {
@@ -163,11 +261,11 @@ impl Inline {
                 let from = std::mem::take(&mut inline.offset) as usize;
                 inline.id = apply.index << 16 | apply.inline_values;
                 let value = data[from..from + piece.length as usize].to_vec();
-                let key = tables::number_key(&[object, inline.id]);
+                let key = file.key(inline.id);
                 apply.put_raw(tables::INLINE, &key, value);
             }
             apply.inline_values += 1;
-            kept.push(piece);
+            stored.push(piece);
         }
         Ok(())
     }

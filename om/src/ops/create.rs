@@ -1,24 +1,93 @@
-//! Create: a file, directory, symbolic link, device or pipe under a name of a directory. Among the
-//! children of `/` a directory is a volume, among those of a volume a bucket.
+//! Create: adds a file, directory, symbolic link or special file to a directory. A new directory in `/` is a volume,
+//! and a new directory in a volume is a bucket.
 
 use ozone_proto::namespace::{
-    CreateRequest, CreateResponse, DirRef, InodeKind, InodeRow, PlaceRow, Replication,
+    CreateRequest, CreateResponse, DirRef, Inode, InodeKind, InodeRow, LocationRow, Replication,
 };
 use ozone_proto::om::{BucketLayoutProto, Status};
 
-use super::{bucket_create, session, volume_create};
-use crate::apply::{Apply, placeless};
+use super::{bucket_create, session, tmpfile, volume_create};
+use crate::apply::{Apply, without_location};
+use crate::delegations::Grantor;
 use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::leases::Leasable;
 use crate::namespace::{self, Level, ROW_VERSION, layout};
+use crate::operation::{
+    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::rights::Owner;
 use crate::tables;
 
 const SETGID: u32 = 0o2000;
-/// Bytes of the target of a symbolic link, as on Linux.
+/// Maximum length of a symbolic link's target in bytes, as on Linux.
 const MAX_TARGET: usize = 4095;
 
-/// Applies the request.
+impl Operation for CreateRequest {
+    type Reply = CreateResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Create
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+        visit(Target::Entry(self.dir.as_ref(), &self.name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::entries(
+            None,
+            reply.inode.iter_mut().chain(&mut reply.parent),
+        ))
+    }
+
+    fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
+        if !reply.existed {
+            grantor.grant_created(self, reply.inode.as_mut());
+        }
+    }
+}
+
+impl WriteOperation for CreateRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_create(self);
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::system_call_in(self.dir)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+
+    fn register_opens(&self, reply: &Self::Reply, leader: &Leader) {
+        register_open(self, reply.inode.as_ref(), leader);
+    }
+}
+
+/// Records that the request's session, if any, has the created inode open.
+pub(super) fn register_open(request: &CreateRequest, inode: Option<&Inode>, leader: &Leader) {
+    if let Some(row) = inode.and_then(|inode| inode.row.as_ref()) {
+        leader.open_files.opened(request.session, row.object_id);
+    }
+}
+
 pub fn apply(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<CreateResponse> {
     let dir = *namespace::dir_of(request.dir.as_ref())?;
+    if request.unnamed {
+        return tmpfile::create(request, apply, &dir);
+    }
     layout::of(&dir).check_new_name(&dir, &request.name)?;
     let parent = namespace::directory(apply, &dir)?.row;
     if let Some(found) = namespace::child(apply, &dir, &request.name)? {
@@ -33,32 +102,36 @@ pub fn apply(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<CreateRes
             let row = create_bucket(request, apply, &dir)?;
             (row, namespace::directory(apply, &dir)?.row)
         }
-        Level::Bucket { .. } => create_in_bucket(request, apply, &dir, &parent)?,
+        Level::Bucket { .. } => {
+            let row = new_row(request, apply, &dir, &parent)?;
+            let parent = insert_entry(apply, &dir, &request.name, &row)?;
+            (row, parent)
+        }
     };
     Ok(CreateResponse {
         inode: Some(namespace::inode(&dir, &request.name, row)),
         existed: false,
-        parent: placeless(parent),
+        parent: without_location(parent),
     })
 }
 
-/// The answer when the name is taken. By the inode with the very id that the asker gave it, it is what
-/// this request has made, sent once more.
+/// Builds the reply if the name exists. If the inode has the object id that the caller chose, the request is a retry
+/// and succeeds again.
 fn existing(
     request: &CreateRequest,
     dir: &DirRef,
     found: InodeRow,
     parent: InodeRow,
 ) -> Result<CreateResponse> {
-    let again = request.object_id != 0 && request.object_id == found.object_id;
-    let welcome = request.object_id == 0 && !request.exclusive && request.kind == found.kind;
-    if !again && !welcome {
+    let is_retry = request.object_id != 0 && request.object_id == found.object_id;
+    let may_reuse = request.object_id == 0 && !request.exclusive && request.kind == found.kind;
+    if !is_retry && !may_reuse {
         return Err(refuse::exists(&request.name));
     }
     Ok(CreateResponse {
         inode: Some(namespace::inode(dir, &request.name, found)),
-        existed: !again,
-        parent: placeless(parent).filter(|_| again),
+        existed: !is_retry,
+        parent: without_location(parent).filter(|_| is_retry),
     })
 }
 
@@ -68,7 +141,7 @@ fn directory_only(request: &CreateRequest, what: &str) -> Result<String> {
         return Err(refuse::invalid(message));
     }
     if request.kind() != InodeKind::Directory {
-        let message = format!("only directories can be made here: each is a {what}");
+        let message = format!("only directories can be created here: each is a {what}");
         return Err(OmError::refused(Status::PermissionDenied, message));
     }
     Ok(String::from_utf8_lossy(&request.name).into_owned())
@@ -76,9 +149,9 @@ fn directory_only(request: &CreateRequest, what: &str) -> Result<String> {
 
 fn create_volume(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<InodeRow> {
     let name = directory_only(request, "volume")?;
-    let owner = apply.given.asker.user.clone();
+    let owner = apply.command.caller.user.clone();
     let row = volume_create::create(apply, &name, &owner, &owner)?;
-    let row = owned_by(request, row);
+    let row = owned_by(request, row, &namespace::root(apply)?);
     apply.store(&namespace::Slot::Volume(name), &row)?;
     Ok(row)
 }
@@ -89,14 +162,14 @@ fn create_bucket(request: &CreateRequest, apply: &mut Apply<'_>, dir: &DirRef) -
         .ok_or_else(|| refuse::no_directory(dir.volume_id))?;
     let new = bucket_create::NewBucket {
         name: name.clone(),
-        owner: apply.given.asker.user.clone(),
+        owner: apply.command.caller.user.clone(),
         layout: BucketLayoutProto::FileSystemOptimized,
         replication: None,
         quota_bytes: -1,
         quota_namespace: -1,
     };
     let row = bucket_create::create(apply, volume.clone(), new)?;
-    let row = owned_by(request, row);
+    let row = owned_by(request, row, &volume.inode.unwrap_or_default());
     apply.store(
         &namespace::Slot::Bucket {
             volume: volume.name,
@@ -107,70 +180,72 @@ fn create_bucket(request: &CreateRequest, apply: &mut Apply<'_>, dir: &DirRef) -
     Ok(row)
 }
 
-fn owned_by(request: &CreateRequest, row: InodeRow) -> InodeRow {
-    InodeRow {
+fn owned_by(request: &CreateRequest, row: InodeRow, parent: &InodeRow) -> InodeRow {
+    let mut row = InodeRow {
         mode: request.mode & 0o7777,
         uid: request.uid,
         gid: request.gid,
         ..row
-    }
+    };
+    row.inherit_permissions(parent, request.umask);
+    row
 }
 
-/// The new inode's row, and that of its directory as it is now.
-fn create_in_bucket(
+/// The row of a new inode in a bucket. It is not stored yet.
+pub(super) fn new_row(
     request: &CreateRequest,
     apply: &mut Apply<'_>,
     dir: &DirRef,
     parent: &InodeRow,
-) -> Result<(InodeRow, InodeRow)> {
+) -> Result<InodeRow> {
     layout::of(dir).check_filesystem()?;
     if request.symlink_target.len() > MAX_TARGET {
-        let message = format!("a symbolic link to more than {MAX_TARGET} bytes");
+        let message = format!("the target of the symbolic link exceeds {MAX_TARGET} bytes");
         return Err(OmError::refused(Status::NameTooLong, message));
     }
-    apply.given.asker.check_new(request.kind())?;
-    apply.check_kept(dir)?;
+    // A whiteout opens no device: as on Linux, every user may create one.
+    if (request.kind(), request.rdev) != (InodeKind::CharDevice, 0) {
+        apply.command.caller.check_new(request.kind())?;
+    }
+    apply.check_reachable(dir)?;
     let bucket = namespace::bucket_by_id(apply, dir.volume_id, dir.bucket_id)?
         .ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
     let attributes = Attributes {
-        object_id: session::give_id(apply, request.object_id)?,
+        object_id: session::assign_id(apply, request.object_id)?,
         kind: request.kind(),
         mode: request.mode,
         uid: request.uid,
         gid: request.gid,
-        replication: bucket.replication.or(apply.given.default_replication),
-        owner: apply.given.asker.user.clone(),
+        replication: bucket.replication.or(apply.command.default_replication),
+        owner: apply.command.caller.user.clone(),
     };
-    let mut row = fresh(apply, attributes, parent)?;
+    let mut row = initial_row(apply, attributes, parent)?;
     row.rdev = request.rdev;
     row.symlink_target = request.symlink_target.clone();
     if row.kind == i32::from(InodeKind::Symlink) {
         row.size = row.symlink_target.len() as u64;
     }
-    let parent = enter(apply, dir, &request.name, &row)?;
-    Ok((row, parent))
+    row.inherit_permissions(parent, request.umask);
+    Ok(row)
 }
 
-/// What a new inode is given.
+/// The attributes of a new inode.
 pub struct Attributes {
-    /// Its id.
     pub object_id: u64,
-    /// Its kind.
     pub kind: InodeKind,
     /// Permission bits.
     pub mode: u32,
-    /// Owner.
     pub uid: u32,
-    /// Group, unless the directory hands its own down.
+    /// Ignored if the parent directory is set-gid.
     pub gid: u32,
-    /// How its data is kept; `None`: as the cluster's default says.
+    /// `None` selects the cluster's default.
     pub replication: Option<Replication>,
     /// User name, as the object interface shows it.
     pub owner: String,
 }
 
-/// A new inode in a directory whose row is `parent`.
-pub fn fresh(apply: &Apply<'_>, new: Attributes, parent: &InodeRow) -> Result<InodeRow> {
+/// Builds the row of a new inode in the directory `parent`. Refuses kinds that cannot be created.
+pub fn initial_row(apply: &Apply<'_>, new: Attributes, parent: &InodeRow) -> Result<InodeRow> {
     let directory = new.kind == InodeKind::Directory;
     if !matches!(
         new.kind,
@@ -182,7 +257,7 @@ pub fn fresh(apply: &Apply<'_>, new: Attributes, parent: &InodeRow) -> Result<In
             | InodeKind::BlockDevice
             | InodeKind::Socket
     ) {
-        return Err(refuse::invalid("an inode of that kind cannot be made"));
+        return Err(refuse::invalid("cannot create an inode of this kind"));
     }
     let inherits = parent.mode & SETGID != 0;
     let mut mode = new.mode & 0o7777;
@@ -209,13 +284,18 @@ pub fn fresh(apply: &Apply<'_>, new: Attributes, parent: &InodeRow) -> Result<In
     })
 }
 
-/// Puts an inode under a free name of a directory inside a bucket; the directory's row as it is now.
-pub fn enter(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], row: &InodeRow) -> Result<InodeRow> {
+/// Inserts an inode under an unused name in a directory of a bucket. Returns the directory's new row.
+pub fn insert_entry(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    row: &InodeRow,
+) -> Result<InodeRow> {
     let directory = namespace::is_dir(row);
     if directory {
         let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, name);
         apply.put(tables::DIRECTORY, &key, row);
-        let place = PlaceRow {
+        let location = LocationRow {
             version: ROW_VERSION,
             parent_id: dir.parent_id,
             name: name.to_vec().into(),
@@ -223,12 +303,13 @@ pub fn enter(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], row: &InodeRow) -
         apply.put(
             tables::DIRECTORY_ID,
             &tables::id_key(dir.volume_id, dir.bucket_id, row.object_id),
-            &place,
+            &location,
         );
     } else {
         let (table, key) = layout::of(dir).row_key(apply, dir, name)?;
         apply.put(table, &key, row);
     }
+    namespace::locations::set(apply, row.object_id, dir, name);
     apply.name_changed(dir, name);
     apply.account(dir, 1, 0)?;
     apply.touch_directory(dir, i32::from(directory))

@@ -1,25 +1,70 @@
-//! CommitKey: the key that CreateKey opened becomes visible, all of it at once, in place of what had
-//! its name. Missing directories of its path are made.
+//! CommitKey: atomically publishes a key that CreateKey opened, replacing any existing key. Creates missing parent
+//! directories.
 
+use ozone_proto::acl;
 use ozone_proto::namespace::{
     BlockSource, DirRef, Extent, InodeKind, InodeRow, OpenKeyRow, extent::Source,
 };
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};
 
-use super::create::{Attributes, enter, fresh};
-use super::key_create::check_place;
+use super::create::{Attributes, initial_row, insert_entry};
+use super::key_create::check_path;
 use crate::apply::Apply;
-use crate::block_refs::Holder;
+use crate::block_refs::Referrer;
 use crate::error::{OmError, Result, refuse};
+use crate::file_id::FileId;
 use crate::file_map::{self, Change};
 use crate::key_path;
 use crate::namespace;
-use crate::rights::PRIVILEGED;
+use crate::operation::{
+    Access, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+};
+use crate::rights::{Owner, PRIVILEGED};
 use crate::rows::Rows;
 use crate::unlink::replicated;
-use crate::{etag, fold_queue, limits, tables, unlink};
+use crate::{etag, inline_packing, limits, tables, unlink};
 
-/// Applies the request.
+impl Operation for CommitKeyRequest {
+    type Reply = CommitKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Write
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+}
+
+impl WriteOperation for CommitKeyRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_key(&mut self.key_args);
+        Ok(())
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let replaced = ctx.leader.key(&self.key_args).await?;
+        self.key_args.holders = ctx.begin_unlink(replaced);
+        Ok(())
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<CommitKeyResponse> {
     let args = &request.key_args;
     super::commit::check_session(apply, args.session.unwrap_or(0))?;
@@ -37,20 +82,25 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
         )
     })?;
     let root = namespace::bucket_root(&bucket);
-    place(args, &root, opened.inode.unwrap_or_default(), apply)?;
+    store_key(args, &root, opened.inode.unwrap_or_default(), apply)?;
     apply.delete(tables::OPEN_KEY, &open);
     Ok(CommitKeyResponse {})
 }
 
-/// Puts a key with the content of the request in place of what has its name in the bucket of `root`.
-pub fn place(args: &KeyArgs, root: &DirRef, new: InodeRow, apply: &mut Apply<'_>) -> Result<()> {
+/// Stores a key with the request's content in the bucket of `root`, replacing any existing key.
+pub fn store_key(
+    args: &KeyArgs,
+    root: &DirRef,
+    new: InodeRow,
+    apply: &mut Apply<'_>,
+) -> Result<()> {
     let path = key_path::split(root, &args.key_name)?;
-    check_place(apply, root, &path)?;
-    let row = content(args, new, root.bucket_id, apply)?;
+    check_path(apply, root, &path)?;
+    let row = committed_inode(args, new, root, apply)?;
     put(args, root, &path, row, apply)
 }
 
-/// Puts a file under the name `path`, whose place was checked, in place of what has it.
+/// Inserts a file at `path`, replacing any existing file. The caller must have called [`check_path`].
 pub fn put(
     args: &KeyArgs,
     root: &DirRef,
@@ -58,49 +108,57 @@ pub fn put(
     mut row: InodeRow,
     apply: &mut Apply<'_>,
 ) -> Result<()> {
-    let dir = make_parents(apply, root, path, args)?;
+    let dir = create_parents(apply, root, path, args)?;
     let name = path[path.len() - 1];
     let old = namespace::child(apply, &dir, name)?;
     etag::check_conditions(args, old.as_ref().map(|old| &old.row))?;
     if let Some(old) = old {
-        // The mode stays, without the privileges, which were given to other content. The owner stays only if it is the
-        // writer, or root writes.
+        // Keep the mode, except set-uid and set-gid, which were granted to the old content. Keep the owner only if the
+        // writer is that owner or root.
         row.mode = old.row.mode & !PRIVILEGED;
-        if old.row.owner == row.owner || apply.given.asker.is_root() {
+        if let Some(acl) = old.row.acl(acl::ACCESS) {
+            row.set_access_acl(&acl);
+        }
+        if old.row.owner == row.owner || apply.command.caller.is_root() {
             (row.uid, row.gid) = (old.row.uid, old.row.gid);
             row.owner.clone_from(&old.row.owner);
         }
-        unlink::drop_name(apply, &dir, name, old, args.keep.as_ref())?;
+        unlink::drop_name(apply, &dir, name, old, args.holders.as_ref())?;
+    } else if !dir.is_object_store() {
+        row.inherit_permissions(&namespace::directory(apply, &dir)?.row, 0);
     }
-    enter(apply, &dir, name, &row)?;
-    fold_queue::add(apply, &dir, name, row.object_id, &row.extents)?;
+    insert_entry(apply, &dir, name, &row)?;
+    // This command has written the whole map, so its own limits bound the read.
+    let file = FileId::of(&dir, &row);
+    let (extents, _) = file_map::read(apply, file, &row, 0, u64::MAX, usize::MAX)?;
+    inline_packing::queue::add(apply, &dir, name, &row, &extents)?;
     apply.account(&dir, 0, replicated(&row, row.allocated as i64))
 }
 
 /// The inode of the committed key.
-fn content(
+fn committed_inode(
     args: &KeyArgs,
     opened: InodeRow,
-    bucket: u64,
+    root: &DirRef,
     apply: &mut Apply<'_>,
 ) -> Result<InodeRow> {
-    let given = if args.extents.is_empty() {
+    let requested = if args.extents.is_empty() {
         from_locations(&args.key_locations)
     } else {
         args.extents.clone()
     };
-    let extents = super::commit::keep_inline(apply, opened.object_id, &given)?;
+    let extents = super::commit::store_extents(apply, FileId::of(root, &opened), &requested)?;
     let reach = extents.iter().map(crate::extents::end).max().unwrap_or(0);
     let size = args.data_size.unwrap_or(reach);
-    filled(args, opened, (size, extents), bucket, apply)
+    with_content(args, opened, (size, extents), root, apply)
 }
 
-/// The inode of a new file of the bucket with these extents, whose inline bytes are filed.
-pub fn filled(
+/// Builds the inode of a new file and references its extents. Their inline data must already be stored.
+pub fn with_content(
     args: &KeyArgs,
     new: InodeRow,
     (size, extents): (u64, Vec<Extent>),
-    bucket: u64,
+    root: &DirRef,
     apply: &mut Apply<'_>,
 ) -> Result<InodeRow> {
     let mut row = InodeRow {
@@ -108,8 +166,8 @@ pub fn filled(
         update_id: apply.index,
         kind: InodeKind::File.into(),
         mode: args.mode.unwrap_or(0o644),
-        uid: args.uid.unwrap_or(apply.given.asker.uid),
-        gid: args.gid.unwrap_or(apply.given.asker.gid),
+        uid: args.uid.unwrap_or(apply.command.caller.uid),
+        gid: args.gid.unwrap_or(apply.command.caller.gid),
         nlink: 1,
         atime_ns: apply.time_ns,
         mtime_ns: apply.time_ns,
@@ -120,22 +178,22 @@ pub fn filled(
     let reach = extents.iter().map(crate::extents::end).max().unwrap_or(0);
     if reach > row.size {
         return Err(refuse::invalid(format!(
-            "a key of {} bytes with content up to {reach}",
+            "the key's size is {} bytes, but its extents end at {reach}",
             row.size
         )));
     }
     let holes = Vec::new();
-    let holder = Holder {
-        bucket,
+    let referrer = Referrer {
+        file: FileId::of(root, &row),
         until: apply.index,
     };
-    file_map::change(apply, holder, &mut row, Change { holes, extents })?;
+    file_map::change(apply, referrer, &mut row, Change { holes, extents })?;
     etag::bind(&mut row);
     Ok(row)
 }
 
-/// The content of a key that is given as Ozone gives it: whole blocks, one after the other. What is past the end of
-/// what a file can hold stays there, and is refused with all the other extents.
+/// Converts Apache Ozone's list of consecutive blocks to extents. Offsets saturate, so the later range check refuses an
+/// oversized key.
 fn from_locations(locations: &[KeyLocation]) -> Vec<Extent> {
     let mut at: u64 = 0;
     locations
@@ -160,8 +218,8 @@ fn from_locations(locations: &[KeyLocation]) -> Vec<Extent> {
         .collect()
 }
 
-/// The directory of the last name of `path`; those that are missing are made.
-pub fn make_parents(
+/// Creates the missing parent directories of `path`, and returns the innermost one.
+pub fn create_parents(
     apply: &mut Apply<'_>,
     root: &DirRef,
     path: &[&[u8]],
@@ -171,29 +229,35 @@ pub fn make_parents(
     for name in &path[..path.len() - 1] {
         dir.parent_id = match namespace::child(apply, &dir, name)? {
             Some(found) => found.row.object_id,
-            None => make_directory(apply, &dir, name, args)?,
+            None => create_directory(apply, &dir, name, args)?,
         };
     }
     Ok(dir)
 }
 
-fn make_directory(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], args: &KeyArgs) -> Result<u64> {
+fn create_directory(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    args: &KeyArgs,
+) -> Result<u64> {
     let parent = namespace::directory(apply, dir)?.row;
     let bucket = namespace::bucket_by_id(apply, dir.volume_id, dir.bucket_id)?
         .ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
     let attributes = Attributes {
         object_id: apply.next_id()?,
         kind: InodeKind::Directory,
-        mode: 0o755,
-        uid: args.uid.unwrap_or(apply.given.asker.uid),
-        gid: args.gid.unwrap_or(apply.given.asker.gid),
-        replication: bucket.replication.or(apply.given.default_replication),
-        owner: apply.given.asker.user.clone(),
+        mode: 0o777,
+        uid: args.uid.unwrap_or(apply.command.caller.uid),
+        gid: args.gid.unwrap_or(apply.command.caller.gid),
+        replication: bucket.replication.or(apply.command.default_replication),
+        owner: apply.command.caller.user.clone(),
     };
-    let row = InodeRow {
+    let mut row = InodeRow {
         implied: true,
-        ..fresh(apply, attributes, &parent)?
+        ..initial_row(apply, attributes, &parent)?
     };
-    enter(apply, dir, name, &row)?;
+    row.inherit_permissions(&parent, 0o022);
+    insert_entry(apply, dir, name, &row)?;
     Ok(row.object_id)
 }

@@ -1,38 +1,89 @@
-//! CopyKey: another key with the same bytes. Both refer to the same blocks; only bytes that the OM itself keeps are
-//! copied. A key copied onto itself keeps its content and gets other metadata.
+//! CopyKey: creates a key that shares the source's blocks. Only inline data is copied. A copy onto itself keeps the
+//! content and updates the metadata.
 
 use ozone_proto::namespace::{Extent, InodeKind, InodeRow, extent::Source};
 use ozone_proto::om::{CopyKeyRequest, CopyKeyResponse, KeyArgs, Status};
 
-use super::commit::keep_all;
-use super::key_commit::{filled, put};
-use super::key_create::{check_place, new_inode};
+use super::commit::store_copied_extents;
+use super::key_commit::{put, with_content};
+use super::key_create::{check_path, new_inode};
 use super::multipart;
 use crate::apply::Apply;
 use crate::error::{OmError, Result, refuse};
-use crate::namespace::{self, Found};
+use crate::file_id::FileId;
+use crate::namespace::{self, StoredInode};
+use crate::operation::{
+    Access, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+};
+use crate::rights::Owner;
 use crate::rows::Rows;
-use crate::{etag, extents, file_map, key_path};
+use crate::{etag, extents, file_map, key_path, limits};
 
-/// Extents of one key that are copied by one command.
+/// Maximum number of extents that one command copies.
 pub const MAX_EXTENTS: usize = 50_000;
 
-/// Applies the request.
+impl Operation for CopyKeyRequest {
+    type Reply = CopyKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Create
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.source, visit);
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        // `apply` also limits the source to `MAX_EXTENTS`.
+        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        Some(ContentAccess::ReadKey(&self.source))
+    }
+}
+
+impl WriteOperation for CopyKeyRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_key(&mut self.key_args);
+        Ok(())
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let replaced = ctx.leader.key(&self.key_args).await?;
+        self.key_args.holders = ctx.begin_unlink(replaced);
+        Ok(())
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyResponse> {
     let (from, to) = (&request.source, &request.key_args);
-    let source = source(from, apply)?;
+    let (file, source) = source(from, apply)?;
     let modification_time = u64::try_from(apply.time_ms()).ok();
     if to.multipart_upload_id.is_some() {
         let range = (request.offset(), request.length);
-        multipart::put_copy(to, &source.row, range, apply)?;
+        multipart::put_copy(to, (file, &source.row), range, apply)?;
         return Ok(CopyKeyResponse {
             modification_time,
             etag: None,
         });
     }
     let etag = match is_same(from, to, apply)? {
-        true => describe(request, source, apply)?,
-        false => copy(request, &source.row, apply)?,
+        true => update_metadata(request, source, apply)?,
+        false => copy(request, (file, &source.row), apply)?,
     };
     Ok(CopyKeyResponse {
         modification_time,
@@ -48,8 +99,8 @@ fn is_same(a: &KeyArgs, b: &KeyArgs, rows: &impl Rows) -> Result<bool> {
     Ok(a.key_name == b.key_name && bucket(a)? == bucket(b)?)
 }
 
-/// The file that is copied, if it is still the one that was looked at.
-fn source(args: &KeyArgs, rows: &Apply<'_>) -> Result<Found> {
+/// Resolves the source file and checks its preconditions.
+fn source(args: &KeyArgs, rows: &Apply<'_>) -> Result<(FileId, StoredInode)> {
     let bucket = namespace::bucket(rows, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
     let found = key_path::resolve(rows, &root, &args.key_name)?;
@@ -59,10 +110,10 @@ fn source(args: &KeyArgs, rows: &Apply<'_>) -> Result<Found> {
         return Err(OmError::refused(Status::NotAFile, message));
     }
     etag::check_conditions(args, Some(&found.row))?;
-    Ok(found)
+    Ok((FileId::of(&root, &found.row), found))
 }
 
-/// What the new key is told of itself: the source's, or the request's.
+/// Sets the metadata and tags of the copy, from the source or from the request.
 fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow) {
     let digest = etag::metadata(source);
     let digest = digest.into_iter().filter(|pair| pair.key == etag::KEY);
@@ -78,8 +129,12 @@ fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow) {
     };
 }
 
-/// Gives a key other metadata.
-fn describe(request: &CopyKeyRequest, found: Found, apply: &mut Apply<'_>) -> Result<String> {
+/// Updates the metadata of a key in place, and returns its ETag.
+fn update_metadata(
+    request: &CopyKeyRequest,
+    found: StoredInode,
+    apply: &mut Apply<'_>,
+) -> Result<String> {
     etag::check_conditions(&request.key_args, Some(&found.row))?;
     let mut row = found.row;
     let source = row.clone();
@@ -91,34 +146,39 @@ fn describe(request: &CopyKeyRequest, found: Found, apply: &mut Apply<'_>) -> Re
     Ok(etag::of(&row))
 }
 
-fn copy(request: &CopyKeyRequest, source: &InodeRow, apply: &mut Apply<'_>) -> Result<String> {
+fn copy(
+    request: &CopyKeyRequest,
+    (file, source): (FileId, &InodeRow),
+    apply: &mut Apply<'_>,
+) -> Result<String> {
     let args = &request.key_args;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
     let path = key_path::split(&root, &args.key_name)?;
-    check_place(apply, &root, &path)?;
+    check_path(apply, &root, &path)?;
     let mut new = new_inode(args, &bucket, apply)?;
-    // The bytes are where they are.
+    // Shared blocks keep their replication.
     new.replication = source.replication;
     attributes(request, source, &mut new);
     new.uploaded = etag::parts(source);
-    let extents = shared(apply, source, (0, source.size), (new.object_id, 0))?;
-    let row = filled(args, new, (source.size, extents), root.bucket_id, apply)?;
+    let target = FileId::of(&root, &new);
+    let extents = share_extents(apply, (file, source), (0, source.size), (target, 0))?;
+    let row = with_content(args, new, (source.size, extents), &root, apply)?;
     let etag = etag::of(&row);
     put(args, &root, &path, row, apply)?;
     Ok(etag)
 }
 
-/// The extents of `[from, to)` of a file, as those of another from `at` on; inline bytes are filed for that one.
-pub fn shared(
+/// Returns the source's extents in `[from, to)`, shifted to offset `at`. Copies their inline data to `target`.
+pub fn share_extents(
     apply: &mut Apply<'_>,
-    source: &InodeRow,
+    (file, source): (FileId, &InodeRow),
     (from, to): (u64, u64),
-    (object, at): (u64, u64),
+    (target, at): (FileId, u64),
 ) -> Result<Vec<Extent>> {
-    let (found, more) = file_map::read(apply, source, from, to, MAX_EXTENTS)?;
+    let (found, more) = file_map::read(apply, file, source, from, to, MAX_EXTENTS)?;
     if more {
-        let message = format!("a key in more than {MAX_EXTENTS} pieces cannot be copied");
+        let message = format!("cannot copy a key with more than {MAX_EXTENTS} extents");
         return Err(refuse::invalid(message));
     }
     let mut copied = Vec::with_capacity(found.len());
@@ -128,11 +188,11 @@ pub fn shared(
         };
         let length = usize::try_from(extent.length).unwrap_or(usize::MAX);
         if let Some(Source::Inline(inline)) = &mut extent.source {
-            inline.data = file_map::inline_bytes(&*apply, source.object_id, inline, length)?;
+            inline.data = file_map::inline_bytes(&*apply, file, inline, length)?;
             inline.offset = 0;
         }
         extent.file_offset = (extent.file_offset - from).saturating_add(at);
         copied.push(extent);
     }
-    keep_all(apply, object, &copied)
+    store_copied_extents(apply, target, &copied)
 }

@@ -7,16 +7,52 @@ use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::key_path;
 use crate::namespace::{self, ROW_VERSION};
+use crate::operation::{Access, Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
+use crate::rights::Owner;
 use crate::rows::Rows;
 use crate::{key_info, limits, tables};
 
-/// Applies the request.
+impl Operation for CreateKeyRequest {
+    type Reply = CreateKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Create
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+}
+
+impl WriteOperation for CreateKeyRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_key(&mut self.key_args);
+        Ok(())
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &CreateKeyRequest, apply: &mut Apply<'_>) -> Result<CreateKeyResponse> {
     let args = &request.key_args;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
     let path = key_path::split(&root, &args.key_name)?;
-    check_place(apply, &root, &path)?;
+    check_path(apply, &root, &path)?;
     let client = apply.next_id()?;
     let inode = new_inode(args, &bucket, apply)?;
     let row = OpenKeyRow {
@@ -46,17 +82,17 @@ pub fn apply(request: &CreateKeyRequest, apply: &mut Apply<'_>) -> Result<Create
     })
 }
 
-/// What a new key of the bucket is before it has content.
+/// Builds the inode of a new key, without content.
 pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> Result<InodeRow> {
-    let asked = Replication {
+    let requested = Replication {
         r#type: args.r#type.unwrap_or_default(),
         factor: args.factor.unwrap_or_default(),
     };
-    limits::check_replication(&asked)?;
-    let replication = if asked.factor > 0 {
-        Some(asked)
+    limits::check_replication(&requested)?;
+    let replication = if requested.factor > 0 {
+        Some(requested)
     } else {
-        bucket.replication.or(apply.given.default_replication)
+        bucket.replication.or(apply.command.default_replication)
     };
     Ok(InodeRow {
         object_id: apply.next_id()?,
@@ -66,7 +102,7 @@ pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> R
         owner: args
             .owner_name
             .clone()
-            .unwrap_or_else(|| apply.given.asker.user.clone()),
+            .unwrap_or_else(|| apply.command.caller.user.clone()),
         metadata: args.metadata.clone(),
         tags: args.tags.clone(),
         ..Default::default()
@@ -74,7 +110,7 @@ pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> R
 }
 
 /// Refuses a key whose path leads through a file, or ends at a directory.
-pub fn check_place(rows: &impl Rows, root: &DirRef, path: &[&[u8]]) -> Result<()> {
+pub fn check_path(rows: &impl Rows, root: &DirRef, path: &[&[u8]]) -> Result<()> {
     let mut dir = *root;
     for (depth, name) in path.iter().enumerate() {
         let Some(found) = namespace::child(rows, &dir, name)? else {
@@ -85,7 +121,7 @@ pub fn check_place(rows: &impl Rows, root: &DirRef, path: &[&[u8]]) -> Result<()
             (true, true) => {
                 return Err(OmError::refused(
                     Status::NotAFile,
-                    "Can not create file: the name is a directory's",
+                    "Can not create file: a directory with this name exists",
                 ));
             }
             (false, false) => {

@@ -1,15 +1,54 @@
-//! DeleteKey: a key, or a directory (with `recursive`, whatever it holds, at the cost of one row).
+//! DeleteKey: deletes a key or a directory. A recursive deletion takes constant time, and leaves the subtree to the
+//! background purge.
 
 use ozone_proto::namespace::{DirRef, InodeKind};
 use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, Status};
 
-use super::unlink::take_directory;
+use super::unlink::detach_directory;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
-use crate::namespace::{self, Found, layout};
+use crate::namespace::{self, StoredInode, layout};
+use crate::operation::{
+    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+};
 use crate::{etag, key_path, unlink};
 
-/// Applies the request.
+impl Operation for DeleteKeyRequest {
+    type Reply = DeleteKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Delete
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for DeleteKeyRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let removed = ctx.leader.key(&self.key_args).await?;
+        self.holders = ctx.begin_unlink(removed);
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<DeleteKeyResponse> {
     let args = &request.key_args;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
@@ -20,7 +59,7 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
         return as_object(request, apply, (&root, &dir, name, found));
     }
     if !namespace::is_dir(&found.row) {
-        unlink::drop_name(apply, &dir, name, found, request.keep.as_ref())?;
+        unlink::drop_name(apply, &dir, name, found, request.holders.as_ref())?;
         apply.touch_directory(&dir, 0)?;
         return Ok(DeleteKeyResponse::default());
     }
@@ -38,7 +77,7 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
             format!("Directory is not empty. Key:{}", args.key_name),
         ));
     }
-    take_directory(apply, &dir, name, dir.volume_id, dir.bucket_id, id)?;
+    detach_directory(apply, &dir, name, dir.volume_id, dir.bucket_id, id)?;
     if !empty {
         let death = apply.index;
         unlink::reclaim(apply, dir.volume_id, dir.bucket_id, found.row, death);
@@ -46,12 +85,12 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
     Ok(DeleteKeyResponse::default())
 }
 
-/// A key as S3 deletes it: no directory by the name of a file, nor the other way round, and nothing that S3 does not
-/// show.
+/// Deletes with S3 semantics: only a key with a trailing slash matches a directory, and only a key without one matches
+/// a file. Inodes that S3 does not list are not found.
 fn as_object(
     request: &DeleteKeyRequest,
     apply: &mut Apply<'_>,
-    (root, dir, name, found): (&DirRef, &DirRef, &[u8], Found),
+    (root, dir, name, found): (&DirRef, &DirRef, &[u8], StoredInode),
 ) -> Result<DeleteKeyResponse> {
     let args = &request.key_args;
     let directory = namespace::is_dir(&found.row);
@@ -61,7 +100,7 @@ fn as_object(
     }
     etag::check_conditions(args, Some(&found.row))?;
     if !directory {
-        unlink::drop_name(apply, dir, name, found, request.keep.as_ref())?;
+        unlink::drop_name(apply, dir, name, found, request.holders.as_ref())?;
         apply.touch_directory(dir, 0)?;
         prune(apply, root, *dir)?;
         return Ok(DeleteKeyResponse::default());
@@ -77,23 +116,24 @@ fn as_object(
     Ok(DeleteKeyResponse::default())
 }
 
-/// Removes `dir`, and those above it, as long as they are empty and were made only for the sake of keys.
+/// Removes `dir` and its ancestors while they are empty and were created implicitly.
 fn prune(apply: &mut Apply<'_>, root: &DirRef, mut dir: DirRef) -> Result<()> {
     while dir.parent_id != root.parent_id {
         let row = namespace::directory(apply, &dir)?.row;
-        let place = namespace::place_of(apply, dir.volume_id, dir.bucket_id, dir.parent_id)?;
-        let Some(place) = place.filter(|_| row.implied) else {
+        let location =
+            namespace::directory_location(apply, dir.volume_id, dir.bucket_id, dir.parent_id)?;
+        let Some(location) = location.filter(|_| row.implied) else {
             return Ok(());
         };
         if !namespace::is_empty(apply, &dir)? {
             return Ok(());
         }
         let above = DirRef {
-            parent_id: place.parent_id,
+            parent_id: location.parent_id,
             ..dir
         };
         let (volume, bucket) = (dir.volume_id, dir.bucket_id);
-        take_directory(apply, &above, &place.name, volume, bucket, row.object_id)?;
+        detach_directory(apply, &above, &location.name, volume, bucket, row.object_id)?;
         dir = above;
     }
     Ok(())

@@ -1,16 +1,64 @@
-//! PutKey: a key is created, filled and becomes visible in one command. With a trailing slash it is a directory.
+//! PutKey: creates and publishes a key in one command. In a filesystem bucket, a trailing slash creates a directory.
 
 use ozone_proto::namespace::DirRef;
 use ozone_proto::om::{KeyArgs, PutKeyRequest, PutKeyResponse, Status};
 
-use super::key_commit::{make_parents, place};
-use super::key_create::{check_place, new_inode};
+use super::key_commit::{create_parents, store_key};
+use super::key_create::{check_path, new_inode};
 use crate::apply::Apply;
 use crate::error::{OmError, Result, refuse};
 use crate::namespace::{self, layout};
-use crate::{etag, key_path};
+use crate::operation::{
+    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+};
+use crate::rights::Owner;
+use crate::{etag, key_path, limits};
 
-/// Applies the request.
+impl Operation for PutKeyRequest {
+    type Reply = PutKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Create
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+}
+
+impl WriteOperation for PutKeyRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_key(&mut self.key_args);
+        Ok(())
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let replaced = ctx.leader.key(&self.key_args).await?;
+        self.key_args.holders = ctx.begin_unlink(replaced);
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &PutKeyRequest, apply: &mut Apply<'_>) -> Result<PutKeyResponse> {
     let args = &request.key_args;
     super::commit::check_session(apply, args.session.unwrap_or(0))?;
@@ -20,18 +68,18 @@ pub fn apply(request: &PutKeyRequest, apply: &mut Apply<'_>) -> Result<PutKeyRes
         directory(args, &root, apply)?;
     } else {
         let new = new_inode(args, &bucket, apply)?;
-        place(args, &root, new, apply)?;
+        store_key(args, &root, new, apply)?;
     }
     Ok(PutKeyResponse {
         modification_time: u64::try_from(apply.time_ms()).ok(),
     })
 }
 
-/// Makes a directory that stays when the last key below it goes.
+/// Creates an explicit directory, which remains after its last key is deleted.
 fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()> {
     if args.data_size() > 0 || !args.extents.is_empty() {
         return Err(refuse::invalid(
-            "a name with a trailing slash is a directory's, which has no content",
+            "a key with a trailing slash is a directory and cannot have content",
         ));
     }
     let mut path = key_path::split(root, &args.key_name)?;
@@ -43,14 +91,14 @@ fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()>
             "Cannot create directory: there is a file in the given path",
         ));
     }
-    // As the directory of a key below it.
+    // Treat the directory as the parent of a dummy key.
     path.push(b"");
-    check_place(apply, root, &path)?;
-    let dir = make_parents(apply, root, &path, args)?;
-    let mut made = namespace::directory(apply, &dir)?;
-    made.row.implied = false;
-    made.row.metadata = args.metadata.clone();
-    made.row.metadata.retain(|pair| pair.key != etag::KEY);
-    made.row.tags = args.tags.clone();
-    apply.store(&made.slot, &made.row)
+    check_path(apply, root, &path)?;
+    let dir = create_parents(apply, root, &path, args)?;
+    let mut created = namespace::directory(apply, &dir)?;
+    created.row.implied = false;
+    created.row.metadata = args.metadata.clone();
+    created.row.metadata.retain(|pair| pair.key != etag::KEY);
+    created.row.tags = args.tags.clone();
+    apply.store(&created.slot, &created.row)
 }

@@ -1,4 +1,4 @@
-//! RenameKey: as Ozone has it, onto a free name, whose directory exists.
+//! RenameKey. As in Apache Ozone, the target must not exist and its parent directory must exist.
 
 use ozone_proto::namespace::RenameRequest;
 use ozone_proto::om::{RenameKeyRequest, RenameKeyResponse, Status};
@@ -6,9 +6,79 @@ use ozone_proto::om::{RenameKeyRequest, RenameKeyResponse, Status};
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::key_path;
+use crate::leader::Leader;
 use crate::namespace;
+use crate::operation::{
+    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation, visit_key,
+};
+use crate::runner::Runner;
+use crate::store::Store;
 
-/// Applies the request.
+impl Operation for RenameKeyRequest {
+    type Reply = RenameKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Write
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        let args = &self.key_args;
+        visit_key(args, visit);
+        visit(Target::Key(
+            &args.volume_name,
+            &args.bucket_name,
+            &self.to_key_name,
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for RenameKeyRequest {
+    fn space(&self) -> Space {
+        // Deleting through the trash needs a rename.
+        Space::Frees
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        match reply {
+            Some(_) => note_key_moved(self, &runner.leader).await,
+            None => Ok(()),
+        }
+    }
+}
+
+/// Records the new location of the file that now has the target name, for the sessions that have it open.
+async fn note_key_moved(request: &RenameKeyRequest, leader: &Leader) -> Result<()> {
+    let request = request.clone();
+    let lookup = move |rows: &Store| {
+        let args = &request.key_args;
+        let bucket = namespace::bucket(rows, &args.volume_name, &args.bucket_name)?;
+        let root = namespace::bucket_root(&bucket);
+        let found = key_path::resolve(rows, &root, &request.to_key_name)?;
+        Ok(found.map(|(dir, name, found)| (found.row.object_id, dir, name.to_vec())))
+    };
+    if let Some((object, dir, name)) = leader.read(lookup).await? {
+        leader.open_files.record_rename(object, dir, &name);
+    }
+    Ok(())
+}
+
 pub fn apply(request: &RenameKeyRequest, apply: &mut Apply<'_>) -> Result<RenameKeyResponse> {
     let args = &request.key_args;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;

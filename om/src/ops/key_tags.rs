@@ -1,11 +1,42 @@
-//! PutObjectTagging and DeleteObjectTagging: a key's tags. Its content, and the time of its last change, stay.
+//! PutObjectTagging and DeleteObjectTagging: replace a key's tags. The content and the modification time do not change.
 
-use ozone_proto::om::{KeyArgs, PutObjectTaggingResponse};
+use ozone_proto::om::{KeyArgs, PutObjectTaggingRequest, PutObjectTaggingResponse};
 
 use crate::apply::Apply;
 use crate::error::Result;
-use crate::key_path;
 use crate::namespace::{self, layout};
+use crate::operation::{Access, Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
+use crate::{key_path, limits};
+
+impl Operation for PutObjectTaggingRequest {
+    type Reply = PutObjectTaggingResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Write
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+}
+
+impl WriteOperation for PutObjectTaggingRequest {
+    fn space(&self) -> Space {
+        Space::takes_if(!self.key_args.tags.is_empty())
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(&self.key_args, ctx)
+    }
+}
 
 /// Sets the key's tags to those of the request.
 pub fn apply(args: &KeyArgs, apply: &mut Apply<'_>) -> Result<PutObjectTaggingResponse> {
@@ -13,7 +44,7 @@ pub fn apply(args: &KeyArgs, apply: &mut Apply<'_>) -> Result<PutObjectTaggingRe
     let root = namespace::bucket_root(&bucket);
     let found = key_path::resolve(apply, &root, &args.key_name)?;
     let found = found.map(|(_, _, found)| found);
-    // S3 means a directory by a trailing slash, and only by that.
+    // In S3, a key denotes a directory if and only if it ends with a slash.
     let directory = layout::of(&root).is_directory_name(&args.key_name);
     let mut found = found
         .filter(|found| namespace::is_dir(&found.row) == directory)

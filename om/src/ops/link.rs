@@ -1,18 +1,58 @@
-//! Link: one more name for a file. At its second name an inode moves from its name's row to
-//! `inodeTable`, and never moves back.
+//! Link: adds a hard link. With its second name, an inode moves permanently from `fileTable` to `inodeTable`.
 
 use ozone_proto::namespace::{InodeKind, InodeRow, LinkRequest, LinkResponse};
 use ozone_proto::om::Status;
 
-use crate::apply::{Apply, placeless};
+use crate::apply::{Apply, without_location};
 use crate::error::{OmError, Result, refuse};
+use crate::file_id::FileId;
+use crate::leases::Leasable;
 use crate::namespace::{self, ROW_VERSION, Slot, layout};
+use crate::operation::{
+    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+};
 use crate::{links, tables};
 
 /// As on ext4.
 const MAX_LINKS: u32 = 65_000;
 
-/// Applies the request.
+impl Operation for LinkRequest {
+    type Reply = LinkResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Create
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Inode(self.source.as_ref()));
+        visit(Target::EntryInBucket(self.dir.as_ref(), &self.name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(
+            reply.inode.iter_mut().chain(&mut reply.parent),
+        ))
+    }
+}
+
+impl WriteOperation for LinkRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::SYSTEM_CALL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkResponse> {
     let (source, from) = namespace::ref_of(request.source.as_ref())?;
     let dir = *namespace::dir_of(request.dir.as_ref())?;
@@ -20,29 +60,30 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
     if (from.volume_id, from.bucket_id) != (dir.volume_id, dir.bucket_id) || dir.bucket_id == 0 {
         return Err(OmError::refused(
             Status::CrossDevice,
-            "a hard link stays within its bucket",
+            "cannot create a hard link across buckets",
         ));
     }
     layout::of(&dir).check_filesystem()?;
     namespace::directory(apply, &dir)?;
-    apply.check_kept(&dir)?;
+    apply.check_reachable(&dir)?;
     let found = namespace::find(apply, source)?;
     if namespace::is_dir(&found.row) {
         return Err(OmError::refused(
             Status::PermissionDenied,
-            "a directory has one name",
+            "cannot create a hard link to a directory",
         ));
     }
     if found.row.nlink >= MAX_LINKS {
         return Err(OmError::refused(
             Status::TooManyLinks,
-            format!("an inode has at most {MAX_LINKS} names"),
+            format!("too many hard links: the limit is {MAX_LINKS}"),
         ));
     }
     if namespace::child(apply, &dir, &request.name)?.is_some() {
         return Err(refuse::exists(&request.name));
     }
     let mut row = found.row;
+    let file = FileId::of(&dir, &row);
     let name_row = InodeRow {
         version: ROW_VERSION,
         object_id: row.object_id,
@@ -60,16 +101,16 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
         } => {
             apply.put(tables::FILE, key, &name_row);
             if let Some(first) = tables::parse_child_key(key) {
-                links::add(apply, row.object_id, first.parent, first.name);
-                // From now on it is one name among several, which may go without a word.
-                apply.place_changed(first.bucket, first.parent, first.name);
+                links::add(apply, file, first.parent, first.name);
+                // Log the first name now: purging its directory later would remove it without a change log entry.
+                apply.log_entry_change(first.bucket, first.parent, first.name);
             }
         }
         Slot::Row {
             table: tables::INODE,
             ..
         } => {}
-        // An unlinked inode has no name to link from, as with linkat(2) on ext4.
+        Slot::Orphan(key) => return super::tmpfile::link(apply, key, &dir, &request.name),
         _ => return Err(refuse::not_found(&source.name)),
     }
     apply.store(
@@ -81,12 +122,12 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
     )?;
     let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, &request.name);
     apply.put(tables::FILE, &key, &name_row);
-    links::add(apply, row.object_id, dir.parent_id, &request.name);
+    links::add(apply, file, dir.parent_id, &request.name);
     apply.name_changed(&dir, &request.name);
     apply.account(&dir, 1, 0)?;
     let parent = apply.touch_directory(&dir, 0)?;
     Ok(LinkResponse {
         inode: Some(namespace::inode(&dir, &request.name, row)),
-        parent: placeless(parent),
+        parent: without_location(parent),
     })
 }

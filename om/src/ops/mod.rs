@@ -1,190 +1,159 @@
-//! The operations that change the namespace, one file each: its apply, and where the leader has
-//! something to decide beforehand, its prepare. This file is the registry: one line a verb.
+//! The OM's operations, and the registry: the only place that switches on the type of a request.
+//!
+//! To add a verb, declare its messages in `OmClientProtocol.proto`, implement the traits of `crate::operation` in a new
+//! module here, and add one line to the table below.
 
 pub mod allocate_blocks;
 pub mod batch;
 pub mod bucket_create;
 pub mod bucket_delete;
+mod bucket_read;
 pub mod commit;
 pub mod create;
-pub mod fold;
+pub mod fence;
+mod get_attr;
+mod get_extents;
+mod keep_alive;
 pub mod key_commit;
 pub mod key_copy;
 pub mod key_create;
 pub mod key_delete;
+mod key_list;
 pub mod key_put;
+mod key_read;
 pub mod key_rename;
 pub mod key_tags;
-mod kind;
 pub mod link;
+pub mod lock;
+mod lookup;
 pub mod multipart;
+mod multipart_list;
+mod multipart_write;
+mod open;
+pub mod pack_inline;
+mod preallocate;
 pub mod purge;
+mod read_dir;
 pub mod rename;
 pub mod s3_secret;
+mod service_list;
 pub mod session;
 pub mod set_attr;
 pub mod snapshot_create;
 pub mod snapshot_delete;
+mod snapshot_diff;
+mod snapshot_read;
 pub mod snapshot_reclaim;
 pub mod snapshot_rename;
+mod stat_fs;
+mod tmpfile;
 pub mod unlink;
 pub mod volume_create;
 pub mod volume_delete;
+mod volume_read;
 
 use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 
-pub use self::kind::{Kind, Space};
 use crate::apply::Apply;
 use crate::error::{Result, refuse};
-use crate::leader::Leader;
-use crate::removals::Removal;
-use crate::state_machine::client_of;
-use crate::steps;
+use crate::operation::dispatch::registry;
+use crate::operation::{Kind, ReadOperation, WriteOperation};
+use crate::rows::Rows;
 
-/// Leader: decides, for a request of `session`, what apply must not (who has a file open, which blocks are free).
-/// With what is returned, nobody opens the file that is about to lose its name.
-pub async fn prepare<'a>(
-    body: &mut Body,
-    session: u64,
-    leader: &'a Leader,
-) -> Result<Option<Removal<'a>>> {
-    let (removal, slot) = match body {
-        Body::Unlink(r) => {
-            let at = leader.child(r.dir, r.name.to_vec()).await?;
-            (leader.removal(at, session), &mut r.keep)
-        }
-        Body::Rename(r) => {
-            let at = leader.child(r.to_dir, r.to_name.to_vec()).await?;
-            (leader.removal(at, session), &mut r.keep)
-        }
-        Body::DeleteKeyRequest(r) => {
-            let at = leader.key(&r.key_args).await?;
-            (leader.removal(at, session), &mut r.keep)
-        }
-        Body::CommitKeyRequest(r) => {
-            let at = leader.key(&r.key_args).await?;
-            (leader.removal(at, session), &mut r.key_args.keep)
-        }
-        Body::CopyKey(r) => {
-            let at = leader.key(&r.key_args).await?;
-            (leader.removal(at, session), &mut r.key_args.keep)
-        }
-        Body::CompleteMultiPartUploadRequest(r) => {
-            let at = leader.key(&r.key_args).await?;
-            (leader.removal(at, session), &mut r.key_args.keep)
-        }
-        Body::PutKey(r) => {
-            let at = leader.key(&r.key_args).await?;
-            (leader.removal(at, session), &mut r.key_args.keep)
-        }
-        other => {
-            prepare_in_place(other, session, leader).await?;
-            return Ok(None);
-        }
-    };
-    let (removal, keep) = removal.unzip();
-    *slot = keep;
-    Ok(removal)
-}
-
-async fn prepare_in_place(other: &mut Body, session: u64, leader: &Leader) -> Result<()> {
-    match other {
-        Body::AllocateBlocks(r) => allocate_blocks::prepare(r, leader).await?,
-        Body::Batch(r) => {
-            batch::prepare(r, leader);
-            steps::go_before(other, session, leader).await?;
-        }
-        Body::CreateSnapshotRequest(r) => snapshot_create::prepare(r, leader).await?,
-        Body::RenameSnapshotRequest(_) => snapshot_rename::prepare(leader)?,
-        Body::GetS3SecretRequest(r) => s3_secret::prepare(r, leader),
-        Body::InitiateMultiPartUploadRequest(r) => multipart::prepare(r, leader),
-        Body::Commit(r) => {
-            leader.opens.correct(r.r#ref.as_mut());
-            steps::go_before(other, session, leader).await?;
-        }
-        Body::SetAttr(r) => {
-            leader.opens.correct(r.r#ref.as_mut());
-            steps::go_before(other, session, leader).await?;
-        }
-        _ => {}
+registry! {
+    write {
+        AbortMultiPartUploadRequest => AbortMultiPartUploadResponse,
+        AllocateBlockRequest => AllocateBlockResponse,
+        AllocateBlocks => AllocateBlocks,
+        Batch => Batch,
+        CloseSession => CloseSession,
+        Commit => Commit,
+        CommitKeyRequest => CommitKeyResponse,
+        CommitMultiPartUploadRequest => CommitMultiPartUploadResponse,
+        CompleteMultiPartUploadRequest => CompleteMultiPartUploadResponse,
+        CopyKey => CopyKey,
+        Create => Create,
+        CreateBucketRequest => CreateBucketResponse,
+        CreateKeyRequest => CreateKeyResponse,
+        CreateSnapshotRequest => CreateSnapshotResponse,
+        CreateVolumeRequest => CreateVolumeResponse,
+        DelegateLocks => DelegateLocks,
+        DeleteBucketRequest => DeleteBucketResponse,
+        DeleteKeyRequest => DeleteKeyResponse,
+        DeleteSnapshotRequest => DeleteSnapshotResponse,
+        DeleteVolumeRequest => DeleteVolumeResponse,
+        DropOrphans => CloseSession,
+        Fence => Fence,
+        PackInline => PackInline,
+        GetS3SecretRequest => GetS3SecretResponse,
+        InitiateMultiPartUploadRequest => InitiateMultiPartUploadResponse,
+        Link => Link,
+        OpenSession => OpenSession,
+        Purge => Purge,
+        PutKey => PutKey,
+        PutObjectTaggingRequest => PutObjectTaggingResponse,
+        ReclaimSnapshot => ReclaimSnapshot,
+        ReleaseBlocks => ReleaseBlocks,
+        Rename => Rename,
+        RenameKeyRequest => RenameKeyResponse,
+        RenameSnapshotRequest => RenameSnapshotResponse,
+        ReserveIds => ReserveIds,
+        RevokeS3SecretRequest => RevokeS3SecretResponse,
+        SetAttr => SetAttr,
+        SetLocks => SetLocks,
+        SetS3SecretRequest => SetS3SecretResponse,
+        Unlink => Unlink,
     }
-    Ok(())
+    read {
+        GetAttr => GetAttr,
+        GetExtents => GetExtents,
+        GetKeyInfoRequest => GetKeyInfoResponse,
+        InfoBucketRequest => InfoBucketResponse,
+        InfoVolumeRequest => InfoVolumeResponse,
+        ListBucketsRequest => ListBucketsResponse,
+        ListKeysRequest => ListKeysResponse,
+        ListMultiPartUploadPartsRequest => ListMultiPartUploadPartsResponse,
+        ListMultipartUploadsRequest => ListMultipartUploadsResponse,
+        ListObjects => ListObjects,
+        ListSnapshotRequest => ListSnapshotResponse,
+        ListVolumeRequest => ListVolumeResponse,
+        Locate => Locate,
+        Lookup => Lookup,
+        LookupKeyRequest => LookupKeyResponse,
+        LookupS3Secret => LookupS3Secret,
+        Open => Open,
+        ReadDir => ReadDir,
+        ReadKey => ReadKey,
+        SnapshotInfoRequest => SnapshotInfoResponse,
+    }
+    leader {
+        CancelSnapshotDiffRequest => CancelSnapshotDiffResponse,
+        KeepAlive => KeepAlive,
+        ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,
+        QueryLock => QueryLock,
+        Release => Release,
+        RenewLeases => RenewLeases,
+        ReturnDelegation => ReturnDelegation,
+        ServiceListRequest => ServiceListResponse,
+        SnapshotDiffRequest => SnapshotDiffResponse,
+        StatFs => StatFs,
+        SubmitSnapshotDiffRequest => SubmitSnapshotDiffResponse,
+    }
 }
 
-/// Applies a change; a batch is applied by [`batch::apply`], part by part.
+/// Applies an atomic write. Refuses other requests, including a batch, with `INVALID_REQUEST`.
 pub fn apply(request: &OmRequest, ctx: &mut Apply<'_>) -> Result<Reply> {
-    let Some(body) = &request.body else {
-        return Err(refuse::invalid(
-            "the request has no body that this version knows",
-        ));
-    };
-    match body {
-        Body::CreateVolumeRequest(r) => {
-            volume_create::apply(r, ctx).map(Reply::CreateVolumeResponse)
-        }
-        Body::DeleteVolumeRequest(r) => {
-            volume_delete::apply(r, ctx).map(Reply::DeleteVolumeResponse)
-        }
-        Body::CreateBucketRequest(r) => {
-            bucket_create::apply(r, ctx).map(Reply::CreateBucketResponse)
-        }
-        Body::DeleteBucketRequest(r) => {
-            bucket_delete::apply(r, ctx).map(Reply::DeleteBucketResponse)
-        }
-        Body::CreateKeyRequest(r) => key_create::apply(r, ctx).map(Reply::CreateKeyResponse),
-        Body::CommitKeyRequest(r) => key_commit::apply(r, ctx).map(Reply::CommitKeyResponse),
-        Body::DeleteKeyRequest(r) => key_delete::apply(r, ctx).map(Reply::DeleteKeyResponse),
-        Body::RenameKeyRequest(r) => key_rename::apply(r, ctx).map(Reply::RenameKeyResponse),
-        Body::PutKey(r) => key_put::apply(r, ctx).map(Reply::PutKey),
-        Body::CopyKey(r) => key_copy::apply(r, ctx).map(Reply::CopyKey),
-        Body::PutObjectTaggingRequest(r) => {
-            key_tags::apply(&r.key_args, ctx).map(Reply::PutObjectTaggingResponse)
-        }
-        Body::InitiateMultiPartUploadRequest(r) => {
-            multipart::initiate(r, ctx).map(Reply::InitiateMultiPartUploadResponse)
-        }
-        Body::CommitMultiPartUploadRequest(r) => {
-            multipart::commit_part(r, ctx).map(Reply::CommitMultiPartUploadResponse)
-        }
-        Body::CompleteMultiPartUploadRequest(r) => {
-            multipart::complete(r, ctx).map(Reply::CompleteMultiPartUploadResponse)
-        }
-        Body::AbortMultiPartUploadRequest(r) => {
-            multipart::abort(r, ctx).map(Reply::AbortMultiPartUploadResponse)
-        }
-        Body::GetS3SecretRequest(r) => s3_secret::get(r, ctx).map(Reply::GetS3SecretResponse),
-        Body::SetS3SecretRequest(r) => s3_secret::set(r, ctx).map(Reply::SetS3SecretResponse),
-        Body::RevokeS3SecretRequest(r) => {
-            s3_secret::revoke(r, ctx).map(Reply::RevokeS3SecretResponse)
-        }
-        Body::Create(r) => create::apply(r, ctx).map(Reply::Create),
-        Body::Link(r) => link::apply(r, ctx).map(Reply::Link),
-        Body::Unlink(r) => unlink::apply(r, ctx).map(Reply::Unlink),
-        Body::Rename(r) => rename::apply(r, ctx).map(Reply::Rename),
-        Body::SetAttr(r) => set_attr::apply(r, ctx).map(Reply::SetAttr),
-        Body::Commit(r) => commit::apply(r, ctx).map(Reply::Commit),
-        Body::AllocateBlocks(r) => allocate_blocks::apply(r, ctx).map(Reply::AllocateBlocks),
-        Body::OpenSession(r) => session::open(r, client_of(request), ctx).map(Reply::OpenSession),
-        Body::CloseSession(r) => session::close(r, ctx).map(Reply::CloseSession),
-        Body::DropOrphans(r) => session::drop_orphans(r, ctx).map(Reply::CloseSession),
-        Body::Purge(r) => purge::apply(r, ctx).map(Reply::Purge),
-        Body::Fold(r) => fold::apply(r, ctx).map(Reply::Fold),
-        Body::ReserveIds(r) => session::reserve_ids(r, ctx).map(Reply::ReserveIds),
-        Body::ReleaseBlocks(r) => session::release_blocks(r, ctx).map(Reply::ReleaseBlocks),
-        Body::CreateSnapshotRequest(r) => {
-            snapshot_create::apply(r, ctx).map(Reply::CreateSnapshotResponse)
-        }
-        Body::DeleteSnapshotRequest(r) => {
-            snapshot_delete::apply(r, ctx).map(Reply::DeleteSnapshotResponse)
-        }
-        Body::RenameSnapshotRequest(r) => {
-            snapshot_rename::apply(r, ctx).map(Reply::RenameSnapshotResponse)
-        }
-        Body::ReclaimSnapshot(r) => snapshot_reclaim::apply(r, ctx).map(Reply::ReclaimSnapshot),
-        _ => Err(refuse::invalid(
-            "the request cannot be applied: it changes nothing, or is not served yet",
+    match &request.body {
+        Some(body) => body.apply(ctx),
+        None => Err(refuse::invalid(
+            "the request body is missing or unknown to this version",
         )),
     }
+}
+
+/// Serves a read from `rows`, without block locations. Refuses other requests with `INVALID_REQUEST`.
+pub fn read(body: &Body, rows: &impl Rows) -> Result<Reply> {
+    body.read(rows)
 }

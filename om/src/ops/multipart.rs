@@ -1,8 +1,8 @@
-//! Multipart uploads: a key that comes in parts, in any order, each with blocks of its own. Completing it makes the
-//! key refer to the parts' blocks, one part behind the other; no byte is moved.
+//! Multipart uploads. Parts arrive in any order, each with its own blocks. Completion concatenates their extents
+//! without moving block data.
 //!
-//! A part is an inode without a name: its references hold its blocks until the upload is completed or aborted, and
-//! then it is reclaimed as a deleted file is.
+//! A part is an inode without a name. It references its blocks until the upload is completed or aborted, and is then
+//! reclaimed like a deleted file.
 
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{
@@ -15,13 +15,13 @@ use ozone_proto::om::{
     Part, Status,
 };
 
-use super::commit::{check_session, keep_inline};
-use super::key_commit::{filled, put};
-use super::key_copy::{MAX_EXTENTS, shared};
-use super::key_create::{check_place, new_inode};
+use super::commit::{check_session, store_extents};
+use super::key_commit::{put, with_content};
+use super::key_copy::{MAX_EXTENTS, share_extents};
+use super::key_create::{check_path, new_inode};
 use crate::apply::Apply;
 use crate::error::{OmError, Result, refuse};
-use crate::leader::Leader;
+use crate::file_id::FileId;
 use crate::namespace::{self, ROW_VERSION};
 use crate::rows::{Rows, decode};
 use crate::unlink::{self, replicated};
@@ -29,19 +29,14 @@ use crate::{etag, key_path, limits, tables};
 
 /// Highest number of a part.
 pub const MAX_PARTS: u32 = 10_000;
-/// Bytes of the smallest part that is not the last.
+/// Minimum size in bytes of every part except the last.
 pub const MIN_PART: u64 = 5 << 20;
 
-/// An upload, and where it is kept.
+/// An upload with its table key and the root of its bucket.
 struct Upload {
     key: Vec<u8>,
     row: MultipartRow,
     root: DirRef,
-}
-
-/// Leader: makes an id up, whatever the request says.
-pub fn prepare(request: &mut MultipartInfoInitiateRequest, leader: &Leader) {
-    request.key_args.multipart_upload_id = Some(leader.rng.uuid().to_string());
 }
 
 /// Begins an upload.
@@ -52,7 +47,7 @@ pub fn initiate(
     let args = &request.key_args;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
-    check_place(apply, &root, &key_path::split(&root, &args.key_name)?)?;
+    check_path(apply, &root, &key_path::split(&root, &args.key_name)?)?;
     let inode = new_inode(args, &bucket, apply)?;
     let id = format!("{}-{}", args.multipart_upload_id(), inode.object_id);
     let row = MultipartRow {
@@ -97,7 +92,7 @@ fn upload(args: &KeyArgs, apply: &Apply<'_>) -> Result<Upload> {
     })
 }
 
-/// Stores a part, in place of the one that had its number.
+/// Stores a part, replacing any part with the same number.
 pub fn commit_part(
     request: &MultipartCommitUploadPartRequest,
     apply: &mut Apply<'_>,
@@ -106,7 +101,7 @@ pub fn commit_part(
     check_session(apply, args.session.unwrap_or(0))?;
     let upload = upload(args, apply)?;
     let inode = part_inode(&upload, apply)?;
-    let extents = keep_inline(apply, inode.object_id, &args.extents)?;
+    let extents = store_extents(apply, FileId::of(&upload.root, &inode), &args.extents)?;
     put_part(&upload, args, (inode, args.data_size(), extents), apply)?;
     Ok(MultipartCommitUploadPartResponse {
         e_tag: Some(digest(args)),
@@ -114,10 +109,10 @@ pub fn commit_part(
     })
 }
 
-/// Stores a range of a file as a part; no length: up to the end.
+/// Stores a range of a file as a part. Without a length, the range extends to the end of the file.
 pub fn put_copy(
     args: &KeyArgs,
-    source: &InodeRow,
+    (file, source): (FileId, &InodeRow),
     (from, length): (u64, Option<u64>),
     apply: &mut Apply<'_>,
 ) -> Result<()> {
@@ -128,7 +123,8 @@ pub fn put_copy(
     }
     let mut inode = part_inode(&upload, apply)?;
     inode.replication = source.replication;
-    let extents = shared(apply, source, (from, to), (inode.object_id, 0))?;
+    let target = FileId::of(&upload.root, &inode);
+    let extents = share_extents(apply, (file, source), (from, to), (target, 0))?;
     put_part(&upload, args, (inode, to - from, extents), apply)
 }
 
@@ -165,12 +161,12 @@ fn put_part(
         let message = format!("Part number must be between 1 and {MAX_PARTS}, not {number}");
         return Err(refuse::invalid(message));
     }
-    let inode = filled(args, inode, (size, extents), upload.root.bucket_id, apply)?;
+    let inode = with_content(args, inode, (size, extents), &upload.root, apply)?;
     let inode = InodeRow { nlink: 0, ..inode };
     apply.account(&upload.root, 0, replicated(&inode, inode.allocated as i64))?;
     let key = tables::part_key(&upload.row.upload_id, number);
     if let Some(old) = apply.get::<PartRow>(tables::MULTIPART_PARTS, &key)? {
-        give_up(upload, old, apply)?;
+        release_part(upload, old, apply)?;
     }
     let row = PartRow {
         version: ROW_VERSION,
@@ -183,29 +179,29 @@ fn put_part(
     Ok(())
 }
 
-/// A part is no part of anything any more.
-fn give_up(upload: &Upload, part: PartRow, apply: &mut Apply<'_>) -> Result<()> {
+/// Queues a part for reclamation, and subtracts it from the bucket's usage.
+fn release_part(upload: &Upload, part: PartRow, apply: &mut Apply<'_>) -> Result<()> {
     let inode = part.inode.unwrap_or_default();
     let bytes = replicated(&inode, inode.allocated as i64);
     apply.account(&upload.root, 0, -bytes)?;
     let (volume, bucket) = (upload.root.volume_id, upload.root.bucket_id);
-    unlink::reclaim(apply, volume, bucket, inode, unlink::NEVER_SEEN);
+    unlink::reclaim(apply, volume, bucket, inode, unlink::NEVER_LINKED);
     Ok(())
 }
 
-/// Makes the key of the parts that the request lists.
+/// Assembles the key from the listed parts, and ends the upload.
 pub fn complete(
     request: &MultipartUploadCompleteRequest,
     apply: &mut Apply<'_>,
 ) -> Result<MultipartUploadCompleteResponse> {
     let args = &request.key_args;
     let upload = match upload(args, apply) {
-        Err(missing) => return repeated(args, apply)?.ok_or(missing),
+        Err(missing) => return already_completed(args, apply)?.ok_or(missing),
         Ok(upload) => upload,
     };
     let path = key_path::split(&upload.root, &args.key_name)?;
-    check_place(apply, &upload.root, &path)?;
-    let parts = listed(&upload, &request.parts_list, apply)?;
+    check_path(apply, &upload.root, &path)?;
+    let parts = load_listed_parts(&upload, &request.parts_list, apply)?;
     let mut new = InodeRow {
         object_id: apply.next_id()?,
         btime_ns: apply.time_ns,
@@ -219,21 +215,21 @@ pub fn complete(
     let (mut size, mut extents) = (0u64, Vec::new());
     for part in &parts {
         let inode = part.inode.clone().unwrap_or_default();
-        // Parts that were copied are where their sources are.
+        // Copied parts have the replication of their source.
         new.replication = inode.replication;
-        extents.extend(shared(
+        extents.extend(share_extents(
             apply,
-            &inode,
+            (FileId::of(&upload.root, &inode), &inode),
             (0, inode.size),
-            (new.object_id, size),
+            (FileId::of(&upload.root, &new), size),
         )?);
         size = limits::file_size(size.saturating_add(inode.size))?;
         if extents.len() > MAX_EXTENTS {
-            let message = format!("parts in more than {MAX_EXTENTS} pieces cannot become a key");
+            let message = format!("cannot complete an upload with more than {MAX_EXTENTS} extents");
             return Err(refuse::invalid(message));
         }
     }
-    let row = filled(args, new, (size, extents), upload.root.bucket_id, apply)?;
+    let row = with_content(args, new, (size, extents), &upload.root, apply)?;
     let hash = etag::of(&row);
     put(args, &upload.root, &path, row, apply)?;
     end(&upload, apply)?;
@@ -249,22 +245,25 @@ fn completed(args: &KeyArgs, hash: String) -> MultipartUploadCompleteResponse {
     }
 }
 
-/// The reply to a completion that already took effect, while the key is still the one that it made: clients repeat a
-/// completion after a lost response.
-fn repeated(args: &KeyArgs, rows: &impl Rows) -> Result<Option<MultipartUploadCompleteResponse>> {
+/// Makes completion idempotent, because clients retry it after a lost response. Returns the reply if the key is still
+/// the result of this upload.
+fn already_completed(
+    args: &KeyArgs,
+    rows: &impl Rows,
+) -> Result<Option<MultipartUploadCompleteResponse>> {
     let bucket = namespace::bucket(rows, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
     let found = key_path::resolve(rows, &root, &args.key_name)?;
     let id = args.multipart_upload_id();
-    let made = found.map(|(_, _, found)| found.row).filter(|row| {
+    let created = found.map(|(_, _, found)| found.row).filter(|row| {
         let uploaded = row.uploaded.as_ref();
         let same = uploaded.is_some_and(|uploaded| uploaded.upload_id == id);
         same && !id.is_empty() && stored_digest(&row.metadata) == digest(args)
     });
-    Ok(made.map(|row| completed(args, etag::of(&row))))
+    Ok(created.map(|row| completed(args, etag::of(&row))))
 }
 
-/// The sizes of the parts.
+/// Returns the part sizes, run-length encoded.
 fn runs(parts: &[PartRow]) -> Vec<PartRun> {
     let mut runs: Vec<PartRun> = Vec::new();
     for part in parts {
@@ -277,8 +276,8 @@ fn runs(parts: &[PartRow]) -> Vec<PartRun> {
     runs
 }
 
-/// The parts that are to become the key, if they may.
-fn listed(upload: &Upload, list: &[Part], apply: &Apply<'_>) -> Result<Vec<PartRow>> {
+/// Loads the listed parts, and validates their order, ETags and sizes.
+fn load_listed_parts(upload: &Upload, list: &[Part], apply: &Apply<'_>) -> Result<Vec<PartRow>> {
     let mut found: Vec<PartRow> = Vec::with_capacity(list.len());
     for wanted in list {
         let number = wanted.part_number;
@@ -290,7 +289,7 @@ fn listed(upload: &Upload, list: &[Part], apply: &Apply<'_>) -> Result<Vec<PartR
         let part: Option<PartRow> = apply.get(tables::MULTIPART_PARTS, &key)?;
         let part = part.filter(|part| part.etag == wanted.e_tag());
         found.push(part.ok_or_else(|| {
-            let message = format!("Part {number} was not uploaded, or has another ETag");
+            let message = format!("Part {number} was not uploaded, or has a different ETag");
             OmError::refused(Status::InvalidPart, message)
         })?);
     }
@@ -302,7 +301,7 @@ fn listed(upload: &Upload, list: &[Part], apply: &Apply<'_>) -> Result<Vec<PartR
         .find(|part| size(part) < MIN_PART);
     if let Some(part) = small {
         let message = format!(
-            "Part {} has {} bytes: every part but the last has at least {MIN_PART}",
+            "Part {} has {} bytes: every part but the last must have at least {MIN_PART}",
             part.number,
             size(part)
         );
@@ -314,7 +313,7 @@ fn listed(upload: &Upload, list: &[Part], apply: &Apply<'_>) -> Result<Vec<PartR
     }
 }
 
-/// Gives an upload up.
+/// Aborts an upload.
 pub fn abort(
     request: &MultipartUploadAbortRequest,
     apply: &mut Apply<'_>,
@@ -324,7 +323,7 @@ pub fn abort(
     Ok(MultipartUploadAbortResponse {})
 }
 
-/// Gives up an upload that was begun long ago.
+/// Aborts the abandoned upload with this table key, if it still exists.
 pub fn expire(key: &[u8], apply: &mut Apply<'_>) -> Result<()> {
     let Some(row) = apply.get::<MultipartRow>(tables::MULTIPART_INFO, key)? else {
         return Ok(());
@@ -338,13 +337,13 @@ pub fn expire(key: &[u8], apply: &mut Apply<'_>) -> Result<()> {
     end(&upload, apply)
 }
 
-/// Removes what is kept of an upload.
+/// Removes the upload and releases all its parts.
 fn end(upload: &Upload, apply: &mut Apply<'_>) -> Result<()> {
     let prefix = tables::parts_prefix(&upload.row.upload_id);
     for (key, value) in apply.scan(tables::MULTIPART_PARTS, &prefix, None, usize::MAX)? {
         let part: PartRow = decode(tables::MULTIPART_PARTS, &value)?;
         apply.delete(tables::MULTIPART_PARTS, &key);
-        give_up(upload, part, apply)?;
+        release_part(upload, part, apply)?;
     }
     apply.delete(tables::MULTIPART_INFO, &upload.key);
     Ok(())

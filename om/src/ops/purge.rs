@@ -1,16 +1,50 @@
-//! Purge: the background's work on what has been deleted, a bounded piece at a time: directories
-//! are expanded into their children, files give up their extents, freed blocks that SCM has taken
-//! over are forgotten, and so are keys that were opened and never committed.
+//! Purge: one bounded unit of background cleanup. It expands deleted directories into their children, and releases the
+//! extents of deleted files. It also removes abandoned open keys and uploads, and the freed blocks that SCM has
+//! accepted.
 
-use ozone_proto::namespace::{DeletedRow, DirRef, InodeRow, Keep, PurgeRequest, PurgeResponse};
+use ozone_proto::namespace::{
+    DeletedRow, DirRef, InodeRow, OpenHolders, PurgeRequest, PurgeResponse,
+};
 
 use crate::apply::Apply;
-use crate::block_refs::Holder;
+use crate::block_refs::Referrer;
 use crate::error::Result;
+use crate::file_id::FileId;
+use crate::operation::{Access, LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::rows::{Rows, decode};
 use crate::{file_map, namespace, tables, unlink};
 
-/// Applies the request.
+impl Operation for PurgeRequest {
+    type Reply = PurgeResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for PurgeRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects {
+            beyond_buckets: !self.deleted_dirs.is_empty(),
+            ..LeaseEffects::DEFAULT
+        }
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeResponse> {
     let mut left = request.limit.max(1) as usize;
     let before = left;
@@ -23,7 +57,7 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
     for key in &request.uploads {
         super::multipart::expire(key, apply)?;
     }
-    // Files are reclaimed beside directories, however many of these there are.
+    // Reserve half of the budget for files, so that directories cannot starve them.
     let mut for_dirs = match request.deleted_rows.is_empty() {
         true => left,
         false => left.div_ceil(2),
@@ -33,31 +67,34 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
         if for_dirs == 0 {
             break;
         }
-        expand(apply, key, &request.keeps, &mut for_dirs)?;
+        expand(apply, key, &request.holders, &mut for_dirs)?;
     }
     left += for_dirs;
     for key in &request.deleted_rows {
         if left == 0 {
             break;
         }
-        give_up(apply, key, &mut left)?;
+        purge_file(apply, key, &mut left)?;
     }
     let rows = u32::try_from(before - left).unwrap_or(u32::MAX);
     Ok(PurgeResponse { rows })
 }
 
-/// Takes a deleted file apart.
-fn give_up(apply: &mut Apply<'_>, key: &[u8], left: &mut usize) -> Result<()> {
+/// Releases the extents of a deleted file, within the row budget `left`.
+fn purge_file(apply: &mut Apply<'_>, key: &[u8], left: &mut usize) -> Result<()> {
     let Some(mut deleted) = apply.get::<DeletedRow>(tables::DELETED, key)? else {
         return Ok(());
     };
     *left = left.saturating_sub(1);
     let mut row = deleted.inode.take().unwrap_or_default();
-    let holder = Holder {
-        bucket: deleted.bucket_id,
+    let referrer = Referrer {
+        file: FileId {
+            bucket: deleted.bucket_id,
+            object: row.object_id,
+        },
         until: death_of(&deleted, apply),
     };
-    if file_map::give_up(apply, holder, &mut row, (*left).max(1))? {
+    if file_map::release(apply, referrer, &mut row, (*left).max(1))? {
         apply.delete(tables::DELETED, key);
     } else {
         *left = 0;
@@ -67,7 +104,7 @@ fn give_up(apply: &mut Apply<'_>, key: &[u8], left: &mut usize) -> Result<()> {
     Ok(())
 }
 
-/// The command from which on snapshots do not show it; rows that are older than snapshots lack it.
+/// Returns the log index at which the inode left the tree. Rows that predate snapshot support lack it.
 fn death_of(deleted: &DeletedRow, apply: &Apply<'_>) -> u64 {
     match deleted.death {
         0 => apply.index,
@@ -75,8 +112,13 @@ fn death_of(deleted: &DeletedRow, apply: &Apply<'_>) -> u64 {
     }
 }
 
-/// Moves children of a deleted directory to where they are reclaimed.
-fn expand(apply: &mut Apply<'_>, key: &[u8], keeps: &[Keep], left: &mut usize) -> Result<()> {
+/// Queues the children of a deleted directory for reclamation, within the row budget `left`.
+fn expand(
+    apply: &mut Apply<'_>,
+    key: &[u8],
+    all_holders: &[OpenHolders],
+    left: &mut usize,
+) -> Result<()> {
     let Some(deleted) = apply.get::<DeletedRow>(tables::DELETED_DIRECTORY, key)? else {
         return Ok(());
     };
@@ -88,7 +130,7 @@ fn expand(apply: &mut Apply<'_>, key: &[u8], keeps: &[Keep], left: &mut usize) -
         snapshot: 0,
     };
     let death = death_of(&deleted, apply);
-    apply.removed = death;
+    apply.removal_index = death;
     let prefix = tables::children_prefix(dir.volume_id, dir.bucket_id, id);
     for (child, value) in apply.scan(tables::DIRECTORY, &prefix, None, *left)? {
         let row: InodeRow = decode(tables::DIRECTORY, &value)?;
@@ -97,6 +139,7 @@ fn expand(apply: &mut Apply<'_>, key: &[u8], keeps: &[Keep], left: &mut usize) -
             tables::DIRECTORY_ID,
             &tables::id_key(dir.volume_id, dir.bucket_id, row.object_id),
         );
+        namespace::locations::remove(apply, row.object_id, &dir);
         apply.account(&dir, -1, 0)?;
         unlink::reclaim(apply, dir.volume_id, dir.bucket_id, row, death);
         *left = left.saturating_sub(1);
@@ -105,16 +148,22 @@ fn expand(apply: &mut Apply<'_>, key: &[u8], keeps: &[Keep], left: &mut usize) -
         let name = child[prefix.len()..].to_vec();
         if let Some(found) = namespace::child(apply, &dir, &name)? {
             let object_id = found.row.object_id;
-            let nobody = Keep {
+            let no_sessions = OpenHolders {
                 object_id,
                 sessions: Vec::new(),
             };
-            let keep = keeps.iter().find(|keep| keep.object_id == object_id);
-            unlink::drop_name(apply, &dir, &name, found, Some(keep.unwrap_or(&nobody)))?;
+            let keep = all_holders.iter().find(|keep| keep.object_id == object_id);
+            unlink::drop_name(
+                apply,
+                &dir,
+                &name,
+                found,
+                Some(keep.unwrap_or(&no_sessions)),
+            )?;
         }
         *left = left.saturating_sub(1);
     }
-    apply.removed = apply.index;
+    apply.removal_index = apply.index;
     if *left > 0 && namespace::is_empty(apply, &dir)? {
         apply.delete(tables::DELETED_DIRECTORY, key);
     }

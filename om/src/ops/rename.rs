@@ -1,19 +1,88 @@
-//! Rename: moves a name within a bucket, over another one where POSIX allows it. A directory of any
-//! size moves as one row: its children are filed under its id.
+//! Rename: moves an entry within a bucket, replacing the target where POSIX allows it. A directory of any size moves as
+//! one row, because its children are keyed by its id.
 
 use ozone_proto::namespace::{
-    DirRef, InodeKind, InodeRow, Keep, PlaceRow, RenameRequest, RenameResponse,
+    CreateRequest, DirRef, InodeKind, InodeRow, LocationRow, OpenHolders, RenameRequest,
+    RenameResponse,
 };
 use ozone_proto::om::Status;
 
-use crate::apply::{Apply, placeless};
+use crate::apply::{Apply, without_location};
 use crate::error::{OmError, Result, refuse};
-use crate::namespace::{self, Found, ROW_VERSION, layout};
+use crate::file_id::FileId;
+use crate::leases::Leasable;
+use crate::namespace::{self, ROW_VERSION, StoredInode, layout};
+use crate::operation::{
+    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+};
 use crate::rows::Rows;
+use crate::runner::Runner;
 use crate::tables::{self, Table};
-use crate::{fold_queue, limits, links, unlink};
+use crate::{inline_packing, limits, links, unlink};
 
-/// Applies the request.
+impl Operation for RenameRequest {
+    type Reply = RenameResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Write
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::EntryInBucket(
+            self.from_dir.as_ref(),
+            &self.from_name,
+        ));
+        visit(Target::EntryInBucket(self.to_dir.as_ref(), &self.to_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        let parents = reply.from_parent.iter_mut().chain(&mut reply.to_parent);
+        Some(Leasable::inodes(parents))
+    }
+}
+
+impl WriteOperation for RenameRequest {
+    fn space(&self) -> Space {
+        // A rename replaces a file, moves it to the trash, or empties a directory.
+        Space::Frees
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let replaced = ctx.leader.child(self.to_dir, self.to_name.to_vec()).await?;
+        self.holders = ctx.begin_unlink(replaced);
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::SYSTEM_CALL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        let Some(reply) = reply else { return Ok(()) };
+        let opens = &runner.leader.open_files;
+        if let Some(dir) = self.to_dir {
+            opens.record_rename(reply.object_id, dir, &self.to_name);
+        }
+        if let (true, Some(dir)) = (self.exchange, self.from_dir) {
+            opens.record_rename(reply.replaced_id, dir, &self.from_name);
+        }
+        Ok(())
+    }
+}
+
 pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameResponse> {
     let from = *namespace::dir_of(request.from_dir.as_ref())?;
     let to = *namespace::dir_of(request.to_dir.as_ref())?;
@@ -21,22 +90,22 @@ pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameRes
     if (from.volume_id, from.bucket_id) != (to.volume_id, to.bucket_id) {
         return Err(OmError::refused(
             Status::CrossDevice,
-            "a rename stays within its bucket",
+            "cannot rename across buckets",
         ));
     }
     if from.bucket_id == 0 {
         return Err(OmError::refused(
             Status::NotSupportedOperation,
-            "volumes and buckets keep their names",
+            "volumes and buckets cannot be renamed",
         ));
     }
     namespace::directory(apply, &from)?;
     namespace::directory(apply, &to)?;
     if from.parent_id != to.parent_id {
-        apply.check_kept(&to)?;
+        apply.check_reachable(&to)?;
     }
     if request.exchange {
-        apply.check_kept(&from)?;
+        apply.check_reachable(&from)?;
     }
     let source = namespace::child(apply, &from, &request.from_name)?
         .ok_or_else(|| refuse::not_found(&request.from_name))?;
@@ -61,23 +130,40 @@ pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameRes
                 ..Default::default()
             });
         }
-        Some(target) => replace(apply, &moves, &source, target, request.keep.as_ref())?,
+        Some(target) => replace(apply, &moves, &source, target, request.holders.as_ref())?,
     };
     let id = source.row.object_id;
     let directory = namespace::is_dir(&source.row);
-    let row = take(apply, &moves.from, moves.from_name, &source)?;
-    give(apply, &moves.to, moves.to_name, id, row)?;
+    let row = detach(apply, &moves.from, moves.from_name, &source)?;
+    attach(apply, &moves.to, moves.to_name, id, row)?;
+    if request.whiteout {
+        leave_whiteout(apply, &from, moves.from_name)?;
+    }
     let across = directory && from.parent_id != to.parent_id;
     let from_parent = apply.touch_directory(&from, -i32::from(across))?;
     let to_parent = apply.touch_directory(&to, i32::from(across))?;
-    changed(apply, &moves.to, moves.to_name)?;
+    touch_ctime(apply, &moves.to, moves.to_name)?;
     Ok(RenameResponse {
         object_id: id,
         replaced_id,
         replaced_nlink,
-        from_parent: placeless(from_parent),
-        to_parent: placeless(to_parent),
+        from_parent: without_location(from_parent),
+        to_parent: without_location(to_parent),
     })
+}
+
+/// Creates the marker by which an overlay hides a name of its lower layers: a character device 0:0.
+fn leave_whiteout(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8]) -> Result<()> {
+    let request = CreateRequest {
+        dir: Some(*dir),
+        name: name.to_vec().into(),
+        kind: InodeKind::CharDevice.into(),
+        uid: apply.command.caller.uid,
+        gid: apply.command.caller.gid,
+        exclusive: true,
+        ..Default::default()
+    };
+    super::create::apply(&request, apply).map(drop)
 }
 
 struct Move<'a> {
@@ -88,7 +174,7 @@ struct Move<'a> {
 }
 
 /// Refuses to move a directory into itself or below.
-fn check_loop(apply: &Apply<'_>, to: &DirRef, source: &Found) -> Result<()> {
+fn check_loop(apply: &Apply<'_>, to: &DirRef, source: &StoredInode) -> Result<()> {
     if !namespace::is_dir(&source.row) {
         return Ok(());
     }
@@ -103,21 +189,21 @@ fn check_loop(apply: &Apply<'_>, to: &DirRef, source: &Found) -> Result<()> {
         if id == to.bucket_id {
             return Ok(());
         }
-        match namespace::place_of(apply, to.volume_id, to.bucket_id, id)? {
-            Some(place) => id = place.parent_id,
+        match namespace::directory_location(apply, to.volume_id, to.bucket_id, id)? {
+            Some(location) => id = location.parent_id,
             None => return Err(refuse::no_directory(id)),
         }
     }
     Err(namespace::too_deep())
 }
 
-/// Removes what is under the target name: its id, and how many names it has left.
+/// Removes the existing target. Returns its object id and its remaining link count.
 fn replace(
     apply: &mut Apply<'_>,
     moves: &Move<'_>,
-    source: &Found,
-    target: Found,
-    keep: Option<&Keep>,
+    source: &StoredInode,
+    target: StoredInode,
+    keep: Option<&OpenHolders>,
 ) -> Result<(u64, u32)> {
     let id = target.row.object_id;
     let left = match (
@@ -127,13 +213,13 @@ fn replace(
         (true, false) => {
             return Err(OmError::refused(
                 Status::NotADirectory,
-                "a directory replaces only a directory",
+                "cannot replace a file with a directory",
             ));
         }
         (false, true) => {
             return Err(OmError::refused(
                 Status::IsADirectory,
-                "a file does not replace a directory",
+                "cannot replace a directory with a file",
             ));
         }
         (true, true) => {
@@ -145,7 +231,7 @@ fn replace(
                 let message = format!("{} is not empty", String::from_utf8_lossy(moves.to_name));
                 return Err(OmError::refused(Status::DirectoryNotEmpty, message));
             }
-            super::unlink::take_directory(
+            super::unlink::detach_directory(
                 apply,
                 &moves.to,
                 moves.to_name,
@@ -164,7 +250,7 @@ fn is_link(row: &InodeRow) -> bool {
     namespace::kind(row) == InodeKind::HardLink
 }
 
-/// Where the row under a name is.
+/// Returns the table and key of an entry.
 fn row_key(
     apply: &Apply<'_>,
     dir: &DirRef,
@@ -178,28 +264,34 @@ fn row_key(
     layout::of(dir).row_key(apply, dir, name)
 }
 
-/// Takes the row under a name: the inode, or the hard link to it.
-fn take(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], found: &Found) -> Result<InodeRow> {
+/// Removes and returns the row of an entry: the inode itself, or a hard link to it.
+fn detach(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    found: &StoredInode,
+) -> Result<InodeRow> {
     let (table, key) = row_key(apply, dir, name, namespace::is_dir(&found.row))?;
     let row = apply
         .get(table, &key)?
         .ok_or_else(|| refuse::not_found(name))?;
     apply.delete(table, &key);
     if is_link(&row) {
-        links::remove(apply, row.object_id, dir.parent_id, name);
+        links::remove(apply, FileId::of(dir, &row), dir.parent_id, name);
     }
     apply.name_changed(dir, name);
     Ok(row)
 }
 
-/// Puts a taken row under another name.
-fn give(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeRow) -> Result<()> {
+/// Inserts a detached row under a new name.
+fn attach(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeRow) -> Result<()> {
     apply.name_changed(dir, name);
     let directory = namespace::is_dir(&row);
     let (table, key) = row_key(apply, dir, name, directory)?;
     apply.put(table, &key, &row);
+    namespace::locations::set(apply, id, dir, name);
     if directory {
-        let place = PlaceRow {
+        let location = LocationRow {
             version: ROW_VERSION,
             parent_id: dir.parent_id,
             name: name.to_vec().into(),
@@ -207,20 +299,20 @@ fn give(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeRow
         apply.put(
             tables::DIRECTORY_ID,
             &tables::id_key(dir.volume_id, dir.bucket_id, id),
-            &place,
+            &location,
         );
     } else {
         if is_link(&row) {
-            links::add(apply, row.object_id, dir.parent_id, name);
+            links::add(apply, FileId::of(dir, &row), dir.parent_id, name);
         }
-        fold_queue::moved(apply, dir, name, &row)?;
+        inline_packing::queue::update_location(apply, dir, name, &row)?;
     }
     Ok(())
 }
 
-/// The inode under the new name has changed, as its ctime says.
-fn changed(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8]) -> Result<()> {
-    if let Some(Found { slot, mut row }) = namespace::child(apply, dir, name)? {
+/// Updates the ctime of the renamed inode.
+fn touch_ctime(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8]) -> Result<()> {
+    if let Some(StoredInode { slot, mut row }) = namespace::child(apply, dir, name)? {
         row.ctime_ns = apply.time_ns;
         apply.store(&slot, &row)?;
     }
@@ -230,8 +322,8 @@ fn changed(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8]) -> Result<()> {
 fn exchange(
     apply: &mut Apply<'_>,
     moves: &Move<'_>,
-    source: Found,
-    target: Option<Found>,
+    source: StoredInode,
+    target: Option<StoredInode>,
 ) -> Result<RenameResponse> {
     let target = target.ok_or_else(|| refuse::not_found(moves.to_name))?;
     check_loop(apply, &moves.to, &source)?;
@@ -239,10 +331,10 @@ fn exchange(
     let (a, b) = (source.row.object_id, target.row.object_id);
     let shift =
         i32::from(namespace::is_dir(&source.row)) - i32::from(namespace::is_dir(&target.row));
-    let row_a = take(apply, &moves.from, moves.from_name, &source)?;
-    let row_b = take(apply, &moves.to, moves.to_name, &target)?;
-    give(apply, &moves.to, moves.to_name, a, row_a)?;
-    give(apply, &moves.from, moves.from_name, b, row_b)?;
+    let row_a = detach(apply, &moves.from, moves.from_name, &source)?;
+    let row_b = detach(apply, &moves.to, moves.to_name, &target)?;
+    attach(apply, &moves.to, moves.to_name, a, row_a)?;
+    attach(apply, &moves.from, moves.from_name, b, row_b)?;
     let shift = if moves.from.parent_id == moves.to.parent_id {
         0
     } else {
@@ -250,13 +342,13 @@ fn exchange(
     };
     let from_parent = apply.touch_directory(&moves.from, -shift)?;
     let to_parent = apply.touch_directory(&moves.to, shift)?;
-    changed(apply, &moves.to, moves.to_name)?;
-    changed(apply, &moves.from, moves.from_name)?;
+    touch_ctime(apply, &moves.to, moves.to_name)?;
+    touch_ctime(apply, &moves.from, moves.from_name)?;
     Ok(RenameResponse {
         object_id: a,
         replaced_id: b,
         replaced_nlink: target.row.nlink,
-        from_parent: placeless(from_parent),
-        to_parent: placeless(to_parent),
+        from_parent: without_location(from_parent),
+        to_parent: without_location(to_parent),
     })
 }

@@ -1,5 +1,5 @@
-//! Secrets of S3: what a user signs requests with. The leader makes them up and says so in the command, so that
-//! every replica stores the same.
+//! S3 secrets, with which users sign requests. The leader generates a secret and stores it in the command, so that all
+//! replicas agree.
 
 use std::fmt::Write;
 
@@ -14,15 +14,127 @@ use crate::apply::Apply;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::namespace::ROW_VERSION;
+use crate::operation::{
+    Access, Operation, Prepare, ReadOperation, RowBound, Space, Target, Visitor, WriteOperation,
+};
 use crate::rows::Rows;
 use crate::tables;
 
-/// Characters of the shortest secret that can be set.
-const SHORTEST: usize = 8;
-/// Characters of the longest access id and secret.
-const LONGEST: usize = 1024;
+/// Minimum length of a secret in bytes.
+const MIN_SECRET_LEN: usize = 8;
+/// Maximum length of an access id or a secret in bytes.
+const MAX_LEN: usize = 1024;
 
-/// Leader: makes a secret up, whatever the request says.
+impl Operation for GetS3SecretRequest {
+    type Reply = GetS3SecretResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::SecretOwner(&self.kerberos_id)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.kerberos_id));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for GetS3SecretRequest {
+    fn space(&self) -> Space {
+        Space::takes_if(self.create_if_not_exist())
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        prepare(self, ctx.leader);
+        Ok(())
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        get(self, ctx)
+    }
+}
+
+impl Operation for SetS3SecretRequest {
+    type Reply = SetS3SecretResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::SecretOwner(&self.access_id)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.access_id));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for SetS3SecretRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        set(self, ctx)
+    }
+}
+
+impl Operation for RevokeS3SecretRequest {
+    type Reply = RevokeS3SecretResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::SecretOwner(&self.kerberos_id)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.kerberos_id));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for RevokeS3SecretRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        revoke(self, ctx)
+    }
+}
+
+impl Operation for LookupS3SecretRequest {
+    type Reply = LookupS3SecretResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::S3Admin
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.access_id));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+}
+
+impl ReadOperation for LookupS3SecretRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        lookup(self, rows)
+    }
+}
+
+/// Runs on the leader: generates a secret, overwriting any value from the client.
 pub fn prepare(request: &mut GetS3SecretRequest, leader: &Leader) {
     let mut bytes = [0; 32];
     leader.rng.fill(&mut bytes);
@@ -34,7 +146,8 @@ pub fn prepare(request: &mut GetS3SecretRequest, leader: &Leader) {
     request.generated = Some(hex);
 }
 
-/// A user's first secret; it is told this once.
+/// Creates and returns a user's secret. An existing secret is never returned: that fails with
+/// `S3_SECRET_ALREADY_EXISTS`.
 pub fn get(request: &GetS3SecretRequest, apply: &mut Apply<'_>) -> Result<GetS3SecretResponse> {
     let id = &request.kerberos_id;
     check_id(id)?;
@@ -46,7 +159,8 @@ pub fn get(request: &GetS3SecretRequest, apply: &mut Apply<'_>) -> Result<GetS3S
         return Err(not_found(id));
     }
     let secret = request.generated.clone();
-    let secret = secret.ok_or_else(|| refuse::invalid("no secret was made up"))?;
+    let secret =
+        secret.ok_or_else(|| refuse::invalid("the command contains no generated secret"))?;
     store(apply, id, &secret);
     Ok(GetS3SecretResponse {
         s3_secret: S3Secret {
@@ -56,14 +170,14 @@ pub fn get(request: &GetS3SecretRequest, apply: &mut Apply<'_>) -> Result<GetS3S
     })
 }
 
-/// Sets a secret, in place of the one before.
+/// Sets or replaces a secret.
 pub fn set(request: &SetS3SecretRequest, apply: &mut Apply<'_>) -> Result<SetS3SecretResponse> {
     check_id(&request.access_id)?;
     if request.secret_key.is_empty() {
         return Err(refuse::invalid("secretKey cannot be null or empty."));
     }
-    if !(SHORTEST..=LONGEST).contains(&request.secret_key.len()) {
-        let message = format!("Secret key length should be at least {SHORTEST} characters");
+    if !(MIN_SECRET_LEN..=MAX_LEN).contains(&request.secret_key.len()) {
+        let message = format!("Secret key length should be at least {MIN_SECRET_LEN} characters");
         return Err(refuse::invalid(message));
     }
     store(apply, &request.access_id, &request.secret_key);
@@ -73,7 +187,7 @@ pub fn set(request: &SetS3SecretRequest, apply: &mut Apply<'_>) -> Result<SetS3S
     })
 }
 
-/// Takes a secret away.
+/// Deletes a secret. Fails with `S3_SECRET_NOT_FOUND`.
 pub fn revoke(
     request: &RevokeS3SecretRequest,
     apply: &mut Apply<'_>,
@@ -106,11 +220,11 @@ fn store(apply: &mut Apply<'_>, id: &str, secret: &str) {
 }
 
 fn check_id(id: &str) -> Result<()> {
-    let fits = !id.is_empty() && id.len() <= LONGEST;
+    let fits = !id.is_empty() && id.len() <= MAX_LEN;
     if fits && !id.contains(|c: char| c.is_control() || c == '/' || c == ' ') {
         return Ok(());
     }
-    Err(refuse::invalid(format!("{id:?} cannot be an access id")))
+    Err(refuse::invalid(format!("{id:?} is not a valid access id")))
 }
 
 fn not_found(id: &str) -> OmError {

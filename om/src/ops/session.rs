@@ -1,6 +1,7 @@
-//! Sessions: what a mount or another writer holds (opens, blocks) belongs to one, and is given up
-//! with it.
+//! Sessions. A session owns the open files, locks and blocks of a mount or another writer, and releases them when it
+//! ends.
 
+use bytes::Bytes;
 use ozone_proto::namespace::{
     BlockSource, CloseSessionRequest, CloseSessionResponse, DropOrphansRequest, OpenSessionRequest,
     OpenSessionResponse, ReleaseBlocksRequest, ReleaseBlocksResponse, ReserveIdsRequest,
@@ -10,15 +11,186 @@ use ozone_proto::namespace::{
 use crate::apply::Apply;
 use crate::error::{Result, refuse};
 use crate::namespace::ROW_VERSION;
+use crate::operation::{Access, Operation, RowBound, Space, Target, Visitor, WriteOperation};
+use crate::retry_cache::RetryCache;
 use crate::rows::Rows;
-use crate::{block_refs, tables, unlink};
+use crate::runner::Runner;
+use crate::{block_refs, limits, retained_sessions, tables, unlink};
 
-/// Silence after which a session is given up, milliseconds.
+/// Silence after which a session expires, in ms.
 pub const LEASE_MS: u64 = 10_000;
-/// Object ids that a session reserves at a time, at most.
+/// Maximum number of object ids in one reservation.
 const MAX_IDS: u64 = 1_000_000;
-/// Rows that one command gives up at most; the leader asks again.
+/// Maximum number of rows that one command releases from each table. The leader repeats the command for the rest.
 const PAGE: usize = 1000;
+
+impl Operation for OpenSessionRequest {
+    type Reply = OpenSessionResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for OpenSessionRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(&self.description)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        let client = ctx.command.client;
+        open(self, client.as_ref().map_or(&[], |id| id.as_slice()), ctx)
+    }
+
+    fn update_retry_cache(&self, reply: &Self::Reply, client: &[u8], cache: &mut RetryCache) {
+        cache.session_opened(reply.session, client);
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        let Some(reply) = reply else { return Ok(()) };
+        let (opens, now) = (&runner.leader.open_files, runner.leader.now());
+        opens.session_opened(reply.session, Bytes::copy_from_slice(client), now);
+        if self.resume != 0 {
+            opens.session_resumed(reply.session);
+        }
+        Ok(())
+    }
+}
+
+impl Operation for CloseSessionRequest {
+    type Reply = CloseSessionResponse;
+
+    fn access(&self) -> Access<'_> {
+        match self.expired || self.resumable.is_some() {
+            true => Access::Internal,
+            false => Access::Authenticated,
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for CloseSessionRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        close(self, ctx)
+    }
+
+    fn update_retry_cache(&self, _reply: &Self::Reply, _client: &[u8], cache: &mut RetryCache) {
+        cache.session_closed(self.session);
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        if reply.is_some() {
+            runner.session_closed(self.session);
+        }
+        Ok(())
+    }
+}
+
+impl Operation for ReserveIdsRequest {
+    type Reply = ReserveIdsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for ReserveIdsRequest {
+    fn space(&self) -> Space {
+        // The ids serve write-back, which stops while the disk is nearly full.
+        Space::Takes
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        reserve_ids(self, ctx)
+    }
+}
+
+impl Operation for ReleaseBlocksRequest {
+    type Reply = ReleaseBlocksResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(self.blocks.len())
+    }
+}
+
+impl WriteOperation for ReleaseBlocksRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        release_blocks(self, ctx)
+    }
+}
+
+impl Operation for DropOrphansRequest {
+    type Reply = CloseSessionResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for DropOrphansRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        drop_orphans(self, ctx)
+    }
+}
 
 /// Applies OpenSession.
 pub fn open(
@@ -26,15 +198,18 @@ pub fn open(
     client: &[u8],
     apply: &mut Apply<'_>,
 ) -> Result<OpenSessionResponse> {
-    let id = apply.next_id()?;
-    let row = SessionRow {
-        version: ROW_VERSION,
-        id,
-        client_id: client.to_vec().into(),
-        description: request.description.clone(),
-        created_ms: apply.time_ms(),
-        ..Default::default()
+    let row = match retained_sessions::resume(apply, request.resume, client)? {
+        Some(row) => row,
+        None => SessionRow {
+            version: ROW_VERSION,
+            id: apply.next_id()?,
+            client_id: client.to_vec().into(),
+            description: request.description.clone(),
+            created_ms: apply.time_ms(),
+            ..Default::default()
+        },
     };
+    let id = row.id;
     apply.put(tables::SESSION, &tables::number_key(&[id]), &row);
     Ok(OpenSessionResponse {
         session: id,
@@ -42,7 +217,7 @@ pub fn open(
     })
 }
 
-/// Applies ReserveIds: the asking session gets object ids to give to what it makes.
+/// Applies ReserveIds: reserves object ids that the caller's session assigns to buffered creates.
 pub fn reserve_ids(
     request: &ReserveIdsRequest,
     apply: &mut Apply<'_>,
@@ -52,24 +227,23 @@ pub fn reserve_ids(
         let message = format!("{count} object ids: 1 to {MAX_IDS} can be reserved at a time");
         return Err(refuse::invalid(message));
     }
-    let mut row = asking(apply)?;
+    let mut row = caller_session(apply)?;
     let first = apply.next_ids(count)?;
-    (row.next_id, row.last_id) = (first, first + count);
+    (row.next_id, row.end_id) = (first, first + count);
     apply.put(tables::SESSION, &tables::number_key(&[row.id]), &row);
     Ok(ReserveIdsResponse { first, count })
 }
 
-/// The object id of something new: `wanted`, of those that the asking session has reserved, or the next
-/// that is free when that is 0.
-pub fn give_id(apply: &mut Apply<'_>, wanted: u64) -> Result<u64> {
+/// Returns the object id of a new inode. `wanted` must be in the session's remaining reservation; 0 allocates an id.
+pub fn assign_id(apply: &mut Apply<'_>, wanted: u64) -> Result<u64> {
     if wanted == 0 {
         return apply.next_id();
     }
-    let mut row = asking(apply)?;
-    if !(row.next_id..row.last_id).contains(&wanted) {
+    let mut row = caller_session(apply)?;
+    if !(row.next_id..row.end_id).contains(&wanted) {
         return Err(refuse::invalid(format!(
-            "object id {wanted} is not session {}'s to give: {} to {} are",
-            row.id, row.next_id, row.last_id
+            "object id {wanted} is outside the reservation of session {}: {}..{}",
+            row.id, row.next_id, row.end_id
         )));
     }
     row.next_id = wanted + 1;
@@ -77,14 +251,14 @@ pub fn give_id(apply: &mut Apply<'_>, wanted: u64) -> Result<u64> {
     Ok(wanted)
 }
 
-fn asking(apply: &Apply<'_>) -> Result<SessionRow> {
-    let session = apply.given.session;
+fn caller_session(apply: &Apply<'_>) -> Result<SessionRow> {
+    let session = apply.command.session;
     apply
         .get(tables::SESSION, &tables::number_key(&[session]))?
         .ok_or_else(|| refuse::session(session))
 }
 
-/// Under 0 are the blocks that all sessions write to.
+/// Refuses session 0, under which `openBlockTable` indexes the blocks of all sessions.
 fn check_id(session: u64) -> Result<()> {
     match session {
         0 => Err(refuse::session(session)),
@@ -95,18 +269,30 @@ fn check_id(session: u64) -> Result<()> {
 /// Applies CloseSession.
 pub fn close(request: &CloseSessionRequest, apply: &mut Apply<'_>) -> Result<CloseSessionResponse> {
     check_id(request.session)?;
+    if retained_sessions::is_retained(apply, request.session)? {
+        if !request.expired {
+            return Err(refuse::session(request.session));
+        }
+        apply.delete(
+            tables::RETAINED_SESSION,
+            &tables::number_key(&[request.session]),
+        );
+    }
+    if let Some(retained) = &request.resumable {
+        retained_sessions::retain(apply, request.session, &retained.orphans)?;
+    }
     end(apply, request.session)?;
     Ok(CloseSessionResponse {})
 }
 
-/// Ends the session and gives up what it holds, a page of it. The background asks again for what is left
-/// ([`one_with_rests`]).
+/// Ends the session and releases one page of its resources. A background worker releases the rest ([`find_incomplete_cleanup`]).
 pub fn end(apply: &mut Apply<'_>, session: u64) -> Result<()> {
     let prefix = tables::number_key(&[session]);
     apply.delete(tables::SESSION, &prefix);
+    super::lock::end_session(apply, session)?;
     for (key, _) in apply.scan(tables::SESSION_ORPHAN, &prefix, None, PAGE)? {
-        if let Some([_, object]) = tables::parse_number_key::<2>(&key) {
-            unlink::release_orphan(apply, session, object)?;
+        if let Some(file) = unlink::parse_session_orphan_key(&key) {
+            unlink::release_orphan(apply, session, file)?;
         }
     }
     for (key, _) in apply.scan(tables::OPEN_BLOCK, &prefix, None, PAGE)? {
@@ -117,10 +303,14 @@ pub fn end(apply: &mut Apply<'_>, session: u64) -> Result<()> {
     Ok(())
 }
 
-/// A session that has ended and still holds something.
-pub fn one_with_rests(rows: &impl Rows) -> Result<Option<u64>> {
-    for table in [tables::SESSION_ORPHAN, tables::OPEN_BLOCK] {
-        // Under 0 are the blocks that all sessions write to.
+/// Returns a session that has ended but still has orphans, blocks or locks.
+pub fn find_incomplete_cleanup(rows: &impl Rows) -> Result<Option<u64>> {
+    for table in [
+        tables::SESSION_ORPHAN,
+        tables::OPEN_BLOCK,
+        tables::SESSION_LOCK,
+    ] {
+        // Skip session 0, under which `openBlockTable` indexes the blocks of all sessions.
         let mut session = 0;
         loop {
             // Above all keys of the session.
@@ -132,10 +322,7 @@ pub fn one_with_rests(rows: &impl Rows) -> Result<Option<u64>> {
                 break;
             };
             session = next;
-            if rows
-                .get_raw(tables::SESSION, &tables::number_key(&[session]))?
-                .is_none()
-            {
+            if !retained_sessions::exists(rows, session)? {
                 return Ok(Some(session));
             }
         }
@@ -149,7 +336,9 @@ pub fn drop_orphans(
     apply: &mut Apply<'_>,
 ) -> Result<CloseSessionResponse> {
     for object in &request.object_ids {
-        unlink::release_orphan(apply, request.session, *object)?;
+        for file in unlink::session_orphans(apply, request.session, *object)? {
+            unlink::release_orphan(apply, request.session, file)?;
+        }
     }
     Ok(CloseSessionResponse {})
 }

@@ -1,39 +1,122 @@
-//! SetAttr: mode, owner, times, size, extended attributes; all of the request or nothing.
+//! SetAttr: atomically changes mode, owner, times, size and extended attributes.
 
 use std::collections::{BTreeMap, HashSet};
 
+use ozone_proto::acl::{self, Acl};
 use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrResponse, XAttr};
 use ozone_proto::om::Status;
 
-use crate::apply::Apply;
+use crate::apply::{Apply, CommandContext};
 use crate::error::{OmError, Result, refuse};
+use crate::fencing;
+use crate::file_id::FileId;
 use crate::file_map::{self, Change};
+use crate::incremental::Steps;
+use crate::leases::Leasable;
 use crate::limits;
 use crate::namespace::{self, Slot, layout};
+use crate::operation::{
+    Access, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor,
+    WriteOperation,
+};
 use crate::unlink::{self, replicated};
 
-/// Bytes of names and values that an inode may have, as on ext4 with 4 KiB blocks, times 16.
+/// Maximum bytes of an inode's extended attribute names and values: 16 times the limit of ext4 with 4 KiB blocks.
 const MAX_XATTR_BYTES: usize = 64 << 10;
 
-/// Applies the request.
+impl Operation for SetAttrRequest {
+    type Reply = SetAttrResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Write
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.locking_session));
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(item_count(self))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        let writes = self.size.is_some() || self.mtime_ns.is_some() || self.mtime_now;
+        writes.then_some(ContentAccess::Write(self.r#ref.as_ref()?))
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(&mut reply.inode))
+    }
+}
+
+impl WriteOperation for SetAttrRequest {
+    fn space(&self) -> Space {
+        // A deletion may need another mode or owner first.
+        let permits = self.mode.is_some() || self.uid.is_some() || self.gid.is_some();
+        let frees = self.size.is_some() || !self.remove_xattrs.is_empty();
+        Space::takes_if(!self.set_xattrs.is_empty() || !(frees || permits))
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(&self.owner_name)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        ctx.leader.open_files.refresh_location(self.r#ref.as_mut());
+        Ok(())
+    }
+
+    async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
+        crate::incremental::truncate(self, steps).await
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects {
+            content: self.size.is_some(),
+            acl: self.mode.is_some() || item_count(self) > 0,
+            ..LeaseEffects::system_call_in(self.r#ref.as_ref().and_then(|inode| inode.dir))
+        }
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+/// Returns the number of extended attributes that the request sets or removes.
+pub(super) fn item_count(request: &SetAttrRequest) -> usize {
+    request.set_xattrs.len() + request.remove_xattrs.len()
+}
+
 pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrResponse> {
-    let (place, dir) = namespace::ref_of(request.r#ref.as_ref())?;
-    let found = namespace::find(apply, place)?;
+    super::commit::check_session(apply, request.locking_session)?;
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let found = namespace::find(apply, location)?;
     let mut row = found.row;
-    let asker = &apply.given.asker;
-    if asker.ordinary {
-        asker.check_change(request, &row, &owner_of(apply, &found.slot, &row)?)?;
+    if request.accessed {
+        row.atime_ns = apply.time_ns;
+        // Snapshot diffs ignore access times.
+        apply.inode_changed(row.object_id);
+        apply.store_unchanged(&found.slot, row.clone())?;
+        let inode = Some(namespace::inode(dir, &location.name, row));
+        return Ok(SetAttrResponse { inode });
     }
+    let caller = &apply.command.caller;
+    if caller.ordinary {
+        caller.check_change(request, &row, &owner_of(apply, &found.slot, &row)?)?;
+    }
+    check_fencing(request, &mut row, apply.command)?;
     if let Some(mode) = request.mode {
-        row.mode = asker.mode(&row, mode);
+        row.chmod(caller.mode(&row, mode));
     }
-    if let Some(uid) = request.uid.filter(|_| !asker.ordinary) {
+    if let Some(uid) = request.uid.filter(|_| !caller.ordinary) {
         row.uid = uid;
         let owner = match request.owner_name.as_str() {
             "" => uid.to_string(),
             name => name.to_owned(),
         };
-        name_owner(apply, &found.slot, &mut row, owner)?;
+        set_owner_name(apply, &found.slot, &mut row, owner)?;
     }
     row.gid = request.gid.unwrap_or(row.gid);
     set_xattrs(request, &mut row)?;
@@ -55,8 +138,24 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     row.update_id = apply.index;
     apply.store(&found.slot, &row)?;
     Ok(SetAttrResponse {
-        inode: Some(namespace::inode(dir, &place.name, row)),
+        inode: Some(namespace::inode(dir, &location.name, row)),
     })
+}
+
+/// Access times are exempt: readers set them.
+fn check_fencing(
+    request: &SetAttrRequest,
+    row: &mut InodeRow,
+    command: &CommandContext,
+) -> Result<()> {
+    let rights = request.mode.or(request.uid).or(request.gid).is_some();
+    if rights || request.mtime_ns.is_some() || request.mtime_now {
+        fencing::check_and_stamp(&mut row.attribute_stamp, request.fencing_token, command)?;
+    }
+    if request.size.is_some() {
+        fencing::check_and_stamp(&mut row.content_stamp, None, command)?;
+    }
+    Ok(())
 }
 
 /// The user name of an inode's owner.
@@ -68,8 +167,13 @@ fn owner_of(rows: &Apply<'_>, slot: &Slot, row: &InodeRow) -> Result<String> {
     })
 }
 
-/// The object interface knows owners by name; those of volumes and buckets are not in their inodes.
-fn name_owner(apply: &mut Apply<'_>, slot: &Slot, row: &mut InodeRow, owner: String) -> Result<()> {
+/// Sets the owner name that the object interface shows. Volumes and buckets store it outside their inodes.
+fn set_owner_name(
+    apply: &mut Apply<'_>,
+    slot: &Slot,
+    row: &mut InodeRow,
+    owner: String,
+) -> Result<()> {
     match slot {
         Slot::Volume(name) => {
             let mut volume = namespace::volume(apply, name)?;
@@ -86,7 +190,7 @@ fn name_owner(apply: &mut Apply<'_>, slot: &Slot, row: &mut InodeRow, owner: Str
     Ok(())
 }
 
-/// Cuts the file, or makes it longer with zeros.
+/// Truncates the file, or extends it with zeros.
 fn resize(
     apply: &mut Apply<'_>,
     dir: &ozone_proto::namespace::DirRef,
@@ -100,7 +204,7 @@ fn resize(
         InodeKind::Directory => {
             return Err(OmError::refused(
                 Status::IsADirectory,
-                "a directory has no size to set",
+                "cannot truncate a directory",
             ));
         }
         _ => return Err(refuse::invalid("only a file's size can be set")),
@@ -111,16 +215,19 @@ fn resize(
             holes: vec![(size, u64::MAX)],
             extents: Vec::new(),
         };
-        let holder = unlink::holder(apply, dir, slot)?;
-        let grown = file_map::change(apply, holder, row, change)?;
+        let referrer = unlink::referrer(apply, FileId::of(dir, row), slot)?;
+        let grown = file_map::change(apply, referrer, row, change)?;
         if !matches!(slot, Slot::Orphan(_)) {
             apply.account(dir, 0, replicated(row, grown))?;
         }
     }
+    if size <= row.size {
+        row.preallocated = row.preallocated.min(size);
+    }
     if size != row.size {
         row.data_version = apply.index;
     }
-    apply.given.asker.written(row);
+    apply.command.caller.drop_privileges_on_write(row);
     row.size = size;
     row.mtime_ns = apply.time_ns;
     Ok(())
@@ -129,18 +236,32 @@ fn resize(
 fn set_xattrs(request: &SetAttrRequest, row: &mut InodeRow) -> Result<()> {
     let known: HashSet<&[u8]> = row.xattrs.iter().map(|x| &*x.name).collect();
     let removed: HashSet<&[u8]> = request.remove_xattrs.iter().map(|name| &**name).collect();
-    if let Some(name) = removed.iter().find(|name| !known.contains(*name)) {
+    // In request order: the retry cache stores the message, so it must be equal on all replicas.
+    if let Some(name) = request
+        .remove_xattrs
+        .iter()
+        .find(|name| !known.contains(&name[..]) && !acl::is_acl(name))
+    {
         let message = format!("there is no attribute {}", String::from_utf8_lossy(name));
         return Err(OmError::refused(Status::NoData, message));
     }
-    // Of several values for a name the last counts.
+    // If a name occurs several times, the last value wins.
     let new: BTreeMap<&[u8], &XAttr> = request.set_xattrs.iter().map(|x| (&*x.name, x)).collect();
     if new.keys().any(|name| name.is_empty()) {
-        return Err(refuse::invalid("an extended attribute has a name"));
+        return Err(refuse::invalid("an extended attribute must have a name"));
     }
     row.xattrs
         .retain(|x| !removed.contains(&*x.name) && !new.contains_key(&*x.name));
-    row.xattrs.extend(new.into_values().cloned());
+    for xattr in new.into_values() {
+        match acl::is_acl(&xattr.name) {
+            true => set_acl(row, xattr)?,
+            false => row.xattrs.push(xattr.clone()),
+        }
+    }
+    if row.xattrs.len() > limits::MAX_XATTRS && !request.set_xattrs.is_empty() {
+        let message = format!("more than {} extended attributes", limits::MAX_XATTRS);
+        return Err(OmError::refused(Status::NoSpace, message));
+    }
     let bytes: usize = row
         .xattrs
         .iter()
@@ -148,8 +269,39 @@ fn set_xattrs(request: &SetAttrRequest, row: &mut InodeRow) -> Result<()> {
         .sum();
     if bytes > MAX_XATTR_BYTES {
         let message =
-            format!("extended attributes of {bytes} bytes: at most {MAX_XATTR_BYTES} are kept");
+            format!("extended attributes of {bytes} bytes: the limit is {MAX_XATTR_BYTES}");
         return Err(OmError::refused(Status::NoSpace, message));
     }
     Ok(())
+}
+
+fn set_acl(row: &mut InodeRow, xattr: &XAttr) -> Result<()> {
+    if xattr.value.len() > acl::MAX_BYTES {
+        let message = format!("the ACL exceeds {} bytes", acl::MAX_BYTES);
+        return Err(OmError::refused(Status::NoSpace, message));
+    }
+    let parsed = Acl::parse(&xattr.value).ok_or_else(|| refuse::invalid("malformed ACL"))?;
+    if xattr.name == acl::ACCESS {
+        row.set_access_acl(&parsed);
+    } else if namespace::is_dir(row) {
+        row.xattrs.push(xattr.clone());
+    } else {
+        return Err(refuse::invalid("only a directory can have a default ACL"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_refusal_names_the_first_missing_attribute() {
+        let request = SetAttrRequest {
+            remove_xattrs: (0..100).map(|n| format!("user.{n}").into()).collect(),
+            ..Default::default()
+        };
+        let result = set_xattrs(&request, &mut InodeRow::default());
+        assert!(result.is_err_and(|error| error.message().contains("user.0")));
+    }
 }

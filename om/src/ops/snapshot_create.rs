@@ -1,4 +1,4 @@
-//! CreateSnapshot: a row, and (by the state machine, right after this command) a checkpoint.
+//! CreateSnapshot: writes the snapshot's row. The state machine creates the checkpoint directly after this command.
 
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{CreateSnapshotRequest, CreateSnapshotResponse, Status};
@@ -10,11 +10,56 @@ use crate::apply::Apply;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::namespace::{self, ROW_VERSION};
+use crate::operation::{
+    Access, Operation, Prepare, RowBound, SnapshotStep, Space, Target, Visitor, WriteOperation,
+};
 use crate::snapshots;
 use crate::tables;
 
-/// Leader: gives the snapshot its id and, where the request has none, its name; where much is not flushed
-/// it is flushed here, so that the checkpoint has little left to flush.
+impl Operation for CreateSnapshotRequest {
+    type Reply = CreateSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::BucketOwner {
+            volume: self.volume_name(),
+            bucket: self.bucket_name(),
+            action: "create snapshots",
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        let (volume, bucket) = (self.volume_name(), self.bucket_name());
+        visit(match self.no_flush() {
+            true => Target::BucketMetadata(volume, bucket),
+            false => Target::Bucket(volume, bucket),
+        });
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for CreateSnapshotRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        prepare(self, ctx.leader).await
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+
+    fn snapshot_step(&self) -> Option<SnapshotStep> {
+        Some(SnapshotStep::Create)
+    }
+}
+
+/// Runs on the leader: assigns the snapshot's id and default name. Also flushes large memtables, so that the checkpoint
+/// blocks apply only briefly.
 pub async fn prepare(request: &mut CreateSnapshotRequest, leader: &Leader) -> Result<()> {
     let settings = &leader.snapshots;
     if !settings.enabled {
@@ -37,7 +82,7 @@ pub async fn prepare(request: &mut CreateSnapshotRequest, leader: &Leader) -> Re
             snapshots::check_name(&name)?;
             let key = snapshots::info_key(&bucket.volume, &bucket.name, &name);
             snapshots::check_free(store, &key, &name)?;
-            store.flush_much()
+            store.flush_if_large()
         })
         .await
 }
@@ -60,7 +105,6 @@ fn automatic_name(now_ns: u64) -> Result<String> {
         .map_err(|error| refuse::invalid(error.to_string()))
 }
 
-/// Applies the request.
 pub fn apply(
     request: &CreateSnapshotRequest,
     apply: &mut Apply<'_>,
@@ -70,8 +114,8 @@ pub fn apply(
     snapshots::check_name(&name)?;
     let key = snapshots::info_key(&bucket.volume, &bucket.name, &name);
     snapshots::check_free(apply, &key, &name)?;
-    let there = snapshots::count(apply)?;
-    check_limit(request, there)?;
+    let count = snapshots::count(apply)?;
+    check_limit(request, count)?;
     let id = request.snapshot_id.unwrap_or_default();
     let id = Uuid::from_u64_pair(
         id.most_sig_bits.cast_unsigned(),
@@ -95,18 +139,18 @@ pub fn apply(
     let index = snapshots::index_key(row.bucket_id, row.index);
     apply.put_raw(tables::SNAPSHOT, &index, key);
     apply.put(tables::META, tables::LAST_SNAPSHOT_KEY, &row);
-    snapshots::set_count(apply, there + 1);
+    snapshots::set_count(apply, count + 1);
     Ok(CreateSnapshotResponse {
         snapshot_info: Some(snapshots::info(&row)),
     })
 }
 
-fn check_limit(request: &CreateSnapshotRequest, there: u64) -> Result<()> {
-    if there < request.limit.unwrap_or(u64::MAX) {
+fn check_limit(request: &CreateSnapshotRequest, count: u64) -> Result<()> {
+    if count < request.limit.unwrap_or(u64::MAX) {
         return Ok(());
     }
     let message = format!(
-        "there are {there} snapshots, and ozone.om.fs.snapshot.max.limit allows no more: delete some, \
+        "there are {count} snapshots, and ozone.om.fs.snapshot.max.limit allows no more: delete some, \
          or raise it"
     );
     Err(OmError::refused(Status::InvalidSnapshotError, message))

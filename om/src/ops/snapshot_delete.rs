@@ -1,15 +1,47 @@
-//! DeleteSnapshot: nobody finds it any more; what only it sees is given up in the background
-//! ([`super::snapshot_reclaim`]).
+//! DeleteSnapshot: hides the snapshot immediately. [`super::snapshot_reclaim`] frees its space in the background.
 
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{DeleteSnapshotRequest, DeleteSnapshotResponse};
 
 use crate::apply::Apply;
 use crate::error::Result;
+use crate::operation::{Access, Operation, RowBound, Space, Target, Visitor, WriteOperation};
 use crate::snapshots;
 use crate::tables;
 
-/// Applies the request.
+impl Operation for DeleteSnapshotRequest {
+    type Reply = DeleteSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::BucketOwner {
+            volume: self.volume_name(),
+            bucket: self.bucket_name(),
+            action: "delete snapshots",
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for DeleteSnapshotRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(
     request: &DeleteSnapshotRequest,
     apply: &mut Apply<'_>,
@@ -20,8 +52,9 @@ pub fn apply(
         request.snapshot_name(),
     );
     let row = snapshots::find(apply, volume, bucket, name)?;
-    let there = snapshots::count(apply)?;
-    snapshots::set_count(apply, there.saturating_sub(1));
+    let count = snapshots::count(apply)?;
+    let left = apply.adjust("snapshot count", count, -1);
+    snapshots::set_count(apply, left);
     apply.delete(
         tables::SNAPSHOT_INFO,
         &snapshots::info_key(&row.volume, &row.bucket, name),

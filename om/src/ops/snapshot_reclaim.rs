@@ -1,20 +1,47 @@
-//! ReclaimSnapshot: the background's work on a deleted snapshot, a bounded piece at a time: blocks that
-//! nothing else sees are freed, then what the change log holds for it alone is forgotten, then the
-//! snapshot itself; the state machine removes its checkpoint.
+//! ReclaimSnapshot: one bounded unit of cleanup for a deleted snapshot. It frees the snapshot's exclusive blocks, then
+//! trims the change log, then removes the row. The state machine removes the checkpoint.
 //!
-//! A block that only snapshots see is filed under the newest of them. If that one is deleted, it
-//! belongs to the next older one that was there when the block was referred to, and stays filed as it
-//! is: so what is freed is found by the labels between this snapshot and the next newer one.
+//! A reference that only snapshots hold is keyed by the newest of them. If that snapshot is deleted and an older one
+//! still holds the reference, the key does not change. The references to free therefore lie between the index of this
+//! snapshot and that of the next newer one.
 
 use ozone_proto::namespace::{ReclaimSnapshotRequest, ReclaimSnapshotResponse};
 
 use crate::apply::Apply;
 use crate::error::Result;
+use crate::operation::{Access, Operation, RowBound, SnapshotStep, Space, Visitor, WriteOperation};
 use crate::rows::Rows;
 use crate::snapshots::{self, change_log};
 use crate::{block_refs, tables};
 
-/// Applies the request.
+impl Operation for ReclaimSnapshotRequest {
+    type Reply = ReclaimSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for ReclaimSnapshotRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+
+    fn snapshot_step(&self) -> Option<SnapshotStep> {
+        Some(SnapshotStep::Reclaim)
+    }
+}
+
 pub fn apply(
     request: &ReclaimSnapshotRequest,
     apply: &mut Apply<'_>,
@@ -25,15 +52,15 @@ pub fn apply(
         return Ok(ReclaimSnapshotResponse { done: true });
     }
     let limit = request.limit.max(1) as usize;
-    let span = Span::around(apply, bucket, index)?;
-    let freed = block_refs::free_seen_by_none(apply, &span, limit)?;
+    let span = SnapshotSpan::around(apply, bucket, index)?;
+    let freed = block_refs::free_exclusive_references(apply, &span, limit)?;
     if freed == limit {
         return Ok(ReclaimSnapshotResponse { done: false });
     }
-    // Differences are asked for between snapshots that are there.
+    // Diffs compare existing snapshots, so they need no entries from before the oldest one.
     if span.older == 0 {
         let before = span.newer.unwrap_or(u64::MAX);
-        if change_log::forget_before(apply, bucket, before, limit)? == limit {
+        if change_log::trim_before(apply, bucket, before, limit)? == limit {
             return Ok(ReclaimSnapshotResponse { done: false });
         }
     }
@@ -41,20 +68,20 @@ pub fn apply(
     Ok(ReclaimSnapshotResponse { done: true })
 }
 
-/// Where a deleted snapshot stood among those that are there.
-pub struct Span {
-    /// The bucket.
+/// A snapshot and its nearest existing neighbours.
+pub struct SnapshotSpan {
+    /// Bucket id.
     pub bucket: u64,
-    /// Index of the deleted one.
+    /// Index of the snapshot itself.
     pub index: u64,
-    /// Index of the next older one, 0 for none.
+    /// Index of the next older snapshot, or 0.
     pub older: u64,
-    /// Index of the next newer one.
+    /// Index of the next newer snapshot.
     pub newer: Option<u64>,
 }
 
-impl Span {
-    /// Of a snapshot that is deleted, or there.
+impl SnapshotSpan {
+    /// Finds the neighbours of an existing or deleted snapshot.
     pub fn around(rows: &impl Rows, bucket: u64, index: u64) -> Result<Self> {
         let older = snapshots::newest_before(rows, bucket, index)?.unwrap_or(0);
         let newer = snapshots::oldest_after(rows, bucket, index)?;

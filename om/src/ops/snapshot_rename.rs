@@ -1,4 +1,4 @@
-//! RenameSnapshot: another name for what stays as it is.
+//! RenameSnapshot: changes only the name of a snapshot.
 
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{RenameSnapshotRequest, RenameSnapshotResponse, Status};
@@ -6,10 +6,50 @@ use ozone_proto::om::{RenameSnapshotRequest, RenameSnapshotResponse, Status};
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
+use crate::operation::{
+    Access, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+};
 use crate::snapshots;
 use crate::tables;
 
-/// Leader: refuses where renaming is not allowed.
+impl Operation for RenameSnapshotRequest {
+    type Reply = RenameSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::BucketOwner {
+            volume: self.volume_name(),
+            bucket: self.bucket_name(),
+            action: "rename snapshots",
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for RenameSnapshotRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        prepare(ctx.leader)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+/// Runs on the leader: refuses the request if the configuration disables renaming.
 pub fn prepare(leader: &Leader) -> Result<()> {
     if leader.snapshots.rename_allowed {
         return Ok(());
@@ -18,7 +58,6 @@ pub fn prepare(leader: &Leader) -> Result<()> {
     Err(OmError::refused(Status::FeatureNotEnabled, message))
 }
 
-/// Applies the request.
 pub fn apply(
     request: &RenameSnapshotRequest,
     apply: &mut Apply<'_>,

@@ -1,15 +1,58 @@
-//! Unlink: takes a name away; with `directory`, an empty directory (a volume or a bucket too).
+//! Unlink: removes an entry. With `directory`, removes an empty directory, bucket or volume.
 
 use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
 
 use super::{bucket_delete, volume_delete};
-use crate::apply::{Apply, placeless};
+use crate::apply::{Apply, without_location};
 use crate::error::{OmError, Result, refuse};
-use crate::namespace::{self, Found, Level, Slot};
+use crate::leases::Leasable;
+use crate::namespace::{self, Level, Slot, StoredInode};
+use crate::operation::{
+    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+};
 use crate::{tables, unlink};
 
-/// Applies the request.
+impl Operation for UnlinkRequest {
+    type Reply = UnlinkResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Delete
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Entry(self.dir.as_ref(), &self.name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(&mut reply.parent))
+    }
+}
+
+impl WriteOperation for UnlinkRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let removed = ctx.leader.child(self.dir, self.name.to_vec()).await?;
+        self.holders = ctx.begin_unlink(removed);
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::system_call_in(self.dir)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &UnlinkRequest, apply: &mut Apply<'_>) -> Result<UnlinkResponse> {
     let dir = *namespace::dir_of(request.dir.as_ref())?;
     namespace::directory(apply, &dir)?;
@@ -25,29 +68,29 @@ pub fn apply(request: &UnlinkRequest, apply: &mut Apply<'_>) -> Result<UnlinkRes
         return Ok(UnlinkResponse {
             object_id: id,
             nlink: 0,
-            parent: placeless(parent),
+            parent: without_location(parent),
         });
     }
     if let Slot::Bucket { volume, bucket } = &found.slot {
-        // A link, which is no directory.
+        // A bucket that is not a directory is a bucket link.
         bucket_delete::delete(apply, volume, bucket)?;
         let parent = namespace::directory(apply, &dir)?.row;
         return Ok(UnlinkResponse {
             object_id: id,
             nlink: 0,
-            parent: placeless(parent),
+            parent: without_location(parent),
         });
     }
-    let row = unlink::drop_name(apply, &dir, &request.name, found, request.keep.as_ref())?;
+    let row = unlink::drop_name(apply, &dir, &request.name, found, request.holders.as_ref())?;
     let parent = apply.touch_directory(&dir, 0)?;
     Ok(UnlinkResponse {
         object_id: id,
         nlink: row.nlink,
-        parent: placeless(parent),
+        parent: without_location(parent),
     })
 }
 
-fn check_kind(directory: bool, found: &Found) -> Result<()> {
+fn check_kind(directory: bool, found: &StoredInode) -> Result<()> {
     match (directory, namespace::is_dir(&found.row)) {
         (true, false) => Err(OmError::refused(
             Status::NotADirectory,
@@ -58,12 +101,12 @@ fn check_kind(directory: bool, found: &Found) -> Result<()> {
     }
 }
 
-/// Removes a directory; the row of the one it was in as it is now.
+/// Removes an empty directory, and returns the parent's new row.
 fn remove_directory(
     apply: &mut Apply<'_>,
     dir: &DirRef,
     name: &[u8],
-    found: &Found,
+    found: &StoredInode,
 ) -> Result<InodeRow> {
     match (&found.slot, namespace::level(dir)) {
         (Slot::Volume(volume), _) => {
@@ -83,14 +126,14 @@ fn remove_directory(
                 let message = format!("{} is not empty", String::from_utf8_lossy(name));
                 return Err(OmError::refused(Status::DirectoryNotEmpty, message));
             }
-            take_directory(apply, dir, name, volume, bucket, found.row.object_id)
+            detach_directory(apply, dir, name, volume, bucket, found.row.object_id)
         }
         _ => Err(refuse::invalid("not a directory that can be removed")),
     }
 }
 
-/// Takes the name of a directory away, whatever is left inside; the row of the one it was in as it is now.
-pub fn take_directory(
+/// Removes a directory's entry even if the directory is not empty. Returns the parent's new row.
+pub fn detach_directory(
     apply: &mut Apply<'_>,
     dir: &DirRef,
     name: &[u8],
@@ -103,6 +146,7 @@ pub fn take_directory(
         &tables::child_key(volume, bucket, dir.parent_id, name),
     );
     apply.delete(tables::DIRECTORY_ID, &tables::id_key(volume, bucket, id));
+    namespace::locations::remove(apply, id, dir);
     apply.name_changed(dir, name);
     apply.inode_changed(id);
     apply.account(dir, -1, 0)?;

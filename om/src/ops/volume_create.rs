@@ -4,14 +4,56 @@ use ozone_common::names;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, VolumeRow};
 use ozone_proto::om::{CreateVolumeRequest, CreateVolumeResponse, Status};
 
-use super::create::{Attributes, fresh};
+use super::create::{Attributes, initial_row};
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::namespace::{ROW_VERSION, root};
+use crate::operation::{
+    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::rights::Owner;
 use crate::rows::Rows;
-use crate::{namespace, tables};
+use crate::{limits, namespace, tables};
 
-/// Applies the request.
+impl Operation for CreateVolumeRequest {
+    type Reply = CreateVolumeResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Create
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Volume(&self.volume_info.volume));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for CreateVolumeRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.check_name(Some(&self.volume_info.owner_name), "volumes")
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(&self.volume_info.admin_name)?;
+        limits::check_label(&self.volume_info.owner_name)
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::GLOBAL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &CreateVolumeRequest, apply: &mut Apply<'_>) -> Result<CreateVolumeResponse> {
     let info = &request.volume_info;
     let row = create(apply, &info.volume, &info.owner_name, &info.admin_name)?;
@@ -23,15 +65,15 @@ pub fn apply(request: &CreateVolumeRequest, apply: &mut Apply<'_>) -> Result<Cre
         .unwrap_or(-1);
     volume.quota_namespace = info.quota_in_namespace.filter(|q| *q > 0).unwrap_or(-1);
     volume.inode = Some(InodeRow {
-        uid: apply.given.asker.uid,
-        gid: apply.given.asker.gid,
+        uid: apply.command.caller.uid,
+        gid: apply.command.caller.gid,
         ..row
     });
     apply.put_volume(&volume);
     Ok(CreateVolumeResponse {})
 }
 
-/// Makes a volume and returns it as an inode.
+/// Creates a volume and returns its inode.
 pub fn create(apply: &mut Apply<'_>, name: &str, owner: &str, admin: &str) -> Result<InodeRow> {
     names::validate_volume_name(name, true)
         .map_err(|e| OmError::refused(Status::InvalidVolumeName, e.to_string()))?;
@@ -70,16 +112,16 @@ pub fn create(apply: &mut Apply<'_>, name: &str, owner: &str, admin: &str) -> Re
     Ok(row)
 }
 
-/// The directory that a new volume or bucket is.
+/// Builds the directory inode of a new volume or bucket.
 pub fn container_inode(apply: &mut Apply<'_>) -> Result<InodeRow> {
     let attributes = Attributes {
         object_id: apply.next_id()?,
         kind: InodeKind::Directory,
         mode: 0o755,
-        uid: apply.given.asker.uid,
-        gid: apply.given.asker.gid,
+        uid: apply.command.caller.uid,
+        gid: apply.command.caller.gid,
         replication: None,
         owner: String::new(),
     };
-    fresh(apply, attributes, &InodeRow::default())
+    initial_row(apply, attributes, &InodeRow::default())
 }

@@ -6,9 +6,41 @@ use ozone_proto::om::{DeleteVolumeRequest, DeleteVolumeResponse, Status};
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::namespace::{self, Slot};
+use crate::operation::{
+    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+};
 use crate::tables;
 
-/// Applies the request.
+impl Operation for DeleteVolumeRequest {
+    type Reply = DeleteVolumeResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Delete
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Volume(&self.volume_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for DeleteVolumeRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::GLOBAL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
 pub fn apply(request: &DeleteVolumeRequest, apply: &mut Apply<'_>) -> Result<DeleteVolumeResponse> {
     delete(apply, &request.volume_name)?;
     Ok(DeleteVolumeResponse {})
@@ -30,7 +62,7 @@ pub fn delete(apply: &mut Apply<'_>, name: &str) -> Result<()> {
     apply.name_changed(&DirRef::default(), name.as_bytes());
     apply.inode_changed(id);
     let mut top = namespace::root(apply)?;
-    top.nlink = top.nlink.saturating_sub(1);
+    apply.adjust_nlink(&mut top, -1);
     top.mtime_ns = apply.time_ns;
     top.ctime_ns = apply.time_ns;
     apply.store(&Slot::Root, &top)

@@ -8,13 +8,14 @@ use ozone_proto::namespace::{
 
 use super::snapshots;
 use crate::error::{Result, refuse};
+use crate::file_id::FileId;
 use crate::file_map;
 use crate::namespace::{self, Slot};
 use crate::rows::Rows;
 
-/// Extents in one answer at most.
+/// Maximum number of extents in one reply.
 const MAX_EXTENTS: u32 = 10_000;
-/// Inline bytes in one answer before it is cut short.
+/// Inline bytes after which a reply is truncated.
 const MAX_INLINE_BYTES: usize = 4 << 20;
 
 /// Lookup: a name in a directory.
@@ -30,7 +31,7 @@ pub fn lookup(request: &LookupRequest, rows: &impl Rows) -> Result<LookupRespons
         return lookup_followed(volume, bucket, rows);
     }
     let Some(found) = found else {
-        // A directory that is gone answers otherwise than a name that is not there.
+        // A missing directory gives a different error than a missing name.
         namespace::directory(rows, dir)?;
         if request.absent_ok {
             return Ok(LookupResponse::default());
@@ -43,7 +44,7 @@ pub fn lookup(request: &LookupRequest, rows: &impl Rows) -> Result<LookupRespons
     })
 }
 
-/// A bucket, or the one that it is a link to, at its own place.
+/// Follows bucket links, and returns the final bucket with its own location.
 fn lookup_followed(volume: &str, bucket: &str, rows: &impl Rows) -> Result<LookupResponse> {
     let row = namespace::bucket(rows, volume, bucket)?;
     let dir = namespace::inside_volume(row.volume_id);
@@ -69,35 +70,35 @@ pub fn lookup_snapshot(request: &LookupRequest, rows: &impl Rows) -> Result<Look
 
 /// GetAttr of a snapshot's root, or (without a name) of the directory of snapshots.
 pub fn snapshots_attr(request: &GetAttrRequest, rows: &impl Rows) -> Result<GetAttrResponse> {
-    let (place, dir) = namespace::ref_of(request.r#ref.as_ref())?;
-    let inode = match place.name.is_empty() {
-        true => namespace::inode(dir, &place.name, snapshots::directory(dir, rows)?),
-        false => snapshots::child(dir, &place.name, rows)?
-            .ok_or_else(|| refuse::stale(place.object_id))?,
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let inode = match location.name.is_empty() {
+        true => namespace::inode(dir, &location.name, snapshots::directory(dir, rows)?),
+        false => snapshots::child(dir, &location.name, rows)?
+            .ok_or_else(|| refuse::stale(location.object_id))?,
     };
     Ok(GetAttrResponse { inode: Some(inode) })
 }
 
-/// Attributes travel without the extent map, which readers ask for.
+/// Strips the extent map from a row. Readers fetch it with GetExtents.
 pub fn without_map(mut row: InodeRow) -> InodeRow {
     row.extents_in_table |= !row.extents.is_empty();
     row.extents.clear();
     row
 }
 
-/// GetAttr: an inode by place and id.
+/// GetAttr: the attributes of an inode.
 pub fn get_attr(request: &GetAttrRequest, rows: &impl Rows) -> Result<GetAttrResponse> {
     let inode = Some(attributes(request.r#ref.as_ref(), rows)?);
     Ok(GetAttrResponse { inode })
 }
 
-fn attributes(place: Option<&InodeRef>, rows: &impl Rows) -> Result<Inode> {
-    let (place, dir) = namespace::ref_of(place)?;
-    let row = without_map(namespace::find(rows, place)?.row);
-    Ok(namespace::inode(dir, &place.name, row))
+fn attributes(location: Option<&InodeRef>, rows: &impl Rows) -> Result<Inode> {
+    let (location, dir) = namespace::ref_of(location)?;
+    let row = without_map(namespace::find(rows, location)?.row);
+    Ok(namespace::inode(dir, &location.name, row))
 }
 
-/// Open: the attributes as of now; the leader notes who has it open.
+/// Open: the current attributes. The leader records the open separately.
 pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
     let inode = Some(attributes(request.r#ref.as_ref(), rows)?);
     Ok(OpenResponse { inode })
@@ -105,8 +106,8 @@ pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
 
 /// GetExtents: a piece of a file's map, with the bytes of inline extents.
 pub fn get_extents(request: &GetExtentsRequest, rows: &impl Rows) -> Result<GetExtentsResponse> {
-    let (place, dir) = namespace::ref_of(request.r#ref.as_ref())?;
-    let row = namespace::find(rows, place)?.row;
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let row = namespace::find(rows, location)?.row;
     let to = match request.length {
         0 => u64::MAX,
         length => request.offset.saturating_add(length),
@@ -115,21 +116,23 @@ pub fn get_extents(request: &GetExtentsRequest, rows: &impl Rows) -> Result<GetE
         0 => MAX_EXTENTS,
         limit => limit.min(MAX_EXTENTS),
     };
-    let (mut extents, mut more) = file_map::read(rows, &row, request.offset, to, limit as usize)?;
-    if let Some(cut) = fill_inline(&mut extents, row.object_id, rows)? {
-        extents.truncate(cut);
+    let file = FileId::of(dir, &row);
+    let (mut extents, mut more) =
+        file_map::read(rows, file, &row, request.offset, to, limit as usize)?;
+    if let Some(count) = fill_inline(&mut extents, file, rows)? {
+        extents.truncate(count);
         more = true;
     }
     Ok(GetExtentsResponse {
-        inode: Some(namespace::inode(dir, &place.name, without_map(row))),
+        inode: Some(namespace::inode(dir, &location.name, without_map(row))),
         extents,
         more,
         locations: Vec::new(),
     })
 }
 
-/// Puts the bytes into inline extents. `Some(n)`: only the first `n` extents fit into an answer.
-fn fill_inline(extents: &mut [Extent], object: u64, rows: &impl Rows) -> Result<Option<usize>> {
+/// Loads the data of inline extents. Returns `Some(n)` if only the first `n` extents fit into a reply.
+fn fill_inline(extents: &mut [Extent], file: FileId, rows: &impl Rows) -> Result<Option<usize>> {
     let mut bytes = 0;
     for (n, extent) in extents.iter_mut().enumerate() {
         let length = extent.length as usize;
@@ -139,7 +142,7 @@ fn fill_inline(extents: &mut [Extent], object: u64, rows: &impl Rows) -> Result<
         if n > 0 && bytes + length > MAX_INLINE_BYTES {
             return Ok(Some(n));
         }
-        inline.data = file_map::inline_bytes(rows, object, inline, length)?;
+        inline.data = file_map::inline_bytes(rows, file, inline, length)?;
         inline.crc32c = Some(crc32c(&inline.data));
         bytes += length;
     }

@@ -1,8 +1,7 @@
-//! Keys of the object interface: GetKeyInfo, ListKeys.
+//! Reads of the object interface: GetKeyInfo, ReadKey and ListKeys.
 //!
-//! A filesystem-optimised bucket is a tree. Its keys are listed by walking that tree in the order
-//! of names, component by component, from the start key on, a page at a time. Those of an object-store bucket are
-//! listed in the order of their bytes.
+//! A filesystem-optimized bucket is listed depth first from the start key, so keys are ordered component by component.
+//! An object-store bucket is listed in byte order.
 
 use ozone_proto::namespace::GetExtentsRequest;
 use ozone_proto::namespace::{DirRef, Inode};
@@ -10,24 +9,25 @@ use ozone_proto::om::{
     KeyArgs, KeyInfo, ListKeysRequest, ListKeysResponse, ReadKeyRequest, ReadKeyResponse,
 };
 
-use super::{PAGE_BYTES, listing, weight};
+use super::{PAGE_BYTES, listing, reply_size};
 use crate::error::Result;
+use crate::file_id::FileId;
 use crate::key_info::{self, Names};
 use crate::key_path;
 use crate::namespace::{self, flat, layout};
 use crate::rows::{Rows, decode};
 use crate::tables;
 
-/// Keys in one answer at most.
+/// Maximum number of keys in one reply.
 const MAX_PAGE: usize = 1000;
-/// Extents that come with a key that is to be read.
+/// Maximum number of extents in the reply to ReadKey.
 const READ_EXTENTS: u32 = 2048;
-/// Names read at a time of one directory.
+/// Directory entries per scan.
 const SCAN: usize = 256;
-/// Directories within one another of which the names read ahead are kept. Those of deeper ones are read again.
-const FULL_LEVELS: usize = 32;
+/// Number of directory levels that keep their prefetched entries during a descent. Deeper levels read them again.
+const PREFETCH_LEVELS: usize = 32;
 
-/// GetKeyInfo and LookupKey. With a trailing slash no file is meant, as Ozone has it; a directory is meant either way.
+/// GetKeyInfo and LookupKey. As in Apache Ozone, a trailing slash is optional for a directory and never matches a file.
 pub fn info(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
     let root = root_of(&args.volume_name, &args.bucket_name, rows)?;
     let (dir, name, found) = key_path::resolve(rows, &root, &args.key_name)?
@@ -36,19 +36,20 @@ pub fn info(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
         })
         .ok_or_else(|| key_path::not_found(&args.key_name))?;
     let mut row = found.row;
-    let place = namespace::inode(&dir, name, super::inode::without_map(row.clone()));
+    let inode_ref = namespace::inode(&dir, name, super::inode::without_map(row.clone()));
     let names = Names {
         volume: &args.volume_name,
         bucket: &args.bucket_name,
         key: &args.key_name,
     };
     if row.extents_in_table {
-        row.extents = crate::file_map::read(rows, &row, 0, u64::MAX, MAX_PAGE)?.0;
+        let file = FileId::of(&dir, &row);
+        row.extents = crate::file_map::read(rows, file, &row, 0, u64::MAX, MAX_PAGE)?.0;
     }
-    Ok(key_info::of(names, row, Some(place)))
+    Ok(key_info::of(names, row, Some(inode_ref)))
 }
 
-/// The root of the bucket, in the rows that are looked at.
+/// Returns the bucket's root, tagged with the snapshot that `rows` belongs to.
 fn root_of(volume: &str, bucket: &str, rows: &impl Rows) -> Result<DirRef> {
     let bucket = namespace::bucket(rows, volume, bucket)?;
     Ok(DirRef {
@@ -66,19 +67,19 @@ pub fn root(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
         bucket: &args.bucket_name,
         key: &args.key_name,
     };
-    let place = namespace::inode(&dir, b"", row.clone());
-    Ok(key_info::of(names, row, Some(place)))
+    let inode_ref = namespace::inode(&dir, b"", row.clone());
+    Ok(key_info::of(names, row, Some(inode_ref)))
 }
 
-/// ReadKey: the key, and as much of its map as one answer holds.
+/// ReadKey: the key, and as much of its extent map as fits into one reply.
 pub fn read(request: &ReadKeyRequest, rows: &impl Rows) -> Result<ReadKeyResponse> {
     let mut key = info(&request.key_args, rows)?;
     key.key_location_list.clear();
-    let place = key.inode.as_ref().and_then(|inode| inode.r#ref.clone());
+    let inode_ref = key.inode.as_ref().and_then(|inode| inode.r#ref.clone());
     let map = match key.is_file() {
         true => Some(super::inode::get_extents(
             &GetExtentsRequest {
-                r#ref: place,
+                r#ref: inode_ref,
                 limit: READ_EXTENTS,
                 ..Default::default()
             },
@@ -99,7 +100,7 @@ pub fn list(request: &ListKeysRequest, rows: &impl Rows) -> Result<ListKeysRespo
         0 => MAX_PAGE,
         count => count.min(MAX_PAGE),
     };
-    let mut walk = Walk {
+    let mut walk = PageBuilder {
         rows,
         request,
         start: request.start_key().as_bytes(),
@@ -116,15 +117,15 @@ pub fn list(request: &ListKeysRequest, rows: &impl Rows) -> Result<ListKeysRespo
     })
 }
 
-/// A listing that is being made.
-pub struct Walk<'a> {
+/// Builds one page of ListKeys.
+pub struct PageBuilder<'a> {
     rows: &'a dyn Rows,
     request: &'a ListKeysRequest,
     start: &'a [u8],
     prefix: &'a [u8],
     limit: usize,
     found: Vec<KeyInfo>,
-    /// About how many the keys found take.
+    /// Approximate encoded size of `found`.
     bytes: usize,
     truncated: bool,
 }
@@ -132,9 +133,9 @@ pub struct Walk<'a> {
 /// A directory that is being walked.
 struct Level {
     dir: DirRef,
-    /// Bytes of its key, with a trailing `/`; 0 for the root.
+    /// Length of the directory's key, including the trailing `/`; 0 for the root.
     length: usize,
-    /// The last name that was taken.
+    /// The last name that was returned.
     after: Vec<u8>,
     page: std::vec::IntoIter<Inode>,
 }
@@ -161,8 +162,8 @@ impl Level {
     }
 }
 
-impl Walk<'_> {
-    /// Takes the keys of a bucket that has no directories.
+impl PageBuilder<'_> {
+    /// Lists an object-store bucket.
     pub fn keys(&mut self, root: &DirRef) -> Result<()> {
         let bucket = flat::prefix(self.rows, root)?;
         let prefix = [bucket.as_slice(), self.prefix].concat();
@@ -182,7 +183,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Takes the keys of a bucket that is a tree. However deep it is, what is kept of it is a list.
+    /// Lists a filesystem bucket. Uses an explicit stack, so a deep tree cannot overflow the call stack.
     pub fn tree(&mut self, root: &DirRef) -> Result<()> {
         let mut path = Vec::new();
         let mut levels = vec![Level::new(*root, 0, self.skip_to(&path))];
@@ -201,7 +202,7 @@ impl Walk<'_> {
                     parent_id,
                     ..level.dir
                 };
-                if levels.len() > FULL_LEVELS
+                if levels.len() > PREFETCH_LEVELS
                     && let Some(level) = levels.last_mut()
                 {
                     level.page = Vec::new().into_iter();
@@ -212,14 +213,13 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// The greatest name in the directory `path` that cannot matter any more, as far as it is cheap
-    /// to say.
+    /// Returns a name after which the scan of the directory `path` can start. The bound is conservative.
     fn skip_to(&self, path: &[u8]) -> Vec<u8> {
         let Some(rest) = self.start.strip_prefix(path) else {
             return Vec::new();
         };
         let name = rest.split(|b| *b == b'/').next().unwrap_or_default();
-        // The entry of that very name may be a directory with more inside: begin just before it.
+        // That entry may be a directory with unlisted children, so start just before it.
         match name.split_last() {
             Some((last, head)) if *last > 0 => [head, &[last - 1], &[0xff; 8]].concat(),
             _ => Vec::new(),
@@ -245,23 +245,22 @@ impl Walk<'_> {
         directory.filter(|_| wanted)
     }
 
-    /// Keys are in the order of their names, component by component: what the walk yields. A
-    /// directory follows its own name without the `/`, as `a/` follows `a`.
+    /// Compares component by component, which is the order of the walk. `a/` sorts directly after `a`.
     fn is_after_start(&self, path: &[u8]) -> bool {
         let order = components(path).cmp(components(self.start));
         order.then(path.len().cmp(&self.start.len())).is_gt() || self.start.is_empty()
     }
 
-    /// Lists a key, if there is room for it.
+    /// Adds a key, or marks the page as truncated if it is full.
     fn offer(&mut self, path: &[u8], inode: Inode) {
-        // The attributes are told as the key's and as the inode's.
-        let weight = 2 * (path.len() + inode.row.as_ref().map_or(0, weight));
-        let full = self.found.len() == self.limit || self.bytes + weight > PAGE_BYTES;
+        // The reply contains the attributes twice: in the key and in its inode.
+        let reply_size = 2 * (path.len() + inode.row.as_ref().map_or(0, reply_size));
+        let full = self.found.len() == self.limit || self.bytes + reply_size > PAGE_BYTES;
         if full && !self.found.is_empty() {
             self.truncated = true;
             return;
         }
-        self.bytes += weight;
+        self.bytes += reply_size;
         self.push(path, inode);
     }
 

@@ -1,4 +1,4 @@
-//! Listings: directories, volumes, buckets. Always a page from a name on, never a list in memory.
+//! Listings of directories, volumes and buckets. All are paged, so memory use is bounded.
 
 use ozone_proto::namespace::{
     BucketRow, DirRef, Inode, ReadDirRequest, ReadDirResponse, VolumeRow,
@@ -10,27 +10,27 @@ use ozone_proto::om::{
 };
 
 use super::inode::without_map;
-use super::{PAGE_BYTES, snapshots, weight};
+use super::{PAGE_BYTES, reply_size, snapshots};
 use crate::error::{OmError, Result};
 use crate::key_info;
-use crate::namespace::{self, Found, Level, layout};
+use crate::namespace::{self, Level, StoredInode, layout};
 use crate::rows::{Rows, decode};
 use crate::tables;
 
-/// Entries in one answer at most.
+/// Maximum number of entries in one reply.
 const MAX_PAGE: usize = 1000;
 /// Entries read at a time.
 const SCAN: usize = 256;
 
-fn page_size(asked: usize) -> usize {
-    if asked == 0 {
+fn page_size(requested: usize) -> usize {
+    if requested == 0 {
         MAX_PAGE
     } else {
-        asked.min(MAX_PAGE)
+        requested.min(MAX_PAGE)
     }
 }
 
-/// ReadDir: entries after a name, in the order of their bytes.
+/// ReadDir: the entries after a name, in byte order.
 pub fn read_dir(request: &ReadDirRequest, rows: &impl Rows) -> Result<ReadDirResponse> {
     let dir = namespace::dir_of(request.dir.as_ref())?;
     namespace::directory(rows, dir)?;
@@ -46,13 +46,13 @@ pub fn read_dir(request: &ReadDirRequest, rows: &impl Rows) -> Result<ReadDirRes
         };
         let ended = found.len() < wanted;
         for entry in found {
-            let weight = entry.row.as_ref().map_or(0, weight);
-            let full = page.entries.len() == limit || bytes + weight > PAGE_BYTES;
+            let reply_size = entry.row.as_ref().map_or(0, reply_size);
+            let full = page.entries.len() == limit || bytes + reply_size > PAGE_BYTES;
             if full && !page.entries.is_empty() {
                 page.more = true;
                 return Ok(page);
             }
-            bytes += weight;
+            bytes += reply_size;
             page.entries.push(entry);
         }
         let last = page.entries.last().and_then(|entry| entry.r#ref.as_ref());
@@ -112,11 +112,12 @@ fn buckets(
         .collect()
 }
 
-/// What is in a directory inside a bucket.
+/// Returns up to `limit` entries of a directory inside a bucket, without their extent maps.
 pub fn children(rows: &impl Rows, dir: &DirRef, after: &[u8], limit: usize) -> Result<Vec<Inode>> {
     let found = layout::of(dir).children(rows, dir, after, limit)?;
-    let inode =
-        |(name, found): (Vec<u8>, Found)| namespace::inode(dir, &name, without_map(found.row));
+    let inode = |(name, found): (Vec<u8>, StoredInode)| {
+        namespace::inode(dir, &name, without_map(found.row))
+    };
     Ok(found.into_iter().map(inode).collect())
 }
 
@@ -161,7 +162,8 @@ pub fn list_volumes(request: &ListVolumeRequest, rows: &impl Rows) -> Result<Lis
     }
 }
 
-/// InfoBucket. A link is told as such, with what is known of the bucket that it leads to, if there is one.
+/// InfoBucket. A link is reported as a link, with the layout, replication, quotas and usage of its source, if that
+/// exists.
 pub fn info_bucket(request: &InfoBucketRequest, rows: &impl Rows) -> Result<InfoBucketResponse> {
     let (volume, name) = (&request.volume_name, &request.bucket_name);
     let mut row = namespace::bucket_entry(rows, volume, name)?;
@@ -177,7 +179,7 @@ pub fn info_bucket(request: &InfoBucketRequest, rows: &impl Rows) -> Result<Info
                 row.used_bytes = source.used_bytes;
                 row.used_namespace = source.used_namespace;
             }
-            // It dangles.
+            // A dangling link.
             Err(refusal) if refusal.is_refusal() => root = None,
             Err(fault) => return Err(fault),
         }

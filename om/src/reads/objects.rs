@@ -1,37 +1,35 @@
-//! ListObjects: the keys of a bucket as S3 lists them, in the order of their bytes.
+//! ListObjects: the keys of a bucket in S3's byte order.
 //!
-//! A filesystem-optimised bucket is a tree whose directories hold their names in the order of bytes. S3's order is
-//! that of whole keys, in which a directory `a` stands as `a/`: behind `a-b/` and `a.b`, though its name is before
-//! theirs. So directories are taken from the table in its order and given out in S3's ([`Directories`]), merged with
-//! files, from the place on where the page begins: a page costs what it gives, not what the bucket holds.
+//! A filesystem-optimized bucket sorts each directory by name, but S3 sorts whole keys. There the directory `a` is
+//! `a/`, which follows `a-b/` and `a.b`. [`Entries`] reorders the directories and merges them with the files, starting
+//! where the page begins. The cost of a page therefore does not depend on the size of the bucket.
 //!
-//! A directory is listed as a key of its own, with a trailing slash, when somebody made it as such or when it is
-//! empty; one that is there only because keys are below it is not.
+//! A directory is listed as a key with a trailing slash only if it was created explicitly or is empty.
 //!
-//! In an object-store bucket all of this is simpler: its keys are filed as they are listed.
+//! An object-store bucket already stores its keys in listing order.
 
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
 use ozone_proto::om::{ListObjectsRequest, ListObjectsResponse, ListedObject};
 
 use super::inode::without_map;
 use super::order::{Entries, before};
-use super::{PAGE_BYTES, weight};
+use super::{PAGE_BYTES, reply_size};
 use crate::error::Result;
 use crate::etag;
 use crate::namespace::{self, flat, layout};
 use crate::rows::{Rows, decode};
 use crate::tables;
 
-/// Entries in one answer at most.
+/// Maximum number of entries in one reply.
 const MAX_PAGE: usize = 1000;
-/// Keys read at a time where they are grouped.
-const GROUPED: usize = 128;
-/// What an entry takes beside its key, about.
-const ENTRY: usize = 256;
-/// Directories within one another of which the names read ahead are kept. Those of deeper ones are read again.
-const FULL_LEVELS: usize = 32;
+/// Keys per scan if the request has a delimiter.
+const DELIMITER_SCAN: usize = 128;
+/// Approximate size of an entry in bytes, excluding its key.
+const ENTRY_OVERHEAD: usize = 256;
+/// Number of directory levels that keep their prefetched entries during a descent. Deeper levels read them again.
+const PREFETCH_LEVELS: usize = 32;
 
-/// Answers the request.
+/// Returns one page.
 pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObjectsResponse> {
     let bucket = namespace::bucket(rows, &request.volume_name, &request.bucket_name)?;
     let limit = match request.limit() as usize {
@@ -39,7 +37,7 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
         limit => limit.min(MAX_PAGE),
     };
     let prefix = request.prefix().as_bytes();
-    let mut walk = Walk {
+    let mut walk = PageBuilder {
         rows,
         prefix,
         delimiter: request.delimiter().as_bytes(),
@@ -50,9 +48,9 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
         count: 0,
         bytes: 0,
     };
-    if walk.group_of(request.after()).as_deref() == Some(request.after()) {
-        // The page before has ended with this group: all of it is behind.
-        walk.from = past(request.after());
+    if walk.common_prefix(request.after()).as_deref() == Some(request.after()) {
+        // The previous page ended with this common prefix, so skip all its keys.
+        walk.from = prefix_end(request.after());
     }
     let root = DirRef {
         snapshot: rows.snapshot(),
@@ -71,7 +69,7 @@ fn successor(key: &[u8]) -> Vec<u8> {
 }
 
 /// The least key greater than everything that begins with `prefix`; empty when there is none.
-fn past(prefix: &[u8]) -> Vec<u8> {
+fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < u8::MAX {
@@ -82,46 +80,45 @@ fn past(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
-/// A listing that is being made.
-pub struct Walk<'a> {
+/// Builds one page of ListObjects.
+pub struct PageBuilder<'a> {
     rows: &'a dyn Rows,
     prefix: &'a [u8],
     delimiter: &'a [u8],
-    /// Keys before this one are behind.
+    /// The smallest key that may still be listed.
     from: Vec<u8>,
     limit: usize,
-    /// Whether inodes are told.
+    /// Whether the reply includes inodes.
     inodes: bool,
     page: ListObjectsResponse,
     count: usize,
-    /// About how many bytes the page has.
+    /// Approximate encoded size of the page.
     bytes: usize,
 }
 
-/// Whether to go on.
+/// Whether the walk continues.
 #[derive(PartialEq)]
-enum Walked {
-    /// There may be more.
-    On,
-    /// The page is full, or nothing behind this can belong to it.
-    Enough,
+enum Flow {
+    Continue,
+    /// The page is full, or no later key can match.
+    Stop,
 }
 
-/// What becomes of an entry of a directory.
+/// The result of visiting a directory entry.
 enum Entry {
-    /// It was dealt with.
+    /// The entry was listed or skipped.
     Done,
-    /// As [`Walked::Enough`].
-    Enough,
-    /// It is a directory to be walked next. `alone`: its row, if it is listed only when nothing is in it.
-    Open { alone: Option<Box<InodeRow>> },
+    /// See [`Flow::Stop`].
+    Stop,
+    /// Descend into this directory. `if_empty` holds its row if it must be listed should it prove empty.
+    Open { if_empty: Option<Box<InodeRow>> },
 }
 
-impl From<Walked> for Entry {
-    fn from(walked: Walked) -> Self {
+impl From<Flow> for Entry {
+    fn from(walked: Flow) -> Self {
         match walked {
-            Walked::On => Self::Done,
-            Walked::Enough => Self::Enough,
+            Flow::Continue => Self::Done,
+            Flow::Stop => Self::Stop,
         }
     }
 }
@@ -129,10 +126,10 @@ impl From<Walked> for Entry {
 /// A directory that is being walked.
 struct Level<'r, R: Rows> {
     dir: DirRef,
-    /// Bytes of its key, with a trailing `/`; 0 for the root.
+    /// Length of the directory's key, including the trailing `/`; 0 for the root.
     length: usize,
-    alone: Option<Box<InodeRow>>,
-    /// Where to begin among its keys when `entries` are read.
+    if_empty: Option<Box<InodeRow>>,
+    /// The relative key at which `entries` starts.
     from: Vec<u8>,
     entries: Option<Entries<'r, R>>,
 }
@@ -148,22 +145,22 @@ impl<'r, R: Rows> Level<'r, R> {
         }
     }
 
-    /// Forgets what was read ahead: it is read again when the walk comes back.
-    fn go_on_after(&mut self, name: &[u8]) {
-        self.from = past(name);
+    /// Drops the prefetched entries. The walk reads them again when it returns to this level.
+    fn resume_after(&mut self, name: &[u8]) {
+        self.from = prefix_end(name);
         self.entries = None;
     }
 }
 
-impl Walk<'_> {
-    /// Takes the keys of a bucket that has no directories: they are filed in the order of the listing.
+impl PageBuilder<'_> {
+    /// Lists an object-store bucket.
     pub fn keys(&mut self, root: &DirRef) -> Result<()> {
         let bucket = flat::prefix(self.rows, root)?;
         let prefix = [bucket.as_slice(), self.prefix].concat();
-        // With groups, most of what is read may belong to one that is listed already.
+        // With a delimiter, most scanned keys may share a common prefix that is already listed.
         let size = match self.delimiter.is_empty() {
             true => self.limit + 1,
-            false => GROUPED.min(self.limit + 1),
+            false => DELIMITER_SCAN.min(self.limit + 1),
         };
         loop {
             let begin = before(&self.from).map(|name| [bucket.as_slice(), &name].concat());
@@ -176,10 +173,10 @@ impl Walk<'_> {
                     continue;
                 }
                 let row: InodeRow = decode(tables::KEY, value)?;
-                if self.offer(name, &row)? == Walked::Enough {
+                if self.offer(name, &row)? == Flow::Stop {
                     return Ok(());
                 }
-                self.tell_inode(root, name, row);
+                self.attach_inode(root, name, row);
                 self.from = self.from.clone().max(successor(name));
             }
             if page.len() < size {
@@ -188,15 +185,15 @@ impl Walk<'_> {
         }
     }
 
-    /// Adds the inode to the entry of the key, if it has just become one.
-    fn tell_inode(&mut self, root: &DirRef, name: &[u8], row: InodeRow) {
+    /// Attaches the inode, if requested and if the key was just listed as an object.
+    fn attach_inode(&mut self, root: &DirRef, name: &[u8], row: InodeRow) {
         let last = self.page.objects.last_mut().filter(|_| self.inodes);
         if let Some(last) = last.filter(|last| last.key().as_bytes() == name) {
             last.inode = Some(namespace::inode(root, name, without_map(row)));
         }
     }
 
-    /// Takes the keys of a bucket that is a tree. However deep it is, what is kept of it is a list.
+    /// Lists a filesystem bucket. Uses an explicit stack, so a deep tree cannot overflow the call stack.
     pub fn tree(&mut self, root: &DirRef) -> Result<()> {
         let rows = self.rows;
         let mut path = Vec::new();
@@ -204,30 +201,30 @@ impl Walk<'_> {
         while let Some(level) = levels.last_mut() {
             path.truncate(level.length);
             let Some((name, row)) = level.next(&rows, self.limit + 1)? else {
-                let alone = levels.pop().and_then(|ended| ended.alone);
-                if let Some(row) = alone
-                    && self.offer(&path, &row)? == Walked::Enough
+                let if_empty = levels.pop().and_then(|ended| ended.if_empty);
+                if let Some(row) = if_empty
+                    && self.offer(&path, &row)? == Flow::Stop
                 {
                     return Ok(());
                 }
                 continue;
             };
-            level.alone = None;
+            level.if_empty = None;
             path.extend_from_slice(&name);
             let below = DirRef {
                 parent_id: row.object_id,
                 ..level.dir
             };
             match self.entry(&path, row)? {
-                Entry::Enough => return Ok(()),
+                Entry::Stop => return Ok(()),
                 Entry::Done => {}
-                Entry::Open { alone } => {
-                    if levels.len() > FULL_LEVELS
+                Entry::Open { if_empty } => {
+                    if levels.len() > PREFETCH_LEVELS
                         && let Some(level) = levels.last_mut()
                     {
-                        level.go_on_after(&name);
+                        level.resume_after(&name);
                     }
-                    levels.push(self.level(below, &path, alone));
+                    levels.push(self.level(below, &path, if_empty));
                 }
             }
         }
@@ -238,51 +235,51 @@ impl Walk<'_> {
         &self,
         dir: DirRef,
         path: &[u8],
-        alone: Option<Box<InodeRow>>,
+        if_empty: Option<Box<InodeRow>>,
     ) -> Level<'r, &'r dyn Rows> {
         let from = self.from.strip_prefix(path).unwrap_or(&[]).to_vec();
         Level {
             dir,
             length: path.len(),
-            // What is before the beginning of the page was not looked at, and may be there.
-            alone: alone.filter(|_| from.is_empty()),
+            // A scan that starts inside the directory cannot prove that it is empty.
+            if_empty: if_empty.filter(|_| from.is_empty()),
             from,
             entries: None,
         }
     }
 
-    /// `path` is the entry's whole key: a directory's has a trailing slash.
+    /// Visits an entry. `path` is its whole key, with a trailing slash for a directory.
     fn entry(&mut self, path: &[u8], row: InodeRow) -> Result<Entry> {
         let directory = path.ends_with(b"/");
-        let end = past(path);
+        let end = prefix_end(path);
         if directory && !end.is_empty() && end <= self.from {
             return Ok(Entry::Done);
         }
         let inside = path.starts_with(self.prefix);
         let leads_inside = directory && self.prefix.starts_with(path);
         if !inside && !leads_inside {
-            // In the order of keys nothing behind the prefix comes back to it.
+            // Keys are sorted, so once the walk has passed the prefix, no further key matches.
             return Ok(match path > self.prefix {
-                true => Entry::Enough,
+                true => Entry::Stop,
                 false => Entry::Done,
             });
         }
         if !directory {
             return self.offer(path, &row).map(Entry::from);
         }
-        if inside && let Some(group) = self.group_of(path) {
-            return self.offer_group(group).map(Entry::from);
+        if inside && let Some(group) = self.common_prefix(path) {
+            return self.offer_prefix(group).map(Entry::from);
         }
         let explicit = !row.implied && inside;
-        if explicit && self.offer(path, &row)? == Walked::Enough {
-            return Ok(Entry::Enough);
+        if explicit && self.offer(path, &row)? == Flow::Stop {
+            return Ok(Entry::Stop);
         }
-        let alone = Some(Box::new(row)).filter(|_| inside && !explicit);
-        Ok(Entry::Open { alone })
+        let if_empty = Some(Box::new(row)).filter(|_| inside && !explicit);
+        Ok(Entry::Open { if_empty })
     }
 
-    /// The group that a key belongs to, with a delimiter.
-    fn group_of(&self, key: &[u8]) -> Option<Vec<u8>> {
+    /// Returns the common prefix under which the delimiter groups the key.
+    fn common_prefix(&self, key: &[u8]) -> Option<Vec<u8>> {
         let rest = key.strip_prefix(self.prefix)?;
         if self.delimiter.is_empty() {
             return None;
@@ -292,22 +289,22 @@ impl Walk<'_> {
         Some(key[..self.prefix.len() + at + length].to_vec())
     }
 
-    fn offer(&mut self, key: &[u8], row: &InodeRow) -> Result<Walked> {
-        let on = Ok(Walked::On);
+    fn offer(&mut self, key: &[u8], row: &InodeRow) -> Result<Flow> {
+        let on = Ok(Flow::Continue);
         let listed = matches!(namespace::kind(row), InodeKind::File | InodeKind::Directory);
-        // Names that are no text have no place in S3.
+        // S3 cannot represent names that are not UTF-8.
         let Some(text) = std::str::from_utf8(key).ok().filter(|_| listed) else {
             return on;
         };
         if key < self.from.as_slice() {
             return on;
         }
-        if let Some(group) = self.group_of(key) {
-            return self.offer_group(group);
+        if let Some(group) = self.common_prefix(key) {
+            return self.offer_prefix(group);
         }
-        let inode = if self.inodes { weight(row) } else { 0 };
-        if !self.take(key, key.len() + inode) {
-            return Ok(Walked::Enough);
+        let inode = if self.inodes { reply_size(row) } else { 0 };
+        if !self.reserve(key, key.len() + inode) {
+            return Ok(Flow::Stop);
         }
         self.page.objects.push(ListedObject {
             key: Some(text.to_owned()),
@@ -320,24 +317,24 @@ impl Walk<'_> {
         on
     }
 
-    fn offer_group(&mut self, group: Vec<u8>) -> Result<Walked> {
+    fn offer_prefix(&mut self, group: Vec<u8>) -> Result<Flow> {
         let Ok(text) = String::from_utf8(group.clone()) else {
-            return Ok(Walked::On);
+            return Ok(Flow::Continue);
         };
-        if !self.take(&group, group.len()) {
-            return Ok(Walked::Enough);
+        if !self.reserve(&group, group.len()) {
+            return Ok(Flow::Stop);
         }
         self.page.common_prefixes.push(text);
-        self.from = past(&group);
+        self.from = prefix_end(&group);
         Ok(match self.from.is_empty() {
-            true => Walked::Enough,
-            false => Walked::On,
+            true => Flow::Stop,
+            false => Flow::Continue,
         })
     }
 
-    /// Whether there is room for one more entry, which ends the page if there is none behind it.
-    fn take(&mut self, entry: &[u8], weight: usize) -> bool {
-        self.bytes += weight + ENTRY;
+    /// Reserves space for one more entry, and makes it the continuation marker. Returns false if the page is full.
+    fn reserve(&mut self, entry: &[u8], reply_size: usize) -> bool {
+        self.bytes += reply_size + ENTRY_OVERHEAD;
         if self.count == self.limit || (self.count > 0 && self.bytes > PAGE_BYTES) {
             self.page.more = Some(true);
             return false;

@@ -1,5 +1,4 @@
-//! The entries of one directory in the order of S3's keys: a file stands as its name, a directory as its name with a
-//! slash behind it.
+//! The entries of one directory in S3's key order, where a directory sorts as its name followed by a slash.
 
 use ozone_proto::namespace::{DirRef, InodeRow};
 
@@ -8,17 +7,17 @@ use crate::namespace;
 use crate::rows::{Row, Rows, decode};
 use crate::tables::{self, Table};
 
-/// Rows that are read at a time, at most.
+/// Maximum number of rows per scan.
 const PAGE: usize = 256;
 
-/// Entries of a directory from a place on.
+/// A cursor over the entries of a directory.
 pub struct Entries<'a, R: Rows> {
     rows: &'a R,
     dir: DirRef,
     files: Pages,
     directories: Pages,
-    /// Directories that were read and come later, as their names are prefixes of others: the innermost last.
-    held: Vec<(Vec<u8>, InodeRow)>,
+    /// Stack of directories that were read but may sort after later rows. Each name is a prefix of the next.
+    deferred: Vec<(Vec<u8>, InodeRow)>,
     file: Option<(Vec<u8>, InodeRow)>,
     directory: Option<(Vec<u8>, InodeRow)>,
 }
@@ -27,7 +26,7 @@ pub struct Entries<'a, R: Rows> {
 struct Pages {
     table: Table,
     prefix: Vec<u8>,
-    /// The last row that was read; `None`: from the first on.
+    /// Key of the last row that was read; `None` starts at the first row.
     after: Option<Vec<u8>>,
     page: std::iter::Peekable<std::vec::IntoIter<Row>>,
     size: usize,
@@ -71,10 +70,10 @@ impl Pages {
     }
 }
 
-/// The greatest name before `name` and all that begin with it, or one that is as good for a scan.
+/// Returns an exclusive start key just below `name`, or `None` if `name` is empty.
 pub fn before(name: &[u8]) -> Option<Vec<u8>> {
     let (last, head) = name.split_last()?;
-    // No name ends with more of these than this.
+    // Assumes that no name has a longer run of 0xff bytes.
     let tail = [u8::MAX; 16];
     Some(match last {
         0 => head.to_vec(),
@@ -82,7 +81,7 @@ pub fn before(name: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-/// Whether `later`, of two directories that the table has in this order, comes first among keys.
+/// Returns whether the directory `later` precedes `earlier` in key order, although it follows it in the table.
 fn overtakes(later: &[u8], earlier: &[u8]) -> bool {
     let rest = later.strip_prefix(earlier);
     rest.and_then(<[u8]>::first)
@@ -90,8 +89,8 @@ fn overtakes(later: &[u8], earlier: &[u8]) -> bool {
 }
 
 impl<'a, R: Rows> Entries<'a, R> {
-    /// Those whose key, relative to the directory, is at least `from`, or leads to one that is.
-    /// `size`: about how many will be wanted.
+    /// Starts at the first entry whose relative key is at least `from`, or is a directory that contains `from`. `size`
+    /// is the expected number of entries.
     pub fn from(rows: &'a R, dir: &DirRef, from: &[u8], size: usize) -> Result<Self> {
         let name = from.split(|byte| *byte == b'/').next().unwrap_or_default();
         let mut entries = Self {
@@ -99,14 +98,14 @@ impl<'a, R: Rows> Entries<'a, R> {
             dir: *dir,
             files: Pages::new(tables::FILE, dir, before(from), size),
             directories: Pages::new(tables::DIRECTORY, dir, before(name), size),
-            held: Vec::new(),
+            deferred: Vec::new(),
             file: None,
             directory: None,
         };
-        entries.hold_shorter(name)?;
+        entries.defer_prefixes(name)?;
         entries.file = entries.read_file()?;
         entries.directory = entries.read_directory()?;
-        // What is before the place was read only because a scan cannot begin just there.
+        // The scans start slightly early, so skip the entries before `from`.
         while let Some((key, _)) = entries.peek() {
             let behind = match key.last() {
                 Some(b'/') => !from.starts_with(key) && key < from,
@@ -120,8 +119,8 @@ impl<'a, R: Rows> Entries<'a, R> {
         Ok(entries)
     }
 
-    /// Directories whose names are before `name` in the table and whose keys are behind it.
-    fn hold_shorter(&mut self, name: &[u8]) -> Result<()> {
+    /// Loads the directories that precede `name` in the table but follow it in key order.
+    fn defer_prefixes(&mut self, name: &[u8]) -> Result<()> {
         for length in 1..name.len() {
             let (shorter, rest) = name.split_at(length);
             if rest[0] >= b'/' {
@@ -130,13 +129,13 @@ impl<'a, R: Rows> Entries<'a, R> {
             let (volume, bucket) = (self.dir.volume_id, self.dir.bucket_id);
             let key = tables::child_key(volume, bucket, self.dir.parent_id, shorter);
             if let Some(row) = self.rows.get(tables::DIRECTORY, &key)? {
-                self.held.push((shorter.to_vec(), row));
+                self.deferred.push((shorter.to_vec(), row));
             }
         }
         Ok(())
     }
 
-    /// Takes the next entry: its key and its row.
+    /// Returns the key and row of the next entry.
     pub fn take(&mut self) -> Result<Option<(Vec<u8>, InodeRow)>> {
         let first_is_file = match (&self.file, &self.directory) {
             (None, None) => return Ok(None),
@@ -177,21 +176,22 @@ impl<'a, R: Rows> Entries<'a, R> {
     fn read_directory(&mut self) -> Result<Option<(Vec<u8>, InodeRow)>> {
         loop {
             let next = self.directories.peek(self.rows)?;
-            let waits = match (self.held.last(), next) {
-                (Some((held, _)), Some(name)) => overtakes(name, held),
+            let waits = match (self.deferred.last(), next) {
+                (Some((deferred, _)), Some(name)) => overtakes(name, deferred),
                 (Some(_), None) => false,
                 (None, Some(_)) => true,
                 (None, None) => return Ok(None),
             };
             if !waits {
-                return Ok(self.held.pop().map(|(mut name, row)| {
+                return Ok(self.deferred.pop().map(|(mut name, row)| {
                     name.push(b'/');
                     (name, row)
                 }));
             }
             if let Some((key, value)) = self.directories.next(self.rows)? {
                 let name = key[self.directories.prefix.len()..].to_vec();
-                self.held.push((name, decode(tables::DIRECTORY, &value)?));
+                self.deferred
+                    .push((name, decode(tables::DIRECTORY, &value)?));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Snapshots as such: GetSnapshotInfo, ListSnapshot, and the directory `.snapshot` of a bucket.
+//! Snapshot metadata: GetSnapshotInfo, ListSnapshot, and the `.snapshot` directory of a bucket.
 
 use ozone_proto::namespace::{DirRef, Inode, InodeKind, InodeRow, SnapshotRow};
 use ozone_proto::om::{
@@ -9,14 +9,14 @@ use ozone_proto::om::{
 use crate::block_refs;
 use crate::error::{Result, refuse};
 use crate::namespace::{self, Level, ROW_VERSION};
-use crate::ops::snapshot_reclaim::Span;
+use crate::ops::snapshot_reclaim::SnapshotSpan;
 use crate::rows::{Rows, decode};
 use crate::{snapshots, tables};
 
-/// Snapshots in one answer at most.
+/// Maximum number of snapshots in one reply.
 const MAX_PAGE: usize = 1000;
-/// References counted for the size that only one snapshot takes.
-const COUNTED: usize = 100_000;
+/// Maximum number of references that count towards a snapshot's exclusive size.
+const MAX_COUNTED_REFS: usize = 100_000;
 
 /// GetSnapshotInfo.
 pub fn info(request: &SnapshotInfoRequest, rows: &impl Rows) -> Result<SnapshotInfoResponse> {
@@ -31,26 +31,26 @@ pub fn info(request: &SnapshotInfoRequest, rows: &impl Rows) -> Result<SnapshotI
     })
 }
 
-/// What only this snapshot keeps is counted when it is asked for.
+/// Computes the snapshot's exclusive size on demand.
 fn with_sizes(row: &SnapshotRow, rows: &impl Rows) -> Result<SnapshotInfo> {
     let mut info = snapshots::info(row);
-    let span = Span::around(rows, row.bucket_id, row.index)?;
-    let kept = block_refs::seen_by_none_but(rows, &span, COUNTED)?;
-    let bytes = kept.iter().map(|(_, reference)| reference.bytes);
+    let span = SnapshotSpan::around(rows, row.bucket_id, row.index)?;
+    let references = block_refs::exclusive_references(rows, &span, MAX_COUNTED_REFS)?;
+    let bytes = references.iter().map(|(_, reference)| reference.bytes);
     let exclusive = bytes.fold(0, u64::saturating_add);
     info.exclusive_size = Some(exclusive);
     info.exclusive_replicated_size = Some(exclusive);
     Ok(info)
 }
 
-/// ListSnapshot: those of a bucket, by name.
+/// ListSnapshot: the snapshots of a bucket, sorted by name.
 pub fn list(request: &ListSnapshotRequest, rows: &impl Rows) -> Result<ListSnapshotResponse> {
     let (volume, bucket) = (request.volume_name(), request.bucket_name());
     let real = namespace::bucket(rows, volume, bucket)?;
     let (volume, bucket) = (real.volume.as_str(), real.name.as_str());
     let limit = match request.max_list_result() as usize {
         0 => MAX_PAGE,
-        asked => asked.min(MAX_PAGE),
+        requested => requested.min(MAX_PAGE),
     };
     let prefix = snapshots::info_key(volume, bucket, request.prefix());
     let after = Some(request.prev_snapshot()).filter(|name| !name.is_empty());
@@ -72,7 +72,7 @@ pub fn list(request: &ListSnapshotRequest, rows: &impl Rows) -> Result<ListSnaps
     })
 }
 
-/// The names of the volume and the bucket in whose directory `.snapshot` something is looked up.
+/// Returns the volume and bucket name of a `.snapshot` directory.
 fn names_of(dir: &DirRef, rows: &impl Rows) -> Result<(String, String)> {
     let Level::Bucket { volume, bucket, .. } = namespace::level(dir) else {
         return Err(refuse::invalid("only buckets have snapshots"));
@@ -82,7 +82,7 @@ fn names_of(dir: &DirRef, rows: &impl Rows) -> Result<(String, String)> {
     Ok((row.volume, row.name))
 }
 
-/// What a name in `.snapshot` is.
+/// Looks up a name in `.snapshot`.
 pub fn child(dir: &DirRef, name: &[u8], rows: &impl Rows) -> Result<Option<Inode>> {
     let (volume, bucket) = names_of(dir, rows)?;
     let Ok(name) = std::str::from_utf8(name) else {
@@ -93,7 +93,7 @@ pub fn child(dir: &DirRef, name: &[u8], rows: &impl Rows) -> Result<Option<Inode
     Ok(row.map(|row| root(dir, row)))
 }
 
-/// The names in `.snapshot` after one, in order.
+/// Returns up to `limit` entries of `.snapshot` after the name `after`, sorted by name.
 pub fn children(dir: &DirRef, after: &[u8], limit: usize, rows: &impl Rows) -> Result<Vec<Inode>> {
     let (volume, bucket) = names_of(dir, rows)?;
     let prefix = snapshots::info_key(&volume, &bucket, "");
@@ -104,7 +104,7 @@ pub fn children(dir: &DirRef, after: &[u8], limit: usize, rows: &impl Rows) -> R
         .collect()
 }
 
-/// The directory `.snapshot` itself: whoever may look into the bucket may look into it.
+/// Returns the inode of `.snapshot` itself. It has the bucket's read and search permissions.
 pub fn directory(dir: &DirRef, rows: &impl Rows) -> Result<InodeRow> {
     let Level::Bucket { volume, bucket, .. } = namespace::level(dir) else {
         return Err(refuse::invalid("only buckets have snapshots"));
@@ -121,7 +121,7 @@ pub fn directory(dir: &DirRef, rows: &impl Rows) -> Result<InodeRow> {
     })
 }
 
-/// The root of a snapshot: the bucket as it was. Nothing in it can be written.
+/// Returns the root of a snapshot: the bucket's inode at the time of the snapshot.
 fn root(dir: &DirRef, snapshot: SnapshotRow) -> Inode {
     let row = snapshot.inode.unwrap_or_default();
     Inode {

@@ -1,4 +1,4 @@
-//! Multipart uploads that are under way, and their parts: a page at a time.
+//! Paged listings of unfinished multipart uploads and their parts.
 
 use ozone_proto::namespace::{MultipartRow, PartRow};
 use ozone_proto::om::{
@@ -12,11 +12,13 @@ use crate::ops::multipart;
 use crate::rows::{Rows, decode};
 use crate::tables;
 
-/// Entries in one answer at most.
+/// Maximum number of entries in one reply.
 const MAX_PAGE: usize = 1000;
 
-fn page_size(asked: Option<u32>) -> usize {
-    asked.map_or(MAX_PAGE, |asked| (asked as usize).clamp(1, MAX_PAGE))
+fn page_size(requested: Option<u32>) -> usize {
+    requested.map_or(MAX_PAGE, |requested| {
+        (requested as usize).clamp(1, MAX_PAGE)
+    })
 }
 
 /// ListMultiPartUploadParts.
@@ -60,8 +62,8 @@ pub fn parts(
     })
 }
 
-/// ListMultipartUploads, in the order of the table: there, uploads of `a/b` lie among those of `a`, and a key
-/// alone says no place in it. What it leaves out is left out by name.
+/// ListMultipartUploads, in table order. The table interleaves the uploads of `a/b` with those of `a`, so a key marker
+/// without an upload id defines no position. Such a marker filters by name instead.
 pub fn uploads(
     request: &ListMultipartUploadsRequest,
     rows: &impl Rows,
@@ -69,13 +71,13 @@ pub fn uploads(
     let bucket = namespace::bucket(rows, &request.volume, &request.bucket)?;
     let bucket = tables::multipart_prefix(&bucket.volume, &bucket.name);
     let prefix = [bucket.as_slice(), request.prefix.as_bytes()].concat();
-    let (mut after, left_out) = match (request.key_marker(), request.upload_id_marker()) {
+    let (mut after, skip_through) = match (request.key_marker(), request.upload_id_marker()) {
         ("", _) => (None, ""),
-        // Every later name is behind this place.
+        // All greater names follow this table key.
         (key, "") => (Some([bucket.as_slice(), key.as_bytes()].concat()), key),
         (key, id) => {
-            let place = [bucket.as_slice(), key.as_bytes(), b"/", id.as_bytes()].concat();
-            (Some(place), "")
+            let table_key = [bucket.as_slice(), key.as_bytes(), b"/", id.as_bytes()].concat();
+            (Some(table_key), "")
         }
     };
     let limit = page_size(request.max_uploads);
@@ -83,14 +85,14 @@ pub fn uploads(
     loop {
         let page = rows.scan(tables::MULTIPART_INFO, &prefix, after.as_deref(), limit + 1)?;
         let ended = page.len() <= limit;
-        for (place, value) in page {
+        for (table_key, value) in page {
             let row: MultipartRow = decode(tables::MULTIPART_INFO, &value)?;
-            // Rows of `a` are behind the prefix `a/` as well, as their keys end with the id of the upload.
+            // The rows of `a` also match the prefix `a/`, because their table keys end with `/<upload id>`.
             let inside = row.key_name.starts_with(request.prefix.as_str());
-            if inside && (left_out.is_empty() || row.key_name.as_str() > left_out) {
+            if inside && (skip_through.is_empty() || row.key_name.as_str() > skip_through) {
                 uploads_list.push(info(row));
             }
-            after = Some(place);
+            after = Some(table_key);
         }
         if ended || uploads_list.len() > limit {
             break;

@@ -1,7 +1,7 @@
-//! What has changed in buckets that have snapshots, command by command: which names, and which inodes
-//! that have several names. So the difference of two snapshots costs what changed between them.
+//! The log of the names and hard-linked inodes that each command changed, for buckets with snapshots. It makes the cost
+//! of a diff proportional to the number of changes.
 //!
-//! An entry says only where to look: what was there before and after is in the checkpoints.
+//! An entry only identifies the name or inode. The checkpoints hold the old and new values.
 
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
@@ -13,16 +13,16 @@ const PAGE: usize = 1000;
 const NAME: u8 = 0;
 const INODE: u8 = 1;
 
-/// Something that a command changed.
+/// The subject of a change.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Changed {
-    /// What is under a name of a directory.
+pub enum ChangeLogEntry {
+    /// A directory entry, or its inode.
     Name { directory: u64, name: Vec<u8> },
     /// An inode that has several names.
     Inode(u64),
 }
 
-impl Changed {
+impl ChangeLogEntry {
     fn encode(&self, bucket: u64, index: u64) -> Vec<u8> {
         let mut key = tables::number_key(&[bucket, index]);
         match self {
@@ -54,7 +54,7 @@ impl Changed {
     }
 }
 
-/// Files what the command has changed, where a snapshot shows how it was before.
+/// Logs the operation's changes in the buckets that have snapshots.
 pub fn write(apply: &mut Apply<'_>) -> Result<()> {
     let mut known: Option<(u64, bool)> = None;
     for (bucket, changed) in std::mem::take(&mut apply.changed) {
@@ -71,7 +71,7 @@ pub fn write(apply: &mut Apply<'_>) -> Result<()> {
     Ok(())
 }
 
-/// What the commands between two have changed in a bucket, in pages; the same change may come several times.
+/// A paged scan of a bucket's changes between two log indexes. May yield duplicates.
 pub struct Changes<'a, R> {
     rows: &'a R,
     bucket: u64,
@@ -81,7 +81,7 @@ pub struct Changes<'a, R> {
 }
 
 impl<'a, R: Rows> Changes<'a, R> {
-    /// Those of the commands after `from` and before `to`.
+    /// Selects the commands after `from` and before `to`.
     pub fn between(rows: &'a R, bucket: u64, from: u64, to: u64) -> Self {
         Self {
             rows,
@@ -92,8 +92,8 @@ impl<'a, R: Rows> Changes<'a, R> {
         }
     }
 
-    /// Some more; `None` at the end.
-    pub fn more(&mut self) -> Result<Option<Vec<Changed>>> {
+    /// Returns the next page, or `None` at the end.
+    pub fn next_page(&mut self) -> Result<Option<Vec<ChangeLogEntry>>> {
         if self.done {
             return Ok(None);
         }
@@ -108,20 +108,15 @@ impl<'a, R: Rows> Changes<'a, R> {
                 self.done = true;
                 break;
             }
-            found.push(Changed::decode(&key).ok_or_else(bad_key)?);
+            found.push(ChangeLogEntry::decode(&key).ok_or_else(bad_key)?);
             self.after = key;
         }
         Ok((!found.is_empty()).then_some(found))
     }
 }
 
-/// Removes at most `limit` entries of commands before `index`; how many there were.
-pub fn forget_before(
-    apply: &mut Apply<'_>,
-    bucket: u64,
-    index: u64,
-    limit: usize,
-) -> Result<usize> {
+/// Removes up to `limit` entries of commands before `index`, and returns their number.
+pub fn trim_before(apply: &mut Apply<'_>, bucket: u64, index: u64, limit: usize) -> Result<usize> {
     let prefix = tables::number_key(&[bucket]);
     let mut removed = 0;
     for (key, _) in apply.scan(tables::CHANGE_LOG, &prefix, None, limit)? {

@@ -1,5 +1,5 @@
-//! The checkpoints of snapshots: `om.db/snapshots/om.db-<snapshot id>/`, hard links to the files that
-//! the database had. They are made complete or not at all, and opened while somebody reads them.
+//! The checkpoints of snapshots, in `om.db/snapshots/om.db-<snapshot id>/`. Each consists of hard links to the
+//! database's files, is created atomically, and is opened on demand.
 
 use std::collections::HashSet;
 use std::fmt::Display;
@@ -19,22 +19,22 @@ use crate::snapshots;
 use crate::store;
 use crate::tables::Table;
 
-/// Directory of checkpoints inside the database's.
+/// Subdirectory of the database that holds the checkpoints.
 const NAME: &str = "snapshots";
-/// What the names of checkpoints begin with.
+/// Prefix of a checkpoint's directory name.
 const PREFIX: &str = "om.db-";
-/// Bytes of blocks cached for all of them together.
-const CACHE: usize = 16 << 20;
-/// Files of one checkpoint kept open.
-const OPEN_FILES: i32 = 64;
+/// Size in bytes of the block cache that all checkpoints share.
+const CACHE_BYTES: usize = 16 << 20;
+/// Maximum number of open files for one checkpoint.
+const MAX_OPEN_FILES: i32 = 64;
 
 /// The checkpoints of one database.
 pub struct Checkpoints {
     dir: PathBuf,
     cache: BlockCache,
-    /// Most databases kept open.
+    /// Maximum number of cached open checkpoints.
     limit: usize,
-    /// The one used last comes last.
+    /// Least recently used first.
     open: Mutex<Vec<(Uuid, Arc<Db>)>>,
 }
 
@@ -43,11 +43,11 @@ fn fault(error: impl Display) -> OmError {
 }
 
 impl Checkpoints {
-    /// Those of the database in `db_dir`, of which `limit` are kept open.
+    /// Manages the checkpoints of the database in `db_dir`, and keeps up to `limit` of them open.
     pub fn new(db_dir: &Path, limit: usize) -> Self {
         Self {
             dir: db_dir.join(NAME),
-            cache: BlockCache::new(CACHE),
+            cache: BlockCache::new(CACHE_BYTES),
             limit: limit.max(1),
             open: Mutex::default(),
         }
@@ -57,20 +57,20 @@ impl Checkpoints {
         self.dir.join(format!("{PREFIX}{id}"))
     }
 
-    /// Whether the snapshot's checkpoint is there; if so, it is complete.
-    pub fn has(&self, row: &SnapshotRow) -> Result<bool> {
+    /// Returns whether the snapshot's checkpoint exists. An existing checkpoint is complete.
+    pub fn exists(&self, row: &SnapshotRow) -> Result<bool> {
         RealDisk
             .exists(&self.path(snapshots::id(row)))
             .map_err(fault)
     }
 
-    /// Makes the snapshot's checkpoint of the database as it is now.
-    pub fn make(&self, db: &Db, row: &SnapshotRow) -> Result<()> {
+    /// Creates the snapshot's checkpoint from the current database.
+    pub fn create(&self, db: &Db, row: &SnapshotRow) -> Result<()> {
         create_dir_durably(&RealDisk, &self.dir).map_err(fault)?;
         db.checkpoint(&self.path(snapshots::id(row))).map_err(fault)
     }
 
-    /// The rows as the snapshot has them.
+    /// Opens the snapshot's checkpoint for reading, and evicts the least recently used one if necessary.
     pub fn open(&self, row: &SnapshotRow) -> Result<Checkpoint> {
         let id = snapshots::id(row);
         let checkpoint = |db| Checkpoint {
@@ -86,7 +86,7 @@ impl Checkpoints {
         }
         let options = DbOptions {
             cache: self.cache.clone(),
-            max_open_files: OPEN_FILES,
+            max_open_files: MAX_OPEN_FILES,
             ..DbOptions::without_wal()
         };
         let path = self.path(id);
@@ -105,31 +105,30 @@ impl Checkpoints {
         Ok(checkpoint(db))
     }
 
-    /// Whether there are checkpoints of other snapshots than `kept`.
-    pub fn has_others(&self, kept: &HashSet<Uuid>) -> Result<bool> {
+    /// Returns whether [`sweep`](Self::sweep) would remove anything.
+    pub fn has_others(&self, needed: &HashSet<Uuid>) -> Result<bool> {
         if !RealDisk.exists(&self.dir).map_err(fault)? {
             return Ok(false);
         }
-        let there = RealDisk.list(&self.dir).map_err(fault)?;
-        Ok(there.iter().any(|entry| !is_kept(&entry.path, kept)))
+        let entries = RealDisk.list(&self.dir).map_err(fault)?;
+        Ok(entries.iter().any(|entry| !is_needed(&entry.path, needed)))
     }
 
-    /// Removes the checkpoints of all other snapshots than `kept`, and what is left of those that were
-    /// never complete.
-    pub fn sweep(&self, kept: &HashSet<Uuid>) -> Result<()> {
-        self.open.lock().retain(|(id, _)| kept.contains(id));
+    /// Removes incomplete checkpoints, and those of snapshots that are not in `needed`.
+    pub fn sweep(&self, needed: &HashSet<Uuid>) -> Result<()> {
+        self.open.lock().retain(|(id, _)| needed.contains(id));
         if !RealDisk.exists(&self.dir).map_err(fault)? {
             return Ok(());
         }
         for entry in RealDisk.list(&self.dir).map_err(fault)? {
-            if !is_kept(&entry.path, kept) {
+            if !is_needed(&entry.path, needed) {
                 RealDisk.remove_dir_all(&entry.path).map_err(fault)?;
             }
         }
         Ok(())
     }
 
-    /// Hard-linked copies of all checkpoints, for a copy of the database at `db_dir`.
+    /// Hard-links all checkpoints into the database copy at `db_dir`.
     pub fn copy_to(&self, db_dir: &Path) -> Result<()> {
         if !RealDisk.exists(&self.dir).map_err(fault)? {
             return Ok(());
@@ -141,17 +140,17 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Forgets what is open: the directory becomes another one.
+    /// Evicts all open checkpoints, before the directory is replaced.
     pub fn close(&self) {
         self.open.lock().clear();
     }
 }
 
-fn is_kept(path: &Path, kept: &HashSet<Uuid>) -> bool {
+fn is_needed(path: &Path, needed: &HashSet<Uuid>) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
     let id = name.and_then(|name| name.strip_prefix(PREFIX));
     let id = id.and_then(|id| Uuid::parse_str(id).ok());
-    id.is_some_and(|id| kept.contains(&id))
+    id.is_some_and(|id| needed.contains(&id))
 }
 
 fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
@@ -164,7 +163,7 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     RealDisk.sync_dir(to)
 }
 
-/// The rows as a snapshot has them.
+/// The rows of a snapshot.
 #[derive(Clone)]
 pub struct Checkpoint {
     db: Arc<Db>,

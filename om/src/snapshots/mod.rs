@@ -1,16 +1,13 @@
-//! Snapshots of buckets. Making one is one command, whose apply makes a hard-linked checkpoint of the
-//! whole database; what it holds is read through the same code as what is there now.
+//! Snapshots of buckets. One command creates a snapshot, as a hard-linked checkpoint of the whole database.
 //!
-//! A snapshot is named by the index of its command: it shows what commands before it did. Beside the
-//! checkpoints, the live database keeps what a snapshot costs: which blocks only snapshots still
-//! refer to ([`crate::block_refs`]), and what has changed since ([`change_log`]).
+//! The log index of that command identifies the snapshot, which contains the effects of all earlier commands. The live
+//! database tracks the blocks that only snapshots still reference ([`crate::block_refs`]), and the changes since each
+//! snapshot ([`change_log`]).
 
 pub mod change_log;
 pub mod checkpoints;
 pub mod diff;
-pub mod difference;
-pub mod jobs;
-pub mod reports;
+pub(crate) mod reads;
 
 use std::collections::HashSet;
 
@@ -24,22 +21,21 @@ use crate::error::{OmError, Result};
 use crate::rows::{Rows, decode};
 use crate::{namespace, tables};
 
-/// What the configuration says about snapshots.
+/// The snapshot configuration.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Whether they may be made.
+    /// Whether snapshots may be created.
     pub enabled: bool,
-    /// Most in the cluster.
+    /// Maximum number of snapshots in the cluster.
     pub limit: u64,
-    /// Whether they may get another name.
     pub rename_allowed: bool,
-    /// Most entries of a difference in one answer.
+    /// Maximum number of diff entries in one reply.
     pub diff_page: usize,
 }
 
 /// Name of the directory in a bucket's root that shows its snapshots.
 pub const DIRECTORY: &str = ".snapshot";
-/// `DirRef.snapshot` of that directory.
+/// `DirRef.snapshot` of [`DIRECTORY`].
 pub const LIST: u64 = u64::MAX;
 
 /// Key in [`tables::SNAPSHOT_INFO`].
@@ -52,12 +48,12 @@ pub fn index_key(bucket: u64, index: u64) -> Vec<u8> {
     tables::number_key(&[bucket, u64::MAX - index])
 }
 
-/// The id of the bucket in whose root snapshots are found.
+/// Returns the object id of a bucket.
 pub fn bucket_id(bucket: &BucketRow) -> u64 {
     bucket.inode.as_ref().map_or(0, |inode| inode.object_id)
 }
 
-/// A snapshot, by names: of its bucket, or of a link to that.
+/// Looks up a snapshot by name, following bucket links. Fails with `FILE_NOT_FOUND`.
 pub fn find(rows: &impl Rows, volume: &str, bucket: &str, name: &str) -> Result<SnapshotRow> {
     let found = rows.get(tables::SNAPSHOT_INFO, &info_key(volume, bucket, name))?;
     if let Some(row) = found {
@@ -75,7 +71,7 @@ fn no_such(path: &str) -> OmError {
     OmError::refused(Status::FileNotFound, message)
 }
 
-/// A snapshot, by its bucket and index.
+/// Looks up a snapshot by bucket id and index. Fails with `FILE_NOT_FOUND`.
 pub fn at(rows: &impl Rows, bucket: u64, index: u64) -> Result<SnapshotRow> {
     let key = rows.get_raw(tables::SNAPSHOT, &index_key(bucket, index))?;
     let row = match key {
@@ -85,7 +81,7 @@ pub fn at(rows: &impl Rows, bucket: u64, index: u64) -> Result<SnapshotRow> {
     row.ok_or_else(|| no_such(&index.to_string()))
 }
 
-/// The index of the newest snapshot of the bucket that was made before the command `index`.
+/// Returns the index of the bucket's newest snapshot before the log index `index`.
 pub fn newest_before(rows: &impl Rows, bucket: u64, index: u64) -> Result<Option<u64>> {
     let prefix = tables::number_key(&[bucket]);
     let after = index_key(bucket, index);
@@ -93,8 +89,7 @@ pub fn newest_before(rows: &impl Rows, bucket: u64, index: u64) -> Result<Option
     Ok(found.first().and_then(|(key, _)| index_of(key)))
 }
 
-/// The index of the oldest snapshot of the bucket that was made after the command `index`. Looks at all
-/// that are newer, which only the background does.
+/// Returns the index of the bucket's oldest snapshot after the log index `index`. Scans all snapshots of the bucket.
 pub fn oldest_after(rows: &impl Rows, bucket: u64, index: u64) -> Result<Option<u64>> {
     let prefix = tables::number_key(&[bucket]);
     let found = rows.scan(tables::SNAPSHOT, &prefix, None, usize::MAX)?;
@@ -107,7 +102,7 @@ fn index_of(key: &[u8]) -> Option<u64> {
 }
 
 /// The ids of all snapshots whose checkpoints are needed.
-pub fn kept(rows: &impl Rows) -> Result<HashSet<Uuid>> {
+pub fn needed_checkpoints(rows: &impl Rows) -> Result<HashSet<Uuid>> {
     let mut kept = HashSet::new();
     for table in [tables::SNAPSHOT_INFO, tables::SNAPSHOT_DELETED] {
         for (_, value) in rows.scan(table, &[], None, usize::MAX)? {
@@ -117,7 +112,7 @@ pub fn kept(rows: &impl Rows) -> Result<HashSet<Uuid>> {
     Ok(kept)
 }
 
-/// How many there are, in all buckets. In a state that is older than the number, they are counted.
+/// Returns the number of snapshots in all buckets. Counts the rows if the database has no counter yet.
 pub fn count(rows: &impl Rows) -> Result<u64> {
     match rows.get_raw(tables::META, tables::SNAPSHOTS_KEY)? {
         Some(number) => number
@@ -128,7 +123,7 @@ pub fn count(rows: &impl Rows) -> Result<u64> {
     }
 }
 
-/// Notes how many there are from now on.
+/// Stores the number of snapshots.
 pub fn set_count(apply: &mut Apply<'_>, count: u64) {
     let number = count.to_be_bytes().to_vec();
     apply.put_raw(tables::META, tables::SNAPSHOTS_KEY, number);
@@ -157,12 +152,12 @@ pub fn check_free(rows: &impl Rows, key: &[u8], name: &str) -> Result<()> {
     Err(OmError::refused(Status::FileAlreadyExists, message))
 }
 
-/// The id under which the snapshot's checkpoint is filed.
+/// Returns the id that names the snapshot's checkpoint.
 pub fn id(row: &SnapshotRow) -> Uuid {
     Uuid::from_slice(&row.id).unwrap_or_default()
 }
 
-/// A snapshot as clients are told.
+/// Converts a row to the protocol message, with an exclusive size of 0.
 pub fn info(row: &SnapshotRow) -> SnapshotInfo {
     let id = id(row);
     let (high, low) = id.as_u64_pair();

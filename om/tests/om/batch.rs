@@ -1,6 +1,7 @@
-//! What a mount has held back, sent as one command: each part stands or falls alone.
+//! Batches of buffered changes, whose parts succeed or fail independently.
 
 use bytes::Bytes;
+use ozone_om::file_id::FileId;
 use ozone_om::{file_map, namespace, tables};
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::extent::Source;
@@ -11,7 +12,7 @@ use ozone_proto::om::{CallContext, OmRequest, Status};
 
 use crate::support::{Om, id, inline};
 
-const THEN: u64 = 77_000_000_000;
+const PART_TIME_NS: u64 = 77_000_000_000;
 
 pub(crate) fn created(dir: DirRef, name: &str, object_id: u64) -> Change {
     Change::Create(CreateRequest {
@@ -25,7 +26,7 @@ pub(crate) fn created(dir: DirRef, name: &str, object_id: u64) -> Change {
     })
 }
 
-fn made_directory(dir: DirRef, name: &str, object_id: u64) -> Change {
+fn created_directory(dir: DirRef, name: &str, object_id: u64) -> Change {
     let Change::Create(request) = created(dir, name, object_id) else {
         unreachable!()
     };
@@ -35,19 +36,19 @@ fn made_directory(dir: DirRef, name: &str, object_id: u64) -> Change {
     })
 }
 
-/// Bytes for the file that `new` makes.
+/// Returns a commit of `data` to the file that `new` creates.
 pub(crate) fn committed(new: &Change, object_id: u64, session: u64, data: &[u8]) -> Change {
     Change::Commit(CommitRequest {
-        r#ref: Some(place(new, object_id)),
+        r#ref: Some(location(new, object_id)),
         extents: vec![inline(0, data)],
         session,
         ..Default::default()
     })
 }
 
-fn place(new: &Change, object_id: u64) -> InodeRef {
+fn location(new: &Change, object_id: u64) -> InodeRef {
     let Change::Create(new) = new else {
-        panic!("it makes nothing")
+        panic!("not a create")
     };
     InodeRef {
         dir: new.dir,
@@ -66,7 +67,7 @@ fn chmod(inode: InodeRef, mode: u32) -> Change {
 
 pub(crate) fn part(change: Change) -> BatchPart {
     BatchPart {
-        time_ns: THEN,
+        time_ns: PART_TIME_NS,
         change: Some(change),
     }
 }
@@ -88,13 +89,14 @@ fn row(om: &Om, inode: &InodeRef) -> InodeRow {
 fn content(om: &Om, inode: &InodeRef) -> Vec<u8> {
     let store = om.state.store().unwrap();
     let row = row(om, inode);
-    let (map, _) = file_map::read(&*store, &row, 0, u64::MAX, usize::MAX).unwrap();
+    let file = FileId::of(&inode.dir.unwrap(), &row);
+    let (map, _) = file_map::read(&*store, file, &row, 0, u64::MAX, usize::MAX).unwrap();
     let mut bytes = vec![0; row.size as usize];
     for e in map {
         let Some(Source::Inline(i)) = &e.source else {
             panic!("only inline bytes were written")
         };
-        let data = file_map::inline_bytes(&*store, row.object_id, i, e.length as usize).unwrap();
+        let data = file_map::inline_bytes(&*store, file, i, e.length as usize).unwrap();
         bytes[e.file_offset as usize..][..data.len()].copy_from_slice(&data);
     }
     bytes
@@ -107,7 +109,7 @@ fn bucket(om: &Om, dir: DirRef) -> BucketRow {
 }
 
 #[test]
-fn each_part_is_applied_over_those_before_it_or_refused_on_its_own() {
+fn parts_apply_in_order_and_fail_independently() {
     let temp = tempfile::tempdir().unwrap();
     let mut om = Om::open(temp.path());
     let (root, session) = om.bucket();
@@ -123,13 +125,13 @@ fn each_part_is_applied_over_those_before_it_or_refused_on_its_own() {
         ..root
     };
     let mut all = parts([
-        made_directory(root, "dir", first),
+        created_directory(root, "dir", first),
         file.clone(),
         created(root, "taken", first + 2),
         committed(&file, first + 1, session, b"bytes"),
         created(nowhere, "lost", first + 3),
-        chmod(place(&file, first + 1), 0o600),
-        chmod(place(&file, first + 2), 0o600),
+        chmod(location(&file, first + 1), 0o600),
+        chmod(location(&file, first + 2), 0o600),
     ]);
     all.push(BatchPart::default());
     let outcomes = om.batch(session, all);
@@ -148,17 +150,17 @@ fn each_part_is_applied_over_those_before_it_or_refused_on_its_own() {
     );
     assert!(outcomes[2].inode.is_none() && outcomes[2].message.contains("taken"));
     assert_eq!(id(outcomes[0].inode.as_ref().unwrap()), first);
-    let now = row(&om, &place(&file, first + 1));
+    let now = row(&om, &location(&file, first + 1));
     assert_eq!(outcomes[5].inode.as_ref().unwrap().row.as_ref(), Some(&now));
-    assert_eq!((now.mode, now.size, now.ctime_ns), (0o600, 5, THEN));
-    assert_eq!(content(&om, &place(&file, first + 1)), b"bytes");
+    assert_eq!((now.mode, now.size, now.ctime_ns), (0o600, 5, PART_TIME_NS));
+    assert_eq!(content(&om, &location(&file, first + 1)), b"bytes");
     let bucket = bucket(&om, root);
     assert_eq!((bucket.used_namespace, bucket.used_bytes), (3, 5));
     assert_eq!(bucket.inode.unwrap().nlink, 3);
 }
 
 #[test]
-fn the_answer_names_every_change_once_for_those_who_believe_otherwise() {
+fn the_reply_lists_each_invalidation_once() {
     let temp = tempfile::tempdir().unwrap();
     let mut om = Om::open(temp.path());
     let (root, session) = om.bucket();
@@ -168,10 +170,15 @@ fn the_answer_names_every_change_once_for_those_who_believe_otherwise() {
         created(root, "b", first + 1),
         created(root, "b", first + 2),
     ]);
-    let answer = om.ask_as(session, Body::Batch(BatchRequest { parts: all }));
-    let names: Vec<&[u8]> = answer.changes.iter().map(|c| &c.name[..]).collect();
+    let response = om.call_as(session, Body::Batch(BatchRequest { parts: all }));
+    let names: Vec<&[u8]> = response.invalidations.iter().map(|c| &c.name[..]).collect();
     assert_eq!(names, [&b"a"[..], b"", b"b"]);
-    assert!(answer.changes.iter().all(|c| c.object_id == root.bucket_id));
+    assert!(
+        response
+            .invalidations
+            .iter()
+            .all(|c| c.object_id == root.bucket_id)
+    );
 }
 
 #[test]
@@ -183,7 +190,7 @@ fn commits_of_one_file_in_one_batch_all_keep_their_bytes() {
     let file = created(root, "f", first);
     let written = |at: u64, data: &[u8]| {
         Change::Commit(CommitRequest {
-            r#ref: Some(place(&file, first)),
+            r#ref: Some(location(&file, first)),
             extents: vec![inline(at, data)],
             session,
             ..Default::default()
@@ -199,11 +206,11 @@ fn commits_of_one_file_in_one_batch_all_keep_their_bytes() {
         ]),
     );
     assert_eq!(statuses(&outcomes), [Status::Ok; 4]);
-    assert_eq!(content(&om, &place(&file, first)), b"abXYefgh");
+    assert_eq!(content(&om, &location(&file, first)), b"abXYefgh");
 }
 
 #[test]
-fn a_batch_sent_again_as_another_call_makes_nothing_twice() {
+fn resending_a_batch_as_a_new_call_is_idempotent() {
     let temp = tempfile::tempdir().unwrap();
     let mut om = Om::open(temp.path());
     let (root, session) = om.bucket();
@@ -213,7 +220,10 @@ fn a_batch_sent_again_as_another_call_makes_nothing_twice() {
         ..root
     };
     let file = created(inside, "file", first + 1);
-    let names = vec![part(made_directory(root, "dir", first)), part(file.clone())];
+    let names = vec![
+        part(created_directory(root, "dir", first)),
+        part(file.clone()),
+    ];
     let call = |number, parts| OmRequest {
         context: Some(CallContext {
             client_id: Some(Bytes::from_static(b"0123456789abcdef")),
@@ -225,11 +235,11 @@ fn a_batch_sent_again_as_another_call_makes_nothing_twice() {
         body: Some(Body::Batch(BatchRequest { parts })),
         ..Default::default()
     };
-    let made = om.send(call(1, names.clone()));
+    let first_response = om.send(call(1, names.clone()));
     let state = om.dump();
     let again = om.send(call(2, names.clone()));
-    assert_eq!(again.body, made.body);
-    assert!(again.changes.is_empty());
+    assert_eq!(again.body, first_response.body);
+    assert!(again.invalidations.is_empty());
     let mut after = om.dump();
     for table in [tables::TRANSACTION_INFO, tables::REPLY] {
         after.insert(table.0, state[table.0].clone());
@@ -239,12 +249,12 @@ fn a_batch_sent_again_as_another_call_makes_nothing_twice() {
     let mut all = names;
     all.push(part(committed(&file, first + 1, session, b"bytes")));
     for number in 3..5 {
-        let answer = om.send(call(number, all.clone()));
-        let Some(Reply::Batch(done)) = answer.body else {
+        let response = om.send(call(number, all.clone()));
+        let Some(Reply::Batch(done)) = response.body else {
             panic!("no outcomes")
         };
         assert_eq!(statuses(&done.outcomes), [Status::Ok; 3]);
-        assert_eq!(content(&om, &place(&file, first + 1)), b"bytes");
+        assert_eq!(content(&om, &location(&file, first + 1)), b"bytes");
         let bucket = bucket(&om, root);
         assert_eq!((bucket.used_namespace, bucket.used_bytes), (2, 5));
         assert_eq!((om.rows(tables::FILE), om.rows(tables::INLINE)), (1, 1));
@@ -252,40 +262,40 @@ fn a_batch_sent_again_as_another_call_makes_nothing_twice() {
 }
 
 #[test]
-fn only_ids_that_the_asking_session_has_reserved_and_not_used_are_given() {
+fn only_unused_ids_reserved_by_the_callers_session_are_accepted() {
     let temp = tempfile::tempdir().unwrap();
     let mut om = Om::open(temp.path());
     let (root, session) = om.bucket();
-    let answer = om.ask(Body::OpenSession(OpenSessionRequest::default()));
-    let Some(Reply::OpenSession(other)) = answer.body else {
+    let response = om.call(Body::OpenSession(OpenSessionRequest::default()));
+    let Some(Reply::OpenSession(other)) = response.body else {
         panic!("no session")
     };
-    let make = |om: &mut Om, session, name: &str, object| {
+    let create = |om: &mut Om, session, name: &str, object| {
         let outcomes = om.batch(session, parts([created(root, name, object)]));
         statuses(&outcomes)[0]
     };
-    let nothing = make(&mut om, session, "a", 1000);
+    let nothing = create(&mut om, session, "a", 1000);
     assert_eq!(nothing, Status::InvalidRequest, "nothing is reserved");
     let first = om.reserve(session, 3);
-    assert_eq!(make(&mut om, session, "b", first + 1), Status::Ok);
+    assert_eq!(create(&mut om, session, "b", first + 1), Status::Ok);
     for (object, why) in [
         (first, "an id below one that was used"),
         (first + 1, "an id that was used"),
         (first + 3, "an id past the end"),
     ] {
-        let status = make(&mut om, session, "c", object);
+        let status = create(&mut om, session, "c", object);
         assert_eq!(status, Status::InvalidRequest, "{why}");
     }
-    let foreign = make(&mut om, other.session, "c", first + 2);
+    let foreign = create(&mut om, other.session, "c", first + 2);
     assert_eq!(foreign, Status::InvalidRequest, "of another session");
-    let nobodys = make(&mut om, 0, "c", first + 2);
-    assert_eq!(nobodys, Status::SessionExpired, "of no session");
+    let sessionless = create(&mut om, 0, "c", first + 2);
+    assert_eq!(sessionless, Status::SessionExpired, "of no session");
     assert_eq!(
-        make(&mut om, session, "b", first + 2),
+        create(&mut om, session, "b", first + 2),
         Status::FileAlreadyExists
     );
-    assert_eq!(make(&mut om, session, "c", first + 2), Status::Ok);
-    // Nobody else has got one of them.
+    assert_eq!(create(&mut om, session, "c", first + 2), Status::Ok);
+    // Other allocations skip the reserved ids.
     let free = id(&om.create(root, "d", InodeKind::File));
     assert_eq!(free, first + 3);
     let next = om.reserve(session, 2);
@@ -293,13 +303,13 @@ fn only_ids_that_the_asking_session_has_reserved_and_not_used_are_given() {
 }
 
 #[test]
-fn ids_are_reserved_for_sessions_that_live_and_in_bounds() {
+fn a_reservation_needs_a_live_session_and_a_valid_count() {
     let temp = tempfile::tempdir().unwrap();
     let mut om = Om::open(temp.path());
     let (_, session) = om.bucket();
     let mut status = |session, count| {
         let body = Body::ReserveIds(ReserveIdsRequest { count });
-        om.ask_as(session, body).status()
+        om.call_as(session, body).status()
     };
     assert_eq!(status(session, 0), Status::InvalidRequest);
     assert_eq!(status(session, 1_000_001), Status::InvalidRequest);
@@ -308,15 +318,15 @@ fn ids_are_reserved_for_sessions_that_live_and_in_bounds() {
 }
 
 #[test]
-fn a_part_that_has_no_number_left_for_its_bytes_is_refused() {
-    const PIECES: u64 = 16;
+fn a_part_is_refused_when_the_command_runs_out_of_inline_ids() {
+    const PIECES: u64 = 128;
     let temp = tempfile::tempdir().unwrap();
     let mut om = Om::open(temp.path());
     let (root, session) = om.bucket();
     let first = om.reserve(session, 2);
     let file = created(root, "f", first);
     let write = part(Change::Commit(CommitRequest {
-        r#ref: Some(place(&file, first)),
+        r#ref: Some(location(&file, first)),
         extents: (0..PIECES).map(|at| inline(at, b"x")).collect(),
         session,
         ..Default::default()

@@ -1,27 +1,24 @@
-//! What a request costs is bounded by its size, and so is what it is answered.
+//! Bounds on the cost of a request and on the size of its reply.
 
 use bytes::Bytes;
-use ozone_om::background::ripe_blocks;
+use ozone_om::background::deletable_blocks;
 use ozone_om::ops::session;
 use ozone_om::rows::Rows;
-use ozone_om::{file_map, namespace, reads, tables};
+use ozone_om::{file_map, namespace, ops, reads, tables};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::*;
 use prost::Message;
 
+use crate::fixture::MIB;
 use crate::objects::{list, put};
-use crate::scene::MIB;
-use crate::support::{Om, extent, id, unlink};
+use crate::support::{Om, extent, file_id, id, unlink};
 
-/// Answers a look that needs nothing but rows.
-fn look(om: &Om, body: Body) -> Reply {
+/// Serves a read directly from the tables.
+fn read(om: &Om, body: Body) -> Reply {
     let store = om.state.store().unwrap();
-    match reads::answer(&body, &*store).unwrap() {
-        reads::Answer::Done(reply) => *reply,
-        _ => panic!("{body:?} needs more than rows"),
-    }
+    ops::read(&body, &*store).unwrap()
 }
 
 /// The file's row, and all of its extents.
@@ -29,13 +26,14 @@ fn map(om: &Om, file: &Inode) -> (InodeRow, Vec<Extent>) {
     let store = om.state.store().unwrap();
     let row = namespace::find(&*store, file.r#ref.as_ref().unwrap());
     let row = row.unwrap().row;
-    let (extents, more) = file_map::read(&*store, &row, 0, u64::MAX, usize::MAX).unwrap();
+    let (extents, more) =
+        file_map::read(&*store, file_id(file), &row, 0, u64::MAX, usize::MAX).unwrap();
     assert!(!more);
     (row, extents)
 }
 
 #[test]
-fn a_long_extent_is_one_row_however_long_it_is() {
+fn an_extent_of_any_length_takes_one_row() {
     const LONG: u64 = 64 << 30;
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
@@ -49,7 +47,7 @@ fn a_long_extent_is_one_row_however_long_it_is() {
     );
     assert_eq!(om.rows(tables::EXTENT), 40);
     assert_eq!(map(&om, &file).1, extents);
-    // A change in the midst of one leaves both of its ends.
+    // An overwrite in the middle of an extent preserves both ends.
     let (at, length) = (3 * LONG + 5 * MIB, 9 * MIB);
     om.commit(&file, session, vec![extent(at, length, 1, 0)]);
     let (row, now) = map(&om, &file);
@@ -58,14 +56,39 @@ fn a_long_extent_is_one_row_however_long_it_is() {
     assert_eq!(now[4], extent(at, length, 1, 0));
     let rest = LONG - 14 * MIB;
     assert_eq!(now[5], extent(at + length, rest, 4, 14 * MIB));
-    // A read begins in an extent whose row is far before.
+    // The read starts inside an extent that is stored many segments earlier.
     let store = om.state.store().unwrap();
-    let (found, _) = file_map::read(&*store, &row, 20 * LONG - 7, 20 * LONG - 5, 9).unwrap();
+    let (found, _) = file_map::read(
+        &*store,
+        file_id(&file),
+        &row,
+        20 * LONG - 7,
+        20 * LONG - 5,
+        9,
+    )
+    .unwrap();
     assert_eq!(found, [extent(20 * LONG - 7, 2, 20, LONG - 7)]);
 }
 
 #[test]
-fn a_file_in_many_pieces_is_cut_and_punched_in_steps_of_few_rows() {
+fn an_overwrite_up_to_a_segment_boundary_keeps_the_extents_of_the_next_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, session) = om.bucket();
+    let file = om.create(root, "f", InodeKind::File);
+    (1..=3).for_each(|local| om.block(session, local));
+    let later: Vec<_> = (0..20)
+        .map(|n| extent(5 * MIB + n * 200, 100, 2, 0))
+        .collect();
+    om.commit(&file, session, vec![extent(0, 5 * MIB, 1, 0)]);
+    om.commit(&file, session, later.clone());
+    om.commit(&file, session, vec![extent(0, 4 * MIB, 3, 0)]);
+    let first = vec![extent(0, 4 * MIB, 3, 0), extent(4 * MIB, MIB, 1, 4 * MIB)];
+    assert_eq!(map(&om, &file).1, [first, later].concat());
+}
+
+#[test]
+fn a_fragmented_file_is_truncated_and_punched_in_bounded_steps() {
     const ROWS: usize = 10;
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
@@ -80,7 +103,8 @@ fn a_file_in_many_pieces_is_cut_and_punched_in_steps_of_few_rows() {
     loop {
         let (row, _) = map(&om, &file);
         let store = om.state.store().unwrap();
-        let first = file_map::cut_first(&*store, &row, size, ROWS).unwrap();
+        let first =
+            file_map::next_truncate_step(&*store, file_id(&file), &row, size, ROWS).unwrap();
         drop(store);
         let before = rows(&om);
         let request = SetAttrRequest {
@@ -88,7 +112,7 @@ fn a_file_in_many_pieces_is_cut_and_punched_in_steps_of_few_rows() {
             size: Some(first.unwrap_or(size)),
             ..Default::default()
         };
-        assert_eq!(om.ask(Body::SetAttr(request)).status(), Status::Ok);
+        assert_eq!(om.call(Body::SetAttr(request)).status(), Status::Ok);
         assert!(before - rows(&om) <= ROWS, "{before} to {}", rows(&om));
         if first.is_none() {
             break;
@@ -99,18 +123,19 @@ fn a_file_in_many_pieces_is_cut_and_punched_in_steps_of_few_rows() {
     while from < hole.1 {
         let (row, _) = map(&om, &file);
         let store = om.state.store().unwrap();
-        let end = file_map::punch_first(&*store, &row, (from, hole.1), ROWS).unwrap();
+        let end =
+            file_map::next_punch_step(&*store, file_id(&file), &row, (from, hole.1), ROWS).unwrap();
         drop(store);
         let (before, end) = (rows(&om), end.unwrap_or(hole.1));
         let request = CommitRequest {
             r#ref: file.r#ref.clone(),
-            holes: vec![Hole {
+            holes: vec![ByteRange {
                 offset: from,
                 length: end - from,
             }],
             ..Default::default()
         };
-        assert_eq!(om.ask(Body::Commit(request)).status(), Status::Ok);
+        assert_eq!(om.call(Body::Commit(request)).status(), Status::Ok);
         assert!(before - rows(&om) <= ROWS + 1);
         from = end;
     }
@@ -123,7 +148,7 @@ fn a_file_in_many_pieces_is_cut_and_punched_in_steps_of_few_rows() {
 }
 
 #[test]
-fn directories_nest_deeply_and_are_listed_all_the_same() {
+fn deep_trees_are_listed_without_recursion() {
     const DEPTH: usize = 3000;
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
@@ -134,7 +159,7 @@ fn directories_nest_deeply_and_are_listed_all_the_same() {
     assert_eq!(put(&mut om, "last"), Status::Ok);
     let far = format!("{}key", "d/".repeat(5000));
     assert_eq!(put(&mut om, &far), Status::NameTooLong);
-    // As little as a thread may have: nothing of it is needed for each directory.
+    // A small stack proves that the listing does not recurse for each directory.
     let small = std::thread::Builder::new().stack_size(256 << 10);
     let listed = small.spawn(move || {
         let objects = list(&om, "", "", "", 1000);
@@ -151,7 +176,7 @@ fn directories_nest_deeply_and_are_listed_all_the_same() {
                 start_key,
                 ..request.clone()
             };
-            let Reply::ListKeysResponse(page) = look(&om, Body::ListKeysRequest(request)) else {
+            let Reply::ListKeysResponse(page) = read(&om, Body::ListKeysRequest(request)) else {
                 panic!("no keys")
             };
             let more = page.is_truncated();
@@ -168,7 +193,7 @@ fn directories_nest_deeply_and_are_listed_all_the_same() {
 }
 
 #[test]
-fn a_directory_whose_entries_carry_much_is_listed_in_replies_of_bounded_size() {
+fn listings_of_large_entries_have_bounded_replies() {
     const ENTRIES: usize = 300;
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
@@ -183,7 +208,7 @@ fn a_directory_whose_entries_carry_much_is_listed_in_replies_of_bounded_size() {
             }],
             ..Default::default()
         };
-        assert_eq!(om.ask(Body::SetAttr(request)).status(), Status::Ok);
+        assert_eq!(om.call(Body::SetAttr(request)).status(), Status::Ok);
     }
     let bounded = |reply: usize| assert!(reply < 2 * reads::PAGE_BYTES, "{reply} bytes");
     let (mut after, mut names) = (Bytes::new(), 0);
@@ -193,7 +218,7 @@ fn a_directory_whose_entries_carry_much_is_listed_in_replies_of_bounded_size() {
             after: after.clone(),
             limit: 0,
         };
-        let Reply::ReadDir(page) = look(&om, Body::ReadDir(request)) else {
+        let Reply::ReadDir(page) = read(&om, Body::ReadDir(request)) else {
             panic!("no entries")
         };
         bounded(page.encoded_len());
@@ -213,7 +238,7 @@ fn a_directory_whose_entries_carry_much_is_listed_in_replies_of_bounded_size() {
             start_key: Some(start.clone()),
             ..Default::default()
         };
-        let Reply::ListKeysResponse(page) = look(&om, Body::ListKeysRequest(request)) else {
+        let Reply::ListKeysResponse(page) = read(&om, Body::ListKeysRequest(request)) else {
             panic!("no keys")
         };
         bounded(page.encoded_len());
@@ -227,27 +252,27 @@ fn a_directory_whose_entries_carry_much_is_listed_in_replies_of_bounded_size() {
 }
 
 #[test]
-fn freed_blocks_are_returned_oldest_first_whatever_is_freed_meanwhile() {
+fn freed_blocks_are_returned_oldest_first() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (_, session) = om.bucket();
     (1..=9).for_each(|local| om.block(session, local));
     [9, 8].iter().for_each(|local| om.release(session, *local));
-    let ripe = i64::try_from(om.log.len()).unwrap() * 1000;
+    let cutoff_ms = i64::try_from(om.log.len()).unwrap() * 1000;
     (1..=5).for_each(|local| om.release(session, local));
     let store = om.state.store().unwrap();
-    let found = |ripe, limit| -> Vec<u64> {
-        let keys = ripe_blocks(&*store, ripe, limit).unwrap();
+    let found = |cutoff_ms, limit| -> Vec<u64> {
+        let keys = deletable_blocks(&*store, cutoff_ms, limit).unwrap();
         let blocks = keys.iter().map(|key| tables::block_of_freed_key(key));
         blocks.map(|block| block.unwrap()[1]).collect()
     };
-    assert_eq!(found(ripe, 3), [9, 8]);
+    assert_eq!(found(cutoff_ms, 3), [9, 8]);
     assert_eq!(found(i64::MAX, 3), [9, 8, 1]);
     assert_eq!(found(0, 3), [0; 0]);
 }
 
 #[test]
-fn a_session_that_holds_much_is_given_up_piece_by_piece() {
+fn a_session_with_many_blocks_is_cleaned_up_incrementally() {
     const BLOCKS: u64 = 2500;
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
@@ -262,17 +287,18 @@ fn a_session_that_holds_much_is_given_up_piece_by_piece() {
         allocated: allocated.collect(),
         ..Default::default()
     };
-    om.ask(Body::AllocateBlocks(request));
-    let rest = |om: &Om| session::one_with_rests(&*om.state.store().unwrap()).unwrap();
+    om.call(Body::AllocateBlocks(request));
+    let rest = |om: &Om| session::find_incomplete_cleanup(&*om.state.store().unwrap()).unwrap();
     assert_eq!(rest(&om), None);
     let mut ends = 0;
     loop {
         let close = CloseSessionRequest {
             session,
             expired: true,
+            resumable: None,
         };
         let before = om.rows(tables::FREED_BLOCK);
-        assert_eq!(om.ask(Body::CloseSession(close)).status(), Status::Ok);
+        assert_eq!(om.call(Body::CloseSession(close)).status(), Status::Ok);
         assert!(om.rows(tables::FREED_BLOCK) <= before + 1000);
         ends += 1;
         match rest(&om) {
@@ -288,7 +314,7 @@ fn a_session_that_holds_much_is_given_up_piece_by_piece() {
 }
 
 #[test]
-fn deleted_files_are_reclaimed_beside_large_deleted_directories() {
+fn a_large_deleted_directory_does_not_starve_the_purge_of_files() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, _) = om.bucket();
@@ -296,7 +322,7 @@ fn deleted_files_are_reclaimed_beside_large_deleted_directories() {
         assert_eq!(put(&mut om, &format!("large/{n}")), Status::Ok);
     }
     om.create(root, "file", InodeKind::File);
-    om.ask(unlink(root, "file", false, None));
+    om.call(unlink(root, "file", false, None));
     let delete = DeleteKeyRequest {
         key_args: KeyArgs {
             recursive: Some(true),
@@ -304,7 +330,7 @@ fn deleted_files_are_reclaimed_beside_large_deleted_directories() {
         },
         ..Default::default()
     };
-    assert_eq!(om.ask(Body::DeleteKeyRequest(delete)).status(), Status::Ok);
+    assert_eq!(om.call(Body::DeleteKeyRequest(delete)).status(), Status::Ok);
     let store = om.state.store().unwrap();
     let keys = |table| -> Vec<Bytes> {
         let rows = store.scan(table, &[], None, usize::MAX).unwrap();
@@ -318,7 +344,7 @@ fn deleted_files_are_reclaimed_beside_large_deleted_directories() {
     };
     let file = request.deleted_rows[0].clone();
     drop(store);
-    om.ask(Body::Purge(request));
+    om.call(Body::Purge(request));
     let store = om.state.store().unwrap();
     assert_eq!(store.get_raw(tables::DELETED, &file).unwrap(), None);
 }
@@ -343,14 +369,14 @@ fn an_attribute_that_is_set_twice_has_the_last_value() {
             remove_xattrs: remove.collect(),
             ..Default::default()
         };
-        om.ask(Body::SetAttr(request))
+        om.call(Body::SetAttr(request))
     };
     let first = vec![attribute("user.a", "1"), attribute("user.b", "1")];
     assert_eq!(set(first, &[]).status(), Status::Ok);
     let again = vec![attribute("user.a", "2"), attribute("user.a", "3")];
-    let answer = set(again, &["user.b"]);
-    let Some(Reply::SetAttr(now)) = answer.body else {
-        panic!("{answer:?}")
+    let response = set(again, &["user.b"]);
+    let Some(Reply::SetAttr(now)) = response.body else {
+        panic!("{response:?}")
     };
     let row = now.inode.unwrap().row.unwrap();
     assert_eq!(row.xattrs, [attribute("user.a", "3")]);

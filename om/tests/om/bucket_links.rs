@@ -1,4 +1,4 @@
-//! Bucket links: names that stand for other buckets.
+//! Bucket links: aliases of other buckets.
 
 use ozone_om::{OmError, namespace, reads, tables};
 use ozone_proto::namespace::*;
@@ -20,7 +20,7 @@ fn link(om: &mut Om, name: &str, source: &str) -> Status {
         ..Default::default()
     };
     let request = CreateBucketRequest { bucket_info };
-    om.ask(Body::CreateBucketRequest(request)).status()
+    om.call(Body::CreateBucketRequest(request)).status()
 }
 
 fn remove(om: &mut Om, name: &str) -> Status {
@@ -28,7 +28,7 @@ fn remove(om: &mut Om, name: &str) -> Status {
         volume_name: "vol".into(),
         bucket_name: name.into(),
     };
-    om.ask(Body::DeleteBucketRequest(request)).status()
+    om.call(Body::DeleteBucketRequest(request)).status()
 }
 
 fn by(link: &str, key: &str) -> KeyArgs {
@@ -40,7 +40,7 @@ fn by(link: &str, key: &str) -> KeyArgs {
 
 fn put_by(om: &mut Om, link: &str, key: &str) -> Status {
     let key_args = by(link, key);
-    om.ask(Body::PutKey(PutKeyRequest { key_args })).status()
+    om.call(Body::PutKey(PutKeyRequest { key_args })).status()
 }
 
 fn info(om: &Om, name: &str) -> BucketInfo {
@@ -49,12 +49,12 @@ fn info(om: &Om, name: &str) -> BucketInfo {
         volume_name: "vol".into(),
         bucket_name: name.into(),
     };
-    let answer = reads::listing::info_bucket(&request, &*store).unwrap();
-    answer.bucket_info.unwrap()
+    let response = reads::listing::info_bucket(&request, &*store).unwrap();
+    response.bucket_info.unwrap()
 }
 
 #[test]
-fn what_is_asked_of_a_link_is_asked_of_its_source() {
+fn requests_through_a_link_act_on_its_source() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     object_store(&mut om);
@@ -67,23 +67,27 @@ fn what_is_asked_of_a_link_is_asked_of_its_source() {
         key_args: by("further", "copy"),
         ..Default::default()
     };
-    assert_eq!(om.ask(Body::CopyKey(copy)).status(), Status::Ok);
+    assert_eq!(om.call(Body::CopyKey(copy)).status(), Status::Ok);
     let delete = DeleteKeyRequest {
         key_args: by("link", "a//b"),
         ..Default::default()
     };
-    assert_eq!(om.ask(Body::DeleteKeyRequest(delete)).status(), Status::Ok);
+    assert_eq!(om.call(Body::DeleteKeyRequest(delete)).status(), Status::Ok);
     assert_eq!(list(&om, "", "", "", 10), ["copy"]);
 }
 
 #[test]
-fn a_link_is_not_told_as_dangling_because_its_source_is_not_in_memory() {
+fn a_cache_miss_does_not_make_a_link_appear_dangling() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     object_store(&mut om);
     om.state.flush().unwrap();
+    let log = om.log.clone();
     drop(om);
-    let mut om = Om::open(dir.path());
+    let mut om = Om {
+        log,
+        ..Om::open(dir.path())
+    };
     assert_eq!(link(&mut om, "link", "bucket"), Status::Ok);
     let store = om.state.store().unwrap();
     let cold = namespace::bucket(&store.view_in_memory(), "vol", "bucket");
@@ -94,12 +98,12 @@ fn a_link_is_not_told_as_dangling_because_its_source_is_not_in_memory() {
     };
     let cold = reads::listing::info_bucket(&request, &store.view_in_memory());
     assert!(matches!(cold, Err(OmError::NotInMemory)), "{cold:?}");
-    let told = reads::listing::info_bucket(&request, &*store).unwrap();
-    assert!(told.root.is_some());
+    let actual = reads::listing::info_bucket(&request, &*store).unwrap();
+    assert!(actual.root.is_some());
 }
 
 #[test]
-fn a_key_that_was_begun_by_a_link_is_finished_by_any_name_of_its_bucket() {
+fn an_upload_started_through_a_link_can_end_through_the_source() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     object_store(&mut om);
@@ -108,7 +112,7 @@ fn a_key_that_was_begun_by_a_link_is_finished_by_any_name_of_its_bucket() {
         key_args: by("link", "key"),
         ..Default::default()
     };
-    let Some(Reply::CreateKeyResponse(opened)) = om.ask(Body::CreateKeyRequest(open)).body else {
+    let Some(Reply::CreateKeyResponse(opened)) = om.call(Body::CreateKeyRequest(open)).body else {
         panic!("not opened")
     };
     let commit = CommitKeyRequest {
@@ -116,14 +120,14 @@ fn a_key_that_was_begun_by_a_link_is_finished_by_any_name_of_its_bucket() {
         client_id: opened.id(),
         ..Default::default()
     };
-    assert_eq!(om.ask(Body::CommitKeyRequest(commit)).status(), Status::Ok);
+    assert_eq!(om.call(Body::CommitKeyRequest(commit)).status(), Status::Ok);
     let begin = MultipartInfoInitiateRequest {
         key_args: KeyArgs {
             multipart_upload_id: Some("by-the-leader".into()),
             ..by("link", "parts")
         },
     };
-    let begun = om.ask(Body::InitiateMultiPartUploadRequest(begin)).body;
+    let begun = om.call(Body::InitiateMultiPartUploadRequest(begin)).body;
     let Some(Reply::InitiateMultiPartUploadResponse(begun)) = begun else {
         panic!("not begun")
     };
@@ -133,13 +137,13 @@ fn a_key_that_was_begun_by_a_link_is_finished_by_any_name_of_its_bucket() {
             ..args("parts")
         },
     };
-    let aborted = om.ask(Body::AbortMultiPartUploadRequest(abort));
+    let aborted = om.call(Body::AbortMultiPartUploadRequest(abort));
     assert_eq!(aborted.status(), Status::Ok);
     assert_eq!(om.rows(tables::MULTIPART_INFO), 0);
 }
 
 #[test]
-fn a_link_may_lead_nowhere_and_one_in_a_circle_is_refused_where_it_is_used() {
+fn dangling_and_cyclic_links_fail_only_when_used() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     object_store(&mut om);
@@ -170,7 +174,7 @@ fn a_link_may_lead_nowhere_and_one_in_a_circle_is_refused_where_it_is_used() {
 }
 
 #[test]
-fn a_link_goes_without_its_source_and_keeps_its_volume_from_going() {
+fn a_link_counts_in_its_volume_and_is_deleted_without_its_source() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let root = object_store(&mut om);
@@ -183,16 +187,16 @@ fn a_link_goes_without_its_source_and_keeps_its_volume_from_going() {
     assert_eq!(names(&om), (1, 3));
     assert_eq!(put(&mut om, "key"), Status::Ok);
     link(&mut om, "link", "bucket");
-    assert_eq!(names(&om), (2, 3), "a link is no directory");
+    assert_eq!(names(&om), (2, 3), "a link is not a directory");
     assert_eq!(remove(&mut om, "bucket"), Status::BucketNotEmpty);
     assert_eq!(remove(&mut om, "link"), Status::Ok);
     assert_eq!(list(&om, "", "", "", 10), ["key"]);
     assert_eq!(names(&om), (1, 3));
     link(&mut om, "link", "bucket");
-    // As a mount removes it.
-    let rmdir = om.ask(unlink(volume, "link", true, None));
+    // Remove the link as a mount does.
+    let rmdir = om.call(unlink(volume, "link", true, None));
     assert_eq!(rmdir.status(), Status::NotADirectory);
-    let gone = om.ask(unlink(volume, "link", false, None));
+    let gone = om.call(unlink(volume, "link", false, None));
     assert_eq!(gone.status(), Status::Ok);
     assert_eq!(names(&om), (1, 3));
     assert_eq!(om.rows(tables::BUCKET), 1);
@@ -200,7 +204,7 @@ fn a_link_goes_without_its_source_and_keeps_its_volume_from_going() {
 }
 
 #[test]
-fn a_mount_sees_a_symbolic_link_and_is_told_the_bucket_behind_it_if_it_asks() {
+fn lookup_returns_a_symbolic_link_or_follows_it_on_request() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let root = object_store(&mut om);
@@ -227,13 +231,13 @@ fn a_mount_sees_a_symbolic_link_and_is_told_the_bucket_behind_it_if_it_asks() {
 }
 
 #[test]
-fn a_snapshot_by_a_link_is_its_sources() {
+fn a_snapshot_through_a_link_belongs_to_the_source() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let root = object_store(&mut om);
     link(&mut om, "link", "bucket");
-    let answer = om.ask(Body::OpenSession(OpenSessionRequest::default()));
-    let Some(Reply::OpenSession(opened)) = answer.body else {
+    let response = om.call(Body::OpenSession(OpenSessionRequest::default()));
+    let Some(Reply::OpenSession(opened)) = response.body else {
         panic!("no session")
     };
     om.block(opened.session, 1);
@@ -243,7 +247,7 @@ fn a_snapshot_by_a_link_is_its_sources() {
         session: Some(opened.session),
         ..by("link", "key")
     };
-    om.ask(Body::PutKey(PutKeyRequest { key_args }));
+    om.call(Body::PutKey(PutKeyRequest { key_args }));
     let request = CreateSnapshotRequest {
         volume_name: Some("vol".into()),
         bucket_name: Some("link".into()),
@@ -254,12 +258,12 @@ fn a_snapshot_by_a_link_is_its_sources() {
         }),
         ..Default::default()
     };
-    let answer = om.send(OmRequest {
+    let response = om.send(OmRequest {
         cmd_type: Type::CreateSnapshot.into(),
         body: Some(Body::CreateSnapshotRequest(request)),
         ..Default::default()
     });
-    assert_eq!(answer.status(), Status::Ok, "{:?}", answer.message);
+    assert_eq!(response.status(), Status::Ok, "{:?}", response.message);
     let store = om.state.store().unwrap();
     for bucket in ["bucket", "link"] {
         let row = ozone_om::snapshots::find(&*store, "vol", bucket, "snap1").unwrap();
@@ -272,11 +276,35 @@ fn a_snapshot_by_a_link_is_its_sources() {
         snapshot_name: Some("snap1".into()),
         ..Default::default()
     };
-    let answer = om.send(OmRequest {
+    let response = om.send(OmRequest {
         cmd_type: Type::DeleteSnapshot.into(),
         body: Some(Body::DeleteSnapshotRequest(request)),
         ..Default::default()
     });
-    assert_eq!(answer.status(), Status::Ok);
+    assert_eq!(response.status(), Status::Ok);
     assert_eq!(om.rows(tables::SNAPSHOT_INFO), 0);
+}
+
+#[test]
+fn the_id_of_a_link_does_not_name_a_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, _) = om.bucket();
+    assert_eq!(link(&mut om, "link", "bucket"), Status::Ok);
+    let id = info(&om, "link").object_id();
+    assert_ne!(id, root.bucket_id);
+    let create = CreateRequest {
+        dir: Some(DirRef {
+            bucket_id: id,
+            parent_id: id,
+            ..root
+        }),
+        name: "f".into(),
+        kind: InodeKind::File.into(),
+        ..Default::default()
+    };
+    assert_eq!(
+        om.call(Body::Create(create)).status(),
+        Status::DirectoryNotFound
+    );
 }

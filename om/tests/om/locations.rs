@@ -1,4 +1,4 @@
-//! Where containers are, as the OM tells it while SCM answers and while it does not.
+//! The OM's cache of container locations while SCM is unavailable.
 
 use std::slice;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use ozone_om::tokens::Tokens;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::{
     ScmBlockLocationProtocolService, ScmBlockLocationProtocolServiceServer,
 };
-use ozone_proto::hdds::block::scm_block_location_request::Body as Ask;
+use ozone_proto::hdds::block::scm_block_location_request::Body as RequestBody;
 use ozone_proto::hdds::block::scm_block_location_response::Body;
 use ozone_proto::hdds::block::{
     ContainerLocation, GetContainerLocationsResponse, ScmBlockLocationRequest,
@@ -29,10 +29,10 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-/// An SCM that has every container in one place, until it is away.
+/// A fake SCM that reports the same pipeline for every container, unless it is set to be unavailable.
 #[derive(Clone, Default)]
 struct Scm {
-    away: Arc<AtomicBool>,
+    unavailable: Arc<AtomicBool>,
 }
 
 #[tonic::async_trait]
@@ -41,20 +41,20 @@ impl ScmBlockLocationProtocolService for Scm {
         &self,
         call: Request<ScmBlockLocationRequest>,
     ) -> Result<Response<ScmBlockLocationResponse>, Status> {
-        if self.away.load(Ordering::Acquire) {
+        if self.unavailable.load(Ordering::Acquire) {
             return Err(Status::unavailable("away"));
         }
         let request = call.into_inner();
         let kind = request.cmd_type;
-        let Some(Ask::GetContainerLocationsRequest(asked)) = request.body else {
-            return Err(Status::unimplemented("not asked here"));
+        let Some(RequestBody::GetContainerLocationsRequest(query)) = request.body else {
+            return Err(Status::unimplemented("unexpected request"));
         };
-        let place = |container_id| ContainerLocation {
+        let location = |container_id| ContainerLocation {
             container_id,
             pipeline: Some(Pipeline::default()),
         };
         let found = GetContainerLocationsResponse {
-            locations: asked.container_i_ds.into_iter().map(place).collect(),
+            locations: query.container_i_ds.into_iter().map(location).collect(),
             ..Default::default()
         };
         Ok(Response::new(ScmBlockLocationResponse {
@@ -66,7 +66,7 @@ impl ScmBlockLocationProtocolService for Scm {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_find_a_block_while_scm_is_away_takes_its_place_from_nobody() {
+async fn a_failed_refresh_keeps_the_cached_locations() {
     let scm = Scm::default();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -99,7 +99,7 @@ async fn who_does_not_find_a_block_while_scm_is_away_takes_its_place_from_nobody
         keys[0].pipeline.is_some()
     };
     assert!(find().await);
-    scm.away.store(true, Ordering::Release);
+    scm.unavailable.store(true, Ordering::Release);
     let extent = Extent {
         source: Some(Source::Block(BlockSource {
             container: 7,
@@ -108,8 +108,8 @@ async fn who_does_not_find_a_block_while_scm_is_away_takes_its_place_from_nobody
         })),
         ..Default::default()
     };
-    // SCM is asked for long, and nobody waits for that.
-    let asked = blocks.locate(slice::from_ref(&extent), true);
-    assert!(timeout(Duration::from_millis(200), asked).await.is_err());
+    // The refresh keeps retrying, so cancel it.
+    let query = blocks.locate(slice::from_ref(&extent), true);
+    assert!(timeout(Duration::from_millis(200), query).await.is_err());
     assert!(find().await);
 }

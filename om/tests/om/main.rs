@@ -3,18 +3,22 @@
 
 mod batch;
 mod bounds;
+mod bucket_ids;
 mod bucket_links;
-mod folding;
+mod extreme_numbers;
+mod file_servers;
+mod fixture;
+mod inline_packing;
 mod locations;
+mod locks;
 mod multipart;
-mod numbers;
 mod object_store;
 mod object_view;
 mod objects;
 mod other_cluster;
 mod privileges;
+mod request_checks;
 mod requests;
-mod scene;
 mod snapshots;
 mod state;
 mod support;

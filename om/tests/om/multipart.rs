@@ -1,7 +1,8 @@
-//! Keys that come in parts, and copies: the same blocks, counted for as long as anything refers to them.
+//! Multipart uploads and copies, which share reference-counted blocks.
 
+use ozone_om::file_id::FileId;
 use ozone_om::rows::{Rows, decode};
-use ozone_om::{file_map, namespace, reads, tables};
+use ozone_om::{file_map, namespace, ops, tables};
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
@@ -37,12 +38,12 @@ fn initiate(om: &mut Om, key: &str) -> String {
         multipart_upload_id: Some("by-the-leader".into()),
         ..args(key)
     };
-    let answer = om.ask(Body::InitiateMultiPartUploadRequest(
+    let response = om.call(Body::InitiateMultiPartUploadRequest(
         MultipartInfoInitiateRequest { key_args },
     ));
-    match answer.body {
+    match response.body {
         Some(Reply::InitiateMultiPartUploadResponse(begun)) => begun.multipart_upload_id,
-        _ => panic!("{:?} {:?}", answer.status(), answer.message),
+        _ => panic!("{:?} {:?}", response.status(), response.message),
     }
 }
 
@@ -59,7 +60,8 @@ fn part(om: &mut Om, (key, id, number): (&str, &str, u32), extents: Vec<Extent>)
         key_args,
         client_id: 0,
     };
-    om.ask(Body::CommitMultiPartUploadRequest(request)).status()
+    om.call(Body::CommitMultiPartUploadRequest(request))
+        .status()
 }
 
 fn complete(om: &mut Om, key: &str, id: &str, parts: &[u32]) -> Status {
@@ -76,12 +78,12 @@ fn complete(om: &mut Om, key: &str, id: &str, parts: &[u32]) -> Status {
         key_args,
         parts_list: parts_list.collect(),
     };
-    om.ask(Body::CompleteMultiPartUploadRequest(request))
+    om.call(Body::CompleteMultiPartUploadRequest(request))
         .status()
 }
 
 fn copy(om: &mut Om, from: &str, request: CopyKeyRequest) -> OmResponse {
-    om.ask(Body::CopyKey(CopyKeyRequest {
+    om.call(Body::CopyKey(CopyKeyRequest {
         source: args(from),
         ..request
     }))
@@ -95,18 +97,20 @@ fn row(om: &Om, bucket: &DirRef, key: &str) -> InodeRow {
         .row
 }
 
-/// (where in the file, how much, which block, where in the block); a block of 0 is inline.
+/// Returns (file offset, length, block, block offset) for each extent. Block 0 means inline.
 fn map(om: &Om, row: &InodeRow) -> Vec<(u64, u64, u64, u64)> {
     let store = om.state.store().unwrap();
-    let (extents, _) = file_map::read(&*store, row, 0, u64::MAX, 1000).unwrap();
-    let place = |extent: &Extent| match &extent.source {
+    let bucket = namespace::bucket(&*store, "vol", "bucket").unwrap();
+    let file = FileId::of(&namespace::bucket_root(&bucket), row);
+    let (extents, _) = file_map::read(&*store, file, row, 0, u64::MAX, 1000).unwrap();
+    let location = |extent: &Extent| match &extent.source {
         Some(Source::Block(block)) => (block.local, block.offset),
         _ => (0, 0),
     };
-    let told = extents
+    let actual = extents
         .iter()
-        .map(|e| (e.file_offset, e.length, place(e).0, place(e).1));
-    told.collect()
+        .map(|e| (e.file_offset, e.length, location(e).0, location(e).1));
+    actual.collect()
 }
 
 fn used_bytes(om: &Om) -> u64 {
@@ -116,7 +120,7 @@ fn used_bytes(om: &Om) -> u64 {
         .used_bytes
 }
 
-/// Everything that refers to no key any more is reclaimed.
+/// Releases the blocks, purges deleted files, and returns the number of freed blocks.
 fn freed(om: &mut Om, session: u64, blocks: &[u64]) -> usize {
     blocks.iter().for_each(|block| om.release(session, *block));
     om.purge();
@@ -131,7 +135,7 @@ fn a_completed_upload_refers_to_the_blocks_of_its_parts() {
     (1..=3).for_each(|block| om.block(session, block));
     let id = initiate(&mut om, "dir/key");
     let at = |number| ("dir/key", id.as_str(), number);
-    // In any order, one of them twice, the last one small.
+    // Upload the parts out of order, one of them twice. The last part is small.
     assert_eq!(part(&mut om, at(7), vec![inline(0, b"tail")]), Status::Ok);
     assert_eq!(
         part(&mut om, at(2), vec![extent(0, 6 * MIB, 1, 0)]),
@@ -175,11 +179,11 @@ fn a_completed_upload_refers_to_the_blocks_of_its_parts() {
         om.rows(tables::MULTIPART_INFO) + om.rows(tables::MULTIPART_PARTS),
         0
     );
-    // The part that was replaced and the one that was left out; not the one that the key has.
+    // Only the replaced part and the unlisted part are freed.
     assert_eq!(freed(&mut om, session, &[1, 2, 3]), 2);
     assert_eq!(om.rows(tables::INLINE), 1);
 
-    // Repeated, it has the same result and changes nothing, until the key is another one.
+    // Completion is idempotent until the key is replaced.
     assert_eq!(complete(&mut om, "dir/key", &id, &[2, 7]), Status::Ok);
     assert_eq!(row(&om, &inside, "key"), key);
     let runs = key.uploaded.unwrap().runs;
@@ -196,7 +200,7 @@ fn a_completed_upload_refers_to_the_blocks_of_its_parts() {
 }
 
 #[test]
-fn nothing_stays_of_an_upload_that_is_given_up() {
+fn an_aborted_or_expired_upload_leaves_no_rows() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (_, session) = om.bucket();
@@ -210,17 +214,17 @@ fn nothing_stays_of_an_upload_that_is_given_up() {
         volume_name: "vol".into(),
         bucket_name: "bucket".into(),
     });
-    assert_eq!(om.ask(delete).status(), Status::BucketNotEmpty);
+    assert_eq!(om.call(delete).status(), Status::BucketNotEmpty);
     let key_args = KeyArgs {
         multipart_upload_id: Some(first),
         ..args("key")
     };
     let abort = Body::AbortMultiPartUploadRequest(MultipartUploadAbortRequest { key_args });
-    assert_eq!(om.ask(abort.clone()).status(), Status::Ok);
-    assert_eq!(om.ask(abort).status(), Status::NoSuchMultipartUploadError);
+    assert_eq!(om.call(abort.clone()).status(), Status::Ok);
+    assert_eq!(om.call(abort).status(), Status::NoSuchMultipartUploadError);
     let left = om.dump().remove(tables::MULTIPART_INFO.0).unwrap();
     let uploads = left.into_iter().map(|(key, _)| key.into()).collect();
-    om.ask(Body::Purge(PurgeRequest {
+    om.call(Body::Purge(PurgeRequest {
         uploads,
         ..Default::default()
     }));
@@ -246,7 +250,7 @@ fn a_copy_shares_blocks_and_has_inline_bytes_of_its_own() {
             ..with_etag(args("source"), "digest")
         },
     };
-    assert_eq!(om.ask(Body::PutKey(put)).status(), Status::Ok);
+    assert_eq!(om.call(Body::PutKey(put)).status(), Status::Ok);
     let to = |key: &str| CopyKeyRequest {
         key_args: args(key),
         ..Default::default()
@@ -264,13 +268,13 @@ fn a_copy_shares_blocks_and_has_inline_bytes_of_its_own() {
 
     let delete = |om: &mut Om, key: &str| {
         let object_id = row(om, &bucket, key).object_id;
-        let keep = Some(Keep {
+        let keep = Some(OpenHolders {
             object_id,
             sessions: Vec::new(),
         });
-        om.ask(Body::DeleteKeyRequest(DeleteKeyRequest {
+        om.call(Body::DeleteKeyRequest(DeleteKeyRequest {
             key_args: args(key),
-            keep,
+            holders: keep,
             as_object: Some(true),
         }));
     };
@@ -278,7 +282,7 @@ fn a_copy_shares_blocks_and_has_inline_bytes_of_its_own() {
     assert_eq!(freed(&mut om, session, &[1]), 0);
     let store = om.state.store().unwrap();
     for (key, _) in store.scan(tables::INLINE, &[], None, 10).unwrap() {
-        let [object, _] = tables::parse_number_key::<2>(&key).unwrap();
+        let [_, object, _] = tables::parse_number_key::<3>(&key).unwrap();
         assert_eq!(object, copied.object_id);
     }
     drop(store);
@@ -300,7 +304,7 @@ fn a_part_is_copied_from_a_range() {
             ..args("source")
         },
     };
-    om.ask(Body::PutKey(put));
+    om.call(Body::PutKey(put));
     let id = initiate(&mut om, "key");
     let range = |number: u32, offset, length| CopyKeyRequest {
         key_args: KeyArgs {
@@ -344,12 +348,9 @@ fn uploads_and_their_parts_are_listed_by_pages() {
             Status::Ok
         )
     });
-    let ask = |body: &Body| {
+    let call = |body: &Body| {
         let store = om.state.store().unwrap();
-        match reads::answer(body, &*store).unwrap() {
-            reads::Answer::Done(reply) => *reply,
-            _ => panic!("no list"),
-        }
+        ops::read(body, &*store).unwrap()
     };
     let mut numbers = Vec::new();
     loop {
@@ -362,7 +363,7 @@ fn uploads_and_their_parts_are_listed_by_pages() {
             max_parts: Some(2),
         };
         let Reply::ListMultiPartUploadPartsResponse(page) =
-            ask(&Body::ListMultiPartUploadPartsRequest(request))
+            call(&Body::ListMultiPartUploadPartsRequest(request))
         else {
             panic!("no parts")
         };
@@ -383,7 +384,7 @@ fn uploads_and_their_parts_are_listed_by_pages() {
             max_uploads: Some(2),
         };
         let Reply::ListMultipartUploadsResponse(page) =
-            ask(&Body::ListMultipartUploadsRequest(request))
+            call(&Body::ListMultipartUploadsRequest(request))
         else {
             panic!("no uploads")
         };
@@ -407,7 +408,7 @@ fn uploads_and_their_parts_are_listed_by_pages() {
 }
 
 #[test]
-fn behind_a_key_are_the_uploads_of_every_later_name() {
+fn a_key_marker_lists_the_uploads_of_all_greater_keys() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     om.bucket();
@@ -423,10 +424,8 @@ fn behind_a_key_are_the_uploads_of_every_later_name() {
         };
         let store = om.state.store().unwrap();
         let body = Body::ListMultipartUploadsRequest(request);
-        let reads::Answer::Done(reply) = reads::answer(&body, &*store).unwrap() else {
-            panic!("no list")
-        };
-        let Reply::ListMultipartUploadsResponse(page) = *reply else {
+        let reply = ops::read(&body, &*store).unwrap();
+        let Reply::ListMultipartUploadsResponse(page) = reply else {
             panic!("no uploads")
         };
         let mut names: Vec<String> = page.uploads_list.into_iter().map(|u| u.key_name).collect();

@@ -1,15 +1,15 @@
-//! Object-store buckets: keys by S3's rules, in one table, through the operations that trees have.
+//! Object-store buckets: flat S3 keys, served by the same operations as filesystem buckets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ozone_om::rows::Rows;
-use ozone_om::snapshots;
 use ozone_om::snapshots::change_log::Changes;
-use ozone_om::snapshots::diff::Comparison;
-use ozone_om::snapshots::difference::Difference;
-use ozone_om::snapshots::reports::Reports;
+use ozone_om::snapshots::diff::compute::Comparison;
+use ozone_om::snapshots::diff::entry::DiffEntry;
+use ozone_om::snapshots::diff::store::ReportStore;
 use ozone_om::state_machine::OmState;
 use ozone_om::{namespace, reads, tables};
+use ozone_om::{ops, snapshots};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -19,7 +19,7 @@ use ozone_raft::{ApplyBatch, StateMachine};
 use crate::objects::{args, delete, expected, list, put};
 use crate::support::{Om, extent, inline};
 
-/// `/vol/bucket`, of the layout, without a session.
+/// Creates `/vol/bucket` with the object-store layout. Opens no session.
 pub(crate) fn object_store(om: &mut Om) -> DirRef {
     let volume_info = VolumeInfo {
         admin_name: "root".into(),
@@ -27,20 +27,20 @@ pub(crate) fn object_store(om: &mut Om) -> DirRef {
         volume: "vol".into(),
         ..Default::default()
     };
-    let answer = om.ask(Body::CreateVolumeRequest(CreateVolumeRequest {
+    let response = om.call(Body::CreateVolumeRequest(CreateVolumeRequest {
         volume_info,
     }));
-    assert_eq!(answer.status(), Status::Ok);
+    assert_eq!(response.status(), Status::Ok);
     let bucket_info = BucketInfo {
         volume_name: "vol".into(),
         bucket_name: "bucket".into(),
         bucket_layout: Some(BucketLayoutProto::ObjectStore.into()),
         ..Default::default()
     };
-    let answer = om.ask(Body::CreateBucketRequest(CreateBucketRequest {
+    let response = om.call(Body::CreateBucketRequest(CreateBucketRequest {
         bucket_info,
     }));
-    assert_eq!(answer.status(), Status::Ok, "{:?}", answer.message);
+    assert_eq!(response.status(), Status::Ok, "{:?}", response.message);
     let store = om.state.store().unwrap();
     let row = namespace::bucket(&*store, "vol", "bucket").unwrap();
     let root = namespace::bucket_root(&row);
@@ -60,8 +60,8 @@ fn used(om: &Om) -> (u64, u64) {
     (row.used_namespace, row.used_bytes)
 }
 
-/// Every kind of key that a tree would refuse, or take for another.
-const ANY: &[&str] = &[
+/// Keys that a filesystem bucket would refuse or treat as equal.
+const UNUSUAL_KEYS: &[&str] = &[
     "a",
     "a/",
     "a/b",
@@ -95,11 +95,11 @@ const ANY: &[&str] = &[
 ];
 
 #[test]
-fn every_key_of_s3_is_a_key_of_its_own_and_listed_in_the_order_of_bytes() {
+fn all_s3_keys_are_distinct_and_listed_in_byte_order() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let root = object_store(&mut om);
-    let mut keys: BTreeSet<String> = ANY.iter().map(|key| (*key).to_owned()).collect();
+    let mut keys: BTreeSet<String> = UNUSUAL_KEYS.iter().map(|key| (*key).to_owned()).collect();
     keys.insert("long/".repeat(204) + "1234");
     keys.extend((0..400).map(|n| format!("many/{n:04}")));
     keys.extend((0..300).map(|n| format!("group{}/{n:04}", n % 3)));
@@ -151,14 +151,14 @@ fn every_key_of_s3_is_a_key_of_its_own_and_listed_in_the_order_of_bytes() {
 }
 
 #[test]
-fn keys_are_listed_for_the_shell_from_a_key_on() {
+fn list_keys_resumes_after_the_start_key() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     object_store(&mut om);
-    for key in ANY {
+    for key in UNUSUAL_KEYS {
         put(&mut om, key);
     }
-    let mut sorted: Vec<&str> = ANY.to_vec();
+    let mut sorted: Vec<&str> = UNUSUAL_KEYS.to_vec();
     sorted.sort_unstable();
     let page = |prefix: &str, start: &str, count: i32| {
         let store = om.state.store().unwrap();
@@ -169,12 +169,9 @@ fn keys_are_listed_for_the_shell_from_a_key_on() {
             prefix: Some(prefix.into()),
             count: Some(count),
         });
-        match reads::answer(&body, &*store).unwrap() {
-            reads::Answer::Done(reply) => match *reply {
-                Reply::ListKeysResponse(page) => page,
-                other => panic!("{other:?}"),
-            },
-            _ => panic!("no listing"),
+        match ops::read(&body, &*store).unwrap() {
+            Reply::ListKeysResponse(page) => page,
+            other => panic!("{other:?}"),
         }
     };
     let (mut found, mut start) = (Vec::new(), String::new());
@@ -194,7 +191,7 @@ fn keys_are_listed_for_the_shell_from_a_key_on() {
 }
 
 #[test]
-fn what_is_no_key_is_refused_and_so_is_what_only_a_filesystem_has() {
+fn invalid_keys_and_filesystem_operations_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let root = object_store(&mut om);
@@ -215,95 +212,96 @@ fn what_is_no_key_is_refused_and_so_is_what_only_a_filesystem_has() {
             kind: kind.into(),
             ..Default::default()
         };
-        let answer = om.ask(Body::Create(create));
-        assert_eq!(answer.status(), Status::NotSupportedOperation);
+        let response = om.call(Body::Create(create));
+        assert_eq!(response.status(), Status::NotSupportedOperation);
     }
     let link = LinkRequest {
         source: inode.r#ref.clone(),
         dir: Some(root),
         name: "other".into(),
     };
-    let answer = om.ask(Body::Link(link));
-    assert_eq!(answer.status(), Status::NotSupportedOperation);
-    let answer = om.commit(&inode, 0, vec![inline(0, b"!")]);
-    assert_eq!(answer.status(), Status::NotSupportedOperation);
-    let cut = SetAttrRequest {
+    let response = om.call(Body::Link(link));
+    assert_eq!(response.status(), Status::NotSupportedOperation);
+    let response = om.commit(&inode, 0, vec![inline(0, b"!")]);
+    assert_eq!(response.status(), Status::NotSupportedOperation);
+    let truncate = SetAttrRequest {
         r#ref: inode.r#ref.clone(),
         size: Some(1),
         ..Default::default()
     };
-    let answer = om.ask(Body::SetAttr(cut));
-    assert_eq!(answer.status(), Status::NotSupportedOperation);
+    let response = om.call(Body::SetAttr(truncate));
+    assert_eq!(response.status(), Status::NotSupportedOperation);
     let mode = SetAttrRequest {
         r#ref: inode.r#ref.clone(),
         mode: Some(0o600),
         ..Default::default()
     };
-    assert_eq!(om.ask(Body::SetAttr(mode)).status(), Status::Ok);
+    assert_eq!(om.call(Body::SetAttr(mode)).status(), Status::Ok);
     assert_eq!(row(&om, &root, "key").unwrap().mode, 0o600);
 }
 
 #[test]
-fn a_change_of_a_key_is_told_to_whoever_believes_something_of_the_bucket() {
+fn changing_a_key_invalidates_its_name() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let root = object_store(&mut om);
-    let told = |changes: &[Change], key: &str| {
+    let invalidates = |changes: &[Change], key: &str| {
         let name = |change: &Change| change.object_id == root.bucket_id && change.name == key;
         changes.iter().any(name)
     };
     let key_args = args("a/b");
-    let made = om.ask(Body::PutKey(PutKeyRequest { key_args }));
-    assert!(told(&made.changes, "a/b"));
+    let created = om.call(Body::PutKey(PutKeyRequest { key_args }));
+    assert!(invalidates(&created.invalidations, "a/b"));
     let rename = RenameKeyRequest {
         key_args: args("a/b"),
         to_key_name: "a//c".into(),
         update_id: None,
     };
-    let moved = om.ask(Body::RenameKeyRequest(rename));
+    let moved = om.call(Body::RenameKeyRequest(rename));
     assert_eq!(moved.status(), Status::Ok);
-    assert!(told(&moved.changes, "a/b") && told(&moved.changes, "a//c"));
+    assert!(invalidates(&moved.invalidations, "a/b") && invalidates(&moved.invalidations, "a//c"));
 }
 
 #[test]
-fn a_key_that_is_read_stays_for_its_reader_when_it_is_replaced() {
+fn a_replaced_key_is_kept_for_its_reader() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let root = object_store(&mut om);
-    let answer = om.ask(Body::OpenSession(OpenSessionRequest::default()));
-    let Some(Reply::OpenSession(opened)) = answer.body else {
+    let response = om.call(Body::OpenSession(OpenSessionRequest::default()));
+    let Some(Reply::OpenSession(opened)) = response.body else {
         panic!("no session")
     };
     put(&mut om, "a//b");
     let old = row(&om, &root, "a//b").unwrap();
-    let place = namespace::inode(&root, b"a//b", old.clone()).r#ref.unwrap();
+    let location = namespace::inode(&root, b"a//b", old.clone()).r#ref.unwrap();
     let replace = KeyArgs {
-        keep: Some(Keep {
+        holders: Some(OpenHolders {
             object_id: old.object_id,
             sessions: vec![opened.session],
         }),
         ..args("a//b")
     };
     let request = PutKeyRequest { key_args: replace };
-    assert_eq!(om.ask(Body::PutKey(request)).status(), Status::Ok);
+    assert_eq!(om.call(Body::PutKey(request)).status(), Status::Ok);
     let store = om.state.store().unwrap();
-    let found = namespace::find(&*store, &place).unwrap();
+    let found = namespace::find(&*store, &location).unwrap();
     assert_eq!(found.row.object_id, old.object_id);
     drop(store);
     let close = CloseSessionRequest {
         session: opened.session,
         expired: false,
+        resumable: None,
     };
-    om.ask(Body::CloseSession(close));
+    om.call(Body::CloseSession(close));
     let store = om.state.store().unwrap();
-    let gone = namespace::find(&*store, &place).unwrap_err();
+    let gone = namespace::find(&*store, &location).unwrap_err();
     assert_eq!(gone.status(), Status::Stale);
 }
 
-/// Numbers that look random and are the same each time.
-struct Numbers(u64);
+/// A deterministic pseudo-random generator.
+struct Random(u64);
 
-impl Numbers {
+impl Random {
     fn below(&mut self, limit: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -312,11 +310,11 @@ impl Numbers {
     }
 
     fn key(&mut self) -> &'static str {
-        ANY[self.below(ANY.len() as u64) as usize]
+        UNUSUAL_KEYS[self.below(UNUSUAL_KEYS.len() as u64) as usize]
     }
 }
 
-/// A bucket, and what it has to be: by key, the block that it is in.
+/// A bucket and its expected content: the block of each key.
 struct Model {
     om: Om,
     root: DirRef,
@@ -329,8 +327,8 @@ impl Model {
     fn new(dir: &std::path::Path) -> Self {
         let mut om = Om::open(dir);
         let root = object_store(&mut om);
-        let answer = om.ask(Body::OpenSession(OpenSessionRequest::default()));
-        let Some(Reply::OpenSession(opened)) = answer.body else {
+        let response = om.call(Body::OpenSession(OpenSessionRequest::default()));
+        let Some(Reply::OpenSession(opened)) = response.body else {
             panic!("no session")
         };
         Self {
@@ -342,9 +340,9 @@ impl Model {
         }
     }
 
-    /// Nobody has open what a key has.
-    fn unopened(&self, key: &str) -> Option<Keep> {
-        row(&self.om, &self.root, key).map(|row| Keep {
+    /// Returns a `Keep` stating that no session has the key open.
+    fn unopened(&self, key: &str) -> Option<OpenHolders> {
+        row(&self.om, &self.root, key).map(|row| OpenHolders {
             object_id: row.object_id,
             sessions: Vec::new(),
         })
@@ -358,11 +356,16 @@ impl Model {
             data_size: Some(100),
             extents: vec![extent(0, 100, block, 0)],
             session: Some(self.session),
-            keep: self.unopened(key),
+            holders: self.unopened(key),
             ..args(key)
         };
-        let answer = self.om.ask(Body::PutKey(PutKeyRequest { key_args }));
-        assert_eq!(answer.status(), Status::Ok, "{key:?} {:?}", answer.message);
+        let response = self.om.call(Body::PutKey(PutKeyRequest { key_args }));
+        assert_eq!(
+            response.status(),
+            Status::Ok,
+            "{key:?} {:?}",
+            response.message
+        );
         self.om.release(self.session, block);
         self.keys.insert(key.to_owned(), block);
     }
@@ -370,10 +373,10 @@ impl Model {
     fn remove(&mut self, key: &str) {
         let request = DeleteKeyRequest {
             key_args: args(key),
-            keep: self.unopened(key),
+            holders: self.unopened(key),
             as_object: Some(true),
         };
-        let deleted = self.om.ask(Body::DeleteKeyRequest(request)).status();
+        let deleted = self.om.call(Body::DeleteKeyRequest(request)).status();
         let wanted = match self.keys.remove(key) {
             Some(_) => Status::Ok,
             None => Status::KeyNotFound,
@@ -387,7 +390,7 @@ impl Model {
             to_key_name: to.into(),
             update_id: None,
         };
-        let renamed = self.om.ask(Body::RenameKeyRequest(request)).status();
+        let renamed = self.om.call(Body::RenameKeyRequest(request)).status();
         let wanted = match (self.keys.get(from).copied(), self.keys.contains_key(to)) {
             (None, _) => Status::KeyNotFound,
             (Some(_), true) => Status::KeyAlreadyExists,
@@ -404,12 +407,12 @@ impl Model {
         let request = CopyKeyRequest {
             source: args(from),
             key_args: KeyArgs {
-                keep: self.unopened(to),
+                holders: self.unopened(to),
                 ..args(to)
             },
             ..Default::default()
         };
-        let copied = self.om.ask(Body::CopyKey(request)).status();
+        let copied = self.om.call(Body::CopyKey(request)).status();
         match self.keys.get(from).copied() {
             None => assert_eq!(copied, Status::KeyNotFound),
             Some(block) => {
@@ -419,7 +422,7 @@ impl Model {
         }
     }
 
-    /// What the bucket has.
+    /// Returns the actual content of the bucket.
     fn found(&self, rows: &impl Rows) -> BTreeMap<String, u64> {
         let children = reads::listing::children(rows, &self.root, b"", usize::MAX).unwrap();
         let names = children.into_iter().map(|inode| inode.r#ref.unwrap().name);
@@ -445,12 +448,12 @@ impl Model {
             }),
             ..Default::default()
         };
-        let answer = self.om.send(OmRequest {
+        let response = self.om.send(OmRequest {
             cmd_type: Type::CreateSnapshot.into(),
             body: Some(Body::CreateSnapshotRequest(request)),
             ..Default::default()
         });
-        assert_eq!(answer.status(), Status::Ok, "{:?}", answer.message);
+        assert_eq!(response.status(), Status::Ok, "{:?}", response.message);
         self.om.log.len() as u64
     }
 
@@ -471,14 +474,14 @@ impl Model {
 }
 
 #[test]
-fn random_histories_leave_what_a_map_would_and_replay_to_the_same_rows() {
+fn random_histories_match_a_map_and_replay_to_the_same_rows() {
     for seed in 1..6 {
         let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut model = Model::new(one.path());
-        let mut numbers = Numbers(seed * 7919);
+        let mut random = Random(seed * 7919);
         for step in 0..400 {
-            let (a, b) = (numbers.key(), numbers.key());
-            match numbers.below(6) {
+            let (a, b) = (random.key(), random.key());
+            match random.below(6) {
                 0 | 1 => model.put(a),
                 2 => model.remove(a),
                 3 => model.rename(a, b),
@@ -504,13 +507,13 @@ fn random_histories_leave_what_a_map_would_and_replay_to_the_same_rows() {
             default_replication: None,
         };
         for (table, rows) in replayed.dump() {
-            // The positions were stored by batches of another size.
+            // The stored Raft position depends on the batching.
             assert!(
                 table == "transactionInfoTable" || rows == state[table],
                 "{table}"
             );
         }
-        for key in ANY {
+        for key in UNUSUAL_KEYS {
             if model.keys.contains_key(*key) {
                 model.remove(key);
             }
@@ -522,13 +525,13 @@ fn random_histories_leave_what_a_map_would_and_replay_to_the_same_rows() {
             volume_name: "vol".into(),
             bucket_name: "bucket".into(),
         };
-        let answer = model.om.ask(Body::DeleteBucketRequest(delete));
-        assert_eq!(answer.status(), Status::Ok);
+        let response = model.om.call(Body::DeleteBucketRequest(delete));
+        assert_eq!(response.status(), Status::Ok);
     }
 }
 
 #[test]
-fn a_snapshot_shows_the_keys_that_there_were_and_the_difference_names_what_changed() {
+fn a_snapshot_preserves_keys_and_the_diff_lists_their_changes() {
     let dir = tempfile::tempdir().unwrap();
     let mut model = Model::new(dir.path());
     for key in ["a", "a/b", "a//b", "gone", "old", "same"] {
@@ -549,7 +552,7 @@ fn a_snapshot_shows_the_keys_that_there_were_and_the_difference_names_what_chang
     let to = model.om.state.checkpoints.open(&two).unwrap();
     assert_eq!(model.found(&from), then);
     let scratch = tempfile::tempdir().unwrap();
-    let mut report = Reports::new(scratch.path()).unwrap().begin().unwrap();
+    let mut report = ReportStore::new(scratch.path()).unwrap().begin().unwrap();
     let comparison = Comparison {
         changes: Changes::between(&*store, model.root.bucket_id, first, second),
         from: &from,
@@ -562,11 +565,11 @@ fn a_snapshot_shows_the_keys_that_there_were_and_the_difference_names_what_chang
     assert_eq!(
         found,
         [
-            Difference::Deleted(path("a//b")),
-            Difference::Deleted(path("gone")),
-            Difference::Renamed(path("old"), path("new/er")),
-            Difference::Created(path("a//b")),
-            Difference::Created(path("made/")),
+            DiffEntry::Deleted(path("a//b")),
+            DiffEntry::Deleted(path("gone")),
+            DiffEntry::Renamed(path("old"), path("new/er")),
+            DiffEntry::Created(path("a//b")),
+            DiffEntry::Created(path("made/")),
         ]
     );
     let delete = DeleteBucketRequest {
@@ -577,6 +580,6 @@ fn a_snapshot_shows_the_keys_that_there_were_and_the_difference_names_what_chang
     for key in model.keys.clone().keys() {
         model.remove(key);
     }
-    let answer = model.om.ask(Body::DeleteBucketRequest(delete));
-    assert_eq!(answer.status(), Status::ContainsSnapshot);
+    let response = model.om.call(Body::DeleteBucketRequest(delete));
+    assert_eq!(response.status(), Status::ContainsSnapshot);
 }

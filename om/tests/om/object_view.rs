@@ -1,4 +1,4 @@
-//! What the object interface sees of what the mount does.
+//! How the object interface shows changes from a mount.
 
 use ozone_om::{namespace, reads};
 use ozone_proto::namespace::*;
@@ -21,26 +21,26 @@ fn keys_after(om: &Om, start: &str, count: i32) -> Vec<String> {
 }
 
 #[test]
-fn a_listing_goes_on_after_its_start_wherever_that_is() {
+fn a_listing_resumes_after_any_start_key() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (bucket, _) = om.bucket();
     for name in ["0", "a", "a.b", "b"] {
-        let made = om.create(bucket, name, InodeKind::Directory);
+        let created = om.create(bucket, name, InodeKind::Directory);
         let inside = DirRef {
-            parent_id: id(&made),
+            parent_id: id(&created),
             ..bucket
         };
         om.create(inside, "x", InodeKind::File);
     }
     let all = ["0/", "0/x", "a/", "a/x", "a.b/", "a.b/x", "b/", "b/x"];
     assert_eq!(keys_after(&om, "", 100), all);
-    // A directory comes after its own name without the slash.
+    // `a/` sorts after `a`.
     assert_eq!(keys_after(&om, "a", 100), all[2..]);
     assert_eq!(keys_after(&om, "a/", 100), all[3..]);
     assert_eq!(keys_after(&om, "a/a", 100), all[3..]);
     assert_eq!(keys_after(&om, "a/x", 100), all[4..]);
-    // Page after page, nothing is left out or comes twice.
+    // Paging neither omits nor repeats keys.
     for count in 1..4 {
         let (mut listed, mut start) = (Vec::new(), String::new());
         loop {
@@ -54,7 +54,7 @@ fn a_listing_goes_on_after_its_start_wherever_that_is() {
 }
 
 #[test]
-fn who_gets_a_uid_is_the_owner_by_name_too() {
+fn setting_the_uid_also_sets_the_owner_name() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (bucket, _) = om.bucket();
@@ -64,7 +64,7 @@ fn who_gets_a_uid_is_the_owner_by_name_too() {
         let row = namespace::child(&*store, &ROOT, b"vol").unwrap().unwrap();
         namespace::inode(&ROOT, b"vol", row.row)
     };
-    let place = {
+    let location = {
         let store = om.state.store().unwrap();
         let dir = namespace::inside_volume(id(&volume));
         let row = namespace::child(&*store, &dir, b"bucket").unwrap().unwrap();
@@ -82,7 +82,7 @@ fn who_gets_a_uid_is_the_owner_by_name_too() {
             _ => row.row.owner,
         }
     };
-    for inode in [volume, place, file] {
+    for inode in [volume, location, file] {
         for (name, expected) in [("bilbo", "bilbo"), ("", "1000")] {
             let request = SetAttrRequest {
                 r#ref: inode.r#ref.clone(),
@@ -90,14 +90,14 @@ fn who_gets_a_uid_is_the_owner_by_name_too() {
                 owner_name: name.into(),
                 ..Default::default()
             };
-            assert_eq!(om.ask(Body::SetAttr(request)).status(), Status::Ok);
-            // What leaves the uid alone leaves the name alone.
+            assert_eq!(om.call(Body::SetAttr(request)).status(), Status::Ok);
+            // A request without a uid does not change the owner name.
             let request = SetAttrRequest {
                 r#ref: inode.r#ref.clone(),
                 gid: Some(7),
                 ..Default::default()
             };
-            assert_eq!(om.ask(Body::SetAttr(request)).status(), Status::Ok);
+            assert_eq!(om.call(Body::SetAttr(request)).status(), Status::Ok);
             assert_eq!(owner_of(&om, &inode), expected);
         }
     }

@@ -1,9 +1,9 @@
-//! Keys as S3 puts, lists and deletes them, and the secrets of its users.
+//! Put, list and delete with S3 semantics, and S3 secrets.
 
 use std::collections::BTreeSet;
 
 use ozone_om::rows::Rows;
-use ozone_om::{etag, reads, tables};
+use ozone_om::{etag, ops, reads, tables};
 use ozone_proto::hdds::{KeyValue, ReplicationFactor, ReplicationType};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
@@ -38,17 +38,17 @@ fn put_with(om: &mut Om, args: KeyArgs) -> Status {
         extents,
         ..args
     };
-    let answer = om.ask(Body::PutKey(PutKeyRequest { key_args }));
-    answer.status()
+    let response = om.call(Body::PutKey(PutKeyRequest { key_args }));
+    response.status()
 }
 
 pub(crate) fn delete(om: &mut Om, key: &str) -> Status {
     let request = DeleteKeyRequest {
         key_args: args(key),
-        keep: None,
+        holders: None,
         as_object: Some(true),
     };
-    om.ask(Body::DeleteKeyRequest(request)).status()
+    om.call(Body::DeleteKeyRequest(request)).status()
 }
 
 fn page(om: &Om, request: ListObjectsRequest) -> ListObjectsResponse {
@@ -58,16 +58,13 @@ fn page(om: &Om, request: ListObjectsRequest) -> ListObjectsResponse {
         bucket_name: "bucket".into(),
         ..request
     });
-    match reads::answer(&body, &*store).unwrap() {
-        reads::Answer::Done(reply) => match *reply {
-            Reply::ListObjects(page) => page,
-            other => panic!("{other:?}"),
-        },
-        _ => panic!("no listing"),
+    match ops::read(&body, &*store).unwrap() {
+        Reply::ListObjects(page) => page,
+        other => panic!("{other:?}"),
     }
 }
 
-/// Keys and groups of all pages, in the order in which they came, each page's sorted together.
+/// Returns the keys and common prefixes of all pages. They are sorted within each page only.
 pub(crate) fn list(om: &Om, prefix: &str, delimiter: &str, after: &str, limit: u32) -> Vec<String> {
     let mut found = Vec::new();
     let mut after = after.as_bytes().to_vec();
@@ -94,7 +91,7 @@ pub(crate) fn list(om: &Om, prefix: &str, delimiter: &str, after: &str, limit: u
     }
 }
 
-/// What S3 says that a listing has.
+/// Returns the listing that S3 specifies.
 pub(crate) fn expected(
     keys: &BTreeSet<String>,
     prefix: &str,
@@ -153,13 +150,13 @@ const HOSTILE: &[&str] = &[
 ];
 
 #[test]
-fn listings_are_in_the_order_of_the_keys_bytes_whatever_the_page() {
+fn listings_are_in_byte_order_for_any_page_size() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     om.bucket();
     let mut keys = BTreeSet::new();
     for key in HOSTILE {
-        // Some names are files already where others want directories.
+        // Some keys are refused because a parent is already a file.
         if put(&mut om, key) == Status::Ok {
             keys.insert((*key).to_owned());
         }
@@ -199,7 +196,7 @@ fn listings_are_in_the_order_of_the_keys_bytes_whatever_the_page() {
 }
 
 #[test]
-fn directories_that_keys_implied_go_with_the_last_of_them() {
+fn implicit_directories_are_removed_with_their_last_key() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (bucket, _) = om.bucket();
@@ -213,8 +210,8 @@ fn directories_that_keys_implied_go_with_the_last_of_them() {
             kind: InodeKind::Directory.into(),
             ..Default::default()
         };
-        let answer = om.ask(Body::Create(create));
-        assert_eq!(answer.status(), Status::InvalidKeyName, "{name:?}");
+        let response = om.call(Body::Create(create));
+        assert_eq!(response.status(), Status::InvalidKeyName, "{name:?}");
     }
     assert_eq!(put(&mut om, "a/b/c"), Status::Ok);
     assert_eq!(put(&mut om, "made/by/hand/"), Status::Ok);
@@ -226,7 +223,7 @@ fn directories_that_keys_implied_go_with_the_last_of_them() {
     assert_eq!(
         delete(&mut om, "a/b"),
         Status::KeyNotFound,
-        "a directory is no key"
+        "a directory is not a key"
     );
     assert_eq!(
         delete(&mut om, "a/b/c/"),
@@ -240,10 +237,11 @@ fn directories_that_keys_implied_go_with_the_last_of_them() {
     assert!(list(&om, "", "", "", 10).is_empty());
     assert_eq!(om.rows(tables::DIRECTORY), 0);
     assert_eq!(om.rows(tables::DIRECTORY_ID), 0);
+    assert_eq!(om.rows(tables::LOCATION), 1 + om.rows(tables::FILE));
 }
 
 #[test]
-fn a_directory_of_the_filesystem_that_is_empty_is_listed() {
+fn an_empty_directory_is_listed() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (bucket, _) = om.bucket();
@@ -255,12 +253,12 @@ fn a_directory_of_the_filesystem_that_is_empty_is_listed() {
         parent_id: inside.unwrap().unwrap().row.object_id,
         ..bucket
     };
-    om.ask(unlink(inside, "key", false, None));
+    om.call(unlink(inside, "key", false, None));
     assert_eq!(list(&om, "", "", "", 10), ["empty/", "implied/"]);
 }
 
 #[test]
-fn conditions_are_weighed_where_the_key_changes() {
+fn preconditions_are_checked_in_apply() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (bucket, session) = om.bucket();
@@ -272,7 +270,7 @@ fn conditions_are_weighed_where_the_key_changes() {
         ..args("key")
     };
     let absent = |args: KeyArgs| KeyArgs {
-        expected_data_generation: Some(etag::NOTHING),
+        expected_data_generation: Some(etag::MUST_NOT_EXIST),
         ..args
     };
     let matching = |etag: &str, args: KeyArgs| KeyArgs {
@@ -301,7 +299,7 @@ fn conditions_are_weighed_where_the_key_changes() {
     drop(store);
     let row = found.unwrap().unwrap().row;
     assert_eq!(etag::of(&row), "two");
-    // Another door changes the content: the digest is not the content's any more.
+    // A write through the filesystem interface invalidates the digest.
     let inode = ozone_om::namespace::inode(&bucket, b"key", row);
     om.commit(&inode, session, vec![inline(0, b"!")]);
     assert_eq!(
@@ -311,11 +309,11 @@ fn conditions_are_weighed_where_the_key_changes() {
 }
 
 #[test]
-fn a_secret_is_made_once_set_at_will_and_revoked() {
+fn a_secret_is_generated_once_and_can_be_set_and_revoked() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let get = |om: &mut Om| {
-        om.ask(Body::GetS3SecretRequest(GetS3SecretRequest {
+        om.call(Body::GetS3SecretRequest(GetS3SecretRequest {
             kerberos_id: "bilbo".into(),
             create_if_not_exist: None,
             generated: Some("secret-of-the-leader".into()),
@@ -323,13 +321,13 @@ fn a_secret_is_made_once_set_at_will_and_revoked() {
     };
     let revoke = |om: &mut Om| {
         let kerberos_id = "bilbo".into();
-        om.ask(Body::RevokeS3SecretRequest(RevokeS3SecretRequest {
+        om.call(Body::RevokeS3SecretRequest(RevokeS3SecretRequest {
             kerberos_id,
         }))
         .status()
     };
     let set = |om: &mut Om, secret: &str| {
-        om.ask(Body::SetS3SecretRequest(SetS3SecretRequest {
+        om.call(Body::SetS3SecretRequest(SetS3SecretRequest {
             access_id: "bilbo".into(),
             secret_key: secret.into(),
         }))
@@ -361,7 +359,7 @@ fn info(om: &Om, key: &str) -> ozone_om::Result<KeyInfo> {
 }
 
 #[test]
-fn a_directory_is_kept_alike_whoever_made_it() {
+fn explicit_and_implicit_directories_get_the_same_replication() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let three = Replication {
@@ -374,11 +372,11 @@ fn a_directory_is_kept_alike_whoever_made_it() {
     assert_eq!(put(&mut om, "implied/key"), Status::Ok);
     for name in ["made", "implied", "implied/key"] {
         let info = info(&om, name).unwrap();
-        let told = (info.r#type(), info.factor());
+        let actual = (info.r#type(), info.factor());
         let expected = (ReplicationType::Ratis, ReplicationFactor::Three);
-        assert_eq!(told, expected, "{name}");
+        assert_eq!(actual, expected, "{name}");
     }
-    // The OM knows no default before its leader says so.
+    // This command carries no default replication.
     om.default_replication = None;
     assert_eq!(put(&mut om, "early/key"), Status::Ok);
     let early = info(&om, "early").unwrap();
@@ -386,7 +384,7 @@ fn a_directory_is_kept_alike_whoever_made_it() {
 }
 
 #[test]
-fn a_trailing_slash_means_a_directory_and_no_file() {
+fn a_trailing_slash_matches_only_a_directory() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     om.bucket();

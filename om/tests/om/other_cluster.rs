@@ -1,4 +1,4 @@
-//! An OM beside the SCM of another cluster: it does not run, and nothing but that is asked of SCM.
+//! An OM refuses to run with the SCM of another cluster, and requests only its identity.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -17,11 +17,11 @@ use ozone_proto::hdds::block::scm_block_location_protocol_service_server::{
 };
 use ozone_proto::hdds::block::scm_block_location_response::Body;
 use ozone_proto::hdds::block::{
-    GetScmInfoResponseProto, ScmBlockLocationRequest, ScmBlockLocationResponse, Status as Answer,
-    Type,
+    GetScmInfoResponseProto, ScmBlockLocationRequest, ScmBlockLocationResponse,
+    Status as ScmStatus, Type,
 };
 use ozone_proto::namespace::StatFsRequest;
-use ozone_proto::om::om_request::Body as Ask;
+use ozone_proto::om::om_request::Body as RequestBody;
 use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
 use ozone_proto::om::{OmRequest, UserInfo};
 use parking_lot::Mutex;
@@ -30,14 +30,14 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-/// Longest that anything may take that has to happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Upper bound on waits for events that must happen.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An SCM that says which cluster it is of, and notes what it is asked.
+/// A fake SCM that reports a cluster id and records the request types.
 #[derive(Clone)]
 struct Scm {
     cluster_id: Arc<Mutex<&'static str>>,
-    asked: Arc<Mutex<Vec<Type>>>,
+    requests: Arc<Mutex<Vec<Type>>>,
 }
 
 #[tonic::async_trait]
@@ -48,15 +48,15 @@ impl ScmBlockLocationProtocolService for Scm {
     ) -> Result<Response<ScmBlockLocationResponse>, Status> {
         let request = call.into_inner();
         let (kind, own) = (request.cmd_type(), *self.cluster_id.lock());
-        self.asked.lock().push(kind);
+        self.requests.lock().push(kind);
         let info = GetScmInfoResponseProto {
             cluster_id: own.to_owned(),
             scm_id: "scm".to_owned(),
             ..Default::default()
         };
         let status = match request.cluster_id {
-            Some(theirs) if theirs != own => Answer::ScmNotInitialized,
-            _ => Answer::Ok,
+            Some(theirs) if theirs != own => ScmStatus::ScmNotInitialized,
+            _ => ScmStatus::Ok,
         };
         Ok(Response::new(ScmBlockLocationResponse {
             cmd_type: kind.into(),
@@ -71,7 +71,7 @@ impl Scm {
     async fn serve(cluster_id: &'static str, at: SocketAddr) -> (Self, SocketAddr) {
         let scm = Self {
             cluster_id: Arc::new(Mutex::new(cluster_id)),
-            asked: Arc::default(),
+            requests: Arc::default(),
         };
         let listener = TcpListener::bind(at).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -82,8 +82,8 @@ impl Scm {
     }
 }
 
-/// An OM of the cluster `CID-own`, initialised.
-fn om(dir: &Path, scm: SocketAddr) -> OmOptions {
+/// Initializes an OM of the cluster `CID-own`.
+pub(crate) fn om_options(dir: &Path, scm: SocketAddr) -> OmOptions {
     let any = || "127.0.0.1:0".to_owned();
     let config = Config::from_pairs([
         ("ozone.metadata.dirs", dir.display().to_string()),
@@ -120,65 +120,71 @@ fn assert_names_both(text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_om_does_not_start_beside_the_scm_of_another_cluster() {
+async fn an_om_does_not_start_with_a_foreign_scm() {
     let dir = tempfile::tempdir().unwrap();
     let any = "127.0.0.1:0".parse().unwrap();
     let (scm, address) = Scm::serve("CID-other", any).await;
-    let refused = OmServer::start(om(dir.path(), address)).await;
+    let refused = OmServer::start(om_options(dir.path(), address)).await;
     assert_names_both(&refused.err().unwrap().to_string());
-    assert_eq!(*scm.asked.lock(), [Type::GetScmInfo]);
+    assert_eq!(*scm.requests.lock(), [Type::GetScmInfo]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_om_starts_without_scm_and_ends_when_that_turns_out_to_be_of_another_cluster() {
+async fn an_om_starts_without_scm_and_stops_when_a_foreign_scm_appears() {
     let dir = tempfile::tempdir().unwrap();
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = free.local_addr().unwrap();
     drop(free);
-    let om = OmServer::start(om(dir.path(), address)).await.unwrap();
+    let om = OmServer::start(om_options(dir.path(), address))
+        .await
+        .unwrap();
     let (scm, _) = Scm::serve("CID-other", address).await;
-    let foreign = tokio::time::timeout(PATIENCE, om.doomed()).await.unwrap();
+    let foreign = tokio::time::timeout(TIMEOUT, om.fatal_error())
+        .await
+        .unwrap();
     assert_names_both(&foreign.to_string());
     om.shutdown().await;
-    let asked = scm.asked.lock();
+    let requests = scm.requests.lock();
     assert!(
-        asked.iter().all(|kind| *kind == Type::GetScmInfo),
-        "{asked:?}"
+        requests.iter().all(|kind| *kind == Type::GetScmInfo),
+        "{requests:?}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_om_that_runs_ends_when_another_clusters_scm_is_in_the_place_of_its_own() {
+async fn a_running_om_stops_when_a_foreign_scm_replaces_its_own() {
     let dir = tempfile::tempdir().unwrap();
     let any = "127.0.0.1:0".parse().unwrap();
     let (scm, address) = Scm::serve("CID-own", any).await;
-    let om = OmServer::start(om(dir.path(), address)).await.unwrap();
+    let om = OmServer::start(om_options(dir.path(), address))
+        .await
+        .unwrap();
     *scm.cluster_id.lock() = "CID-other";
     let address = format!("http://{}", om.addresses().client);
     let mut client = OzoneManagerServiceClient::connect(address).await.unwrap();
-    // Something of which SCM has to be asked.
+    // StatFs makes the OM call SCM.
     let request = OmRequest {
         user_info: Some(UserInfo {
             user_name: Some("bilbo".to_owned()),
             ..Default::default()
         }),
-        body: Some(Ask::StatFs(StatFsRequest::default())),
+        body: Some(RequestBody::StatFs(StatFsRequest::default())),
         ..Default::default()
     };
-    let ask = async {
+    let poll = async {
         loop {
-            let answer = client.submit_request(request.clone()).await.unwrap();
-            assert!(!answer.into_inner().success());
+            let response = client.submit_request(request.clone()).await.unwrap();
+            assert!(!response.into_inner().success());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     let ends = async {
         tokio::select! {
-            never = ask => never,
-            why = om.doomed() => why,
+            never = poll => never,
+            why = om.fatal_error() => why,
         }
     };
-    let foreign = tokio::time::timeout(PATIENCE, ends).await.unwrap();
+    let foreign = tokio::time::timeout(TIMEOUT, ends).await.unwrap();
     assert_names_both(&foreign.to_string());
     om.shutdown().await;
 }

@@ -1,4 +1,4 @@
-//! An ordinary caller gets no rights by what it writes.
+//! An ordinary caller cannot gain privileges by writing files.
 
 use ozone_om::namespace;
 use ozone_proto::namespace::*;
@@ -14,8 +14,8 @@ fn row(om: &Om, dir: &DirRef, name: &str) -> InodeRow {
     found.unwrap().row
 }
 
-/// In the name of a user with a certificate of its own.
-fn ask_as(om: &mut Om, user: &str, uid: u32, body: Body) -> Status {
+/// Applies a request of an unprivileged user.
+fn call_as(om: &mut Om, user: &str, uid: u32, body: Body) -> Status {
     let request = OmRequest {
         client_id: "test".into(),
         user_info: Some(UserInfo {
@@ -27,10 +27,11 @@ fn ask_as(om: &mut Om, user: &str, uid: u32, body: Body) -> Status {
             gid: Some(uid),
             ..Default::default()
         }),
-        decided: Some(Decided {
+        leader_context: Some(LeaderContext {
             time_ns: Some(1),
             replication: None,
-            ordinary_caller: Some(true),
+            unprivileged_caller: Some(true),
+            revoked_digest: None,
         }),
         body: Some(body),
         ..Default::default()
@@ -38,7 +39,7 @@ fn ask_as(om: &mut Om, user: &str, uid: u32, body: Body) -> Status {
     om.log(request).unwrap().status()
 }
 
-/// A set-uid program of root.
+/// Creates a set-uid executable owned by root.
 fn program(om: &mut Om, dir: DirRef) -> Inode {
     let file = om.create(dir, "program", InodeKind::File);
     let request = SetAttrRequest {
@@ -49,7 +50,7 @@ fn program(om: &mut Om, dir: DirRef) -> Inode {
         owner_name: "root".to_owned(),
         ..Default::default()
     };
-    assert_eq!(om.ask(Body::SetAttr(request)).status(), Status::Ok);
+    assert_eq!(om.call(Body::SetAttr(request)).status(), Status::Ok);
     file
 }
 
@@ -64,22 +65,22 @@ fn put_program() -> Body {
 }
 
 #[test]
-fn a_key_over_a_set_uid_program_of_root_is_its_writers_and_has_no_privileges() {
+fn overwriting_a_set_uid_file_of_root_changes_the_owner_and_clears_the_bit() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, _) = om.bucket();
     program(&mut om, root);
-    assert_eq!(ask_as(&mut om, "bilbo", 1000, put_program()), Status::Ok);
+    assert_eq!(call_as(&mut om, "bilbo", 1000, put_program()), Status::Ok);
     let now = row(&om, &root, "program");
     assert_eq!((now.uid, now.gid, now.mode), (1000, 1000, 0o755));
     assert_eq!((now.owner.as_str(), now.size), ("bilbo", 5));
-    // The owner's own key keeps the ids that the owner had.
-    assert_eq!(ask_as(&mut om, "bilbo", 1001, put_program()), Status::Ok);
+    // An overwrite by the owner keeps the existing ids.
+    assert_eq!(call_as(&mut om, "bilbo", 1001, put_program()), Status::Ok);
     assert_eq!(row(&om, &root, "program").uid, 1000);
 }
 
 #[test]
-fn a_write_into_a_set_uid_program_takes_the_bit_away() {
+fn a_write_clears_the_set_uid_bit() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, _) = om.bucket();
@@ -89,14 +90,14 @@ fn a_write_into_a_set_uid_program_takes_the_bit_away() {
         extents: vec![inline(0, b"shell")],
         ..Default::default()
     });
-    assert_eq!(ask_as(&mut om, "bilbo", 1000, write), Status::Ok);
+    assert_eq!(call_as(&mut om, "bilbo", 1000, write), Status::Ok);
     assert_eq!(row(&om, &root, "program").mode, 0o755);
     let again = Body::SetAttr(SetAttrRequest {
         r#ref: file.r#ref.clone(),
         mode: Some(0o4755),
         ..Default::default()
     });
-    let refused = ask_as(&mut om, "bilbo", 1000, again);
+    let refused = call_as(&mut om, "bilbo", 1000, again);
     assert_eq!(refused, Status::PermissionDenied);
     let device = Body::Create(CreateRequest {
         dir: Some(root),
@@ -105,16 +106,16 @@ fn a_write_into_a_set_uid_program_takes_the_bit_away() {
         rdev: 0x800,
         ..Default::default()
     });
-    let refused = ask_as(&mut om, "bilbo", 1000, device);
+    let refused = call_as(&mut om, "bilbo", 1000, device);
     assert_eq!(refused, Status::PermissionDenied);
 }
 
 #[test]
-fn nobody_becomes_the_owner_of_a_bucket_by_naming_the_owner_that_it_has() {
+fn setting_the_same_uid_does_not_take_over_a_bucket() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, _) = om.bucket();
-    let place = InodeRef {
+    let location = InodeRef {
         dir: Some(namespace::inside_volume(root.volume_id)),
         name: "bucket".into(),
         object_id: root.bucket_id,
@@ -123,12 +124,12 @@ fn nobody_becomes_the_owner_of_a_bucket_by_naming_the_owner_that_it_has() {
     let before = namespace::bucket(&*store, "vol", "bucket").unwrap();
     drop(store);
     let request = Body::SetAttr(SetAttrRequest {
-        r#ref: Some(place),
+        r#ref: Some(location),
         uid: before.inode.as_ref().map(|inode| inode.uid),
         owner_name: "bilbo".to_owned(),
         ..Default::default()
     });
-    ask_as(&mut om, "bilbo", 1000, request);
+    call_as(&mut om, "bilbo", 1000, request);
     let store = om.state.store().unwrap();
     let now = namespace::bucket(&*store, "vol", "bucket").unwrap();
     assert_eq!(now.owner, before.owner);

@@ -1,4 +1,4 @@
-//! One request of each kind, about what is in a scene.
+//! One request of each kind against the fixture.
 
 use bytes::Bytes;
 use ozone_om::rows::Rows;
@@ -10,17 +10,17 @@ use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{self, *};
 
+use crate::fixture::{Fixture, MIB, part, snapshot};
 use crate::objects::args;
-use crate::scene::{MIB, Scene, part, snapshot};
 use crate::support::{extent, id, inline, unlink};
 
-impl Scene {
-    /// A request of each kind that changes something; those that leave least behind come last.
+impl Fixture {
+    /// Returns one write of each kind. The destructive ones come last.
     pub(crate) fn changes(&self) -> Vec<Body> {
-        let mut all = self.of_files();
-        all.extend(self.of_keys());
-        all.extend(self.of_blocks());
-        all.extend(self.that_end_something());
+        let mut all = self.file_writes();
+        all.extend(self.key_writes());
+        all.extend(self.block_writes());
+        all.extend(self.destructive_writes());
         all
     }
 
@@ -31,10 +31,13 @@ impl Scene {
             size: 6 * MIB,
             session: self.session,
             mtime_ns: 1,
-            holes: vec![Hole {
+            holes: vec![ByteRange {
                 offset: 4,
                 length: 300,
             }],
+            preallocate: None,
+            fencing_token: None,
+            mode: 0,
             expected_data_version: None,
         }
     }
@@ -57,7 +60,7 @@ impl Scene {
         }
     }
 
-    pub(crate) fn of_files(&self) -> Vec<Body> {
+    pub(crate) fn file_writes(&self) -> Vec<Body> {
         let part = |change| BatchPart {
             time_ns: 1,
             change: Some(change),
@@ -90,7 +93,7 @@ impl Scene {
         ]
     }
 
-    pub(crate) fn of_keys(&self) -> Vec<Body> {
+    pub(crate) fn key_writes(&self) -> Vec<Body> {
         let location = |local_id| KeyLocation {
             block_id: BlockId {
                 container_block_id: ContainerBlockId {
@@ -169,29 +172,30 @@ impl Scene {
         ]
     }
 
-    pub(crate) fn of_blocks(&self) -> Vec<Body> {
+    pub(crate) fn block_writes(&self) -> Vec<Body> {
         let store = self.om.state.store().unwrap();
         let found = namespace::find(&*store, self.small.r#ref.as_ref().unwrap()).unwrap();
         let Some(Source::Inline(value)) = &found.row.extents[0].source else {
             panic!("not inline")
         };
-        let piece = FoldPiece {
+        let piece = PackedRange {
             id: value.id,
             offset: 0,
             length: 12,
             file_offset: 0,
             block_offset: 1,
         };
-        let fold = FoldRequest {
-            session: self.folder,
+        let pack = PackInlineRequest {
+            session: self.packing_session,
             block: Some(BlockSource {
                 container: 1,
                 local: 30,
                 ..Default::default()
             }),
-            files: vec![FoldFile {
+            files: vec![PackedFile {
+                bucket_id: self.dir.bucket_id,
                 object_id: id(&self.small),
-                pieces: vec![piece],
+                ranges: vec![piece],
                 more: false,
             }],
         };
@@ -214,13 +218,13 @@ impl Scene {
             }],
         };
         vec![
-            Body::Fold(fold),
+            Body::PackInline(pack),
             Body::AllocateBlocks(allocate),
             Body::ReleaseBlocks(release),
         ]
     }
 
-    pub(crate) fn that_end_something(&self) -> Vec<Body> {
+    pub(crate) fn destructive_writes(&self) -> Vec<Body> {
         let names = ("vol".to_owned(), "bucket".to_owned());
         let rename = crate::support::rename(self.dir, "many", self.inside, "moved");
         let keys = |table| {
@@ -301,6 +305,7 @@ impl Scene {
             Body::CloseSession(CloseSessionRequest {
                 session: self.session,
                 expired: false,
+                resumable: None,
             }),
             Body::DeleteBucketRequest(DeleteBucketRequest {
                 volume_name: names.0.clone(),
@@ -312,13 +317,13 @@ impl Scene {
         ]
     }
 
-    pub(crate) fn looks(&self) -> Vec<Body> {
-        let place = || self.many.r#ref.clone();
+    pub(crate) fn reads(&self) -> Vec<Body> {
+        let location = || self.many.r#ref.clone();
         let (volume, bucket) = ("vol".to_owned(), "bucket".to_owned());
         vec![
-            Body::GetAttr(GetAttrRequest { r#ref: place() }),
+            Body::GetAttr(GetAttrRequest { r#ref: location() }),
             Body::GetExtents(GetExtentsRequest {
-                r#ref: place(),
+                r#ref: location(),
                 ..Default::default()
             }),
             Body::Lookup(LookupRequest {

@@ -1,4 +1,4 @@
-//! What the state machine promises, whatever the log holds.
+//! Invariants of the state machine.
 
 use bytes::Bytes;
 use ozone_om::state_machine::OmState;
@@ -10,15 +10,16 @@ use ozone_proto::om::{CallContext, DeleteKeyRequest, KeyArgs, OmRequest, Status}
 use ozone_raft::{ApplyBatch, StateMachine};
 
 use crate::batch::{committed, created, part};
-use crate::support::{Om, extent, id, inline, rename, unlink};
+use crate::support::{Om, extent, file_id, id, inline, rename, unlink};
 
-/// Which byte of which block each byte of the file is.
+/// Returns the block and block offset for each byte of the file.
 fn content(om: &Om, file: &Inode, size: u64) -> Vec<Option<(u64, u64)>> {
     let store = om.state.store().unwrap();
     let found = ozone_om::namespace::find(&*store, file.r#ref.as_ref().unwrap()).unwrap();
     assert_eq!(found.row.size, size);
     let (extents, more) =
-        ozone_om::file_map::read(&*store, &found.row, 0, u64::MAX, usize::MAX).unwrap();
+        ozone_om::file_map::read(&*store, file_id(file), &found.row, 0, u64::MAX, usize::MAX)
+            .unwrap();
     assert!(!more);
     let mut bytes = vec![None; size as usize];
     for e in extents {
@@ -33,7 +34,7 @@ fn content(om: &Om, file: &Inode, size: u64) -> Vec<Option<(u64, u64)>> {
 }
 
 #[test]
-fn the_same_log_makes_the_same_state_and_a_restart_keeps_it() {
+fn apply_is_deterministic_and_the_state_survives_a_restart() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut om = Om::open(one.path());
     let (dir, session) = om.bucket();
@@ -44,8 +45,8 @@ fn the_same_log_makes_the_same_state_and_a_restart_keeps_it() {
         parent_id: id(&om.create(dir, "d", InodeKind::Directory)),
         ..dir
     };
-    om.ask(Body::Rename(rename(dir, "file", inside, "moved")));
-    om.ask(unlink(inside, "nothing", false, None));
+    om.call(Body::Rename(rename(dir, "file", inside, "moved")));
+    om.call(unlink(inside, "nothing", false, None));
     let first = om.reserve(session, 10);
     let new = created(dir, "new", first);
     let refused = created(dir, "other", first + 10);
@@ -68,7 +69,7 @@ fn the_same_log_makes_the_same_state_and_a_restart_keeps_it() {
     };
     let mut again = replayed.dump();
     let mut first = state.clone();
-    // The positions were stored by batches of another size.
+    // The stored Raft position depends on the batching.
     again.remove("transactionInfoTable");
     first.remove("transactionInfoTable");
     assert_eq!(again, first);
@@ -79,7 +80,7 @@ fn the_same_log_makes_the_same_state_and_a_restart_keeps_it() {
 }
 
 #[test]
-fn a_retry_gets_the_first_answer_and_changes_nothing_more() {
+fn a_retry_gets_the_first_reply_and_has_no_effect() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (bucket, _) = om.bucket();
@@ -113,7 +114,7 @@ fn a_retry_gets_the_first_answer_and_changes_nothing_more() {
         log,
         ..Om::open(dir.path())
     };
-    assert_eq!(om.send(request.clone()), first, "remembered over a restart");
+    assert_eq!(om.send(request.clone()), first, "cached across a restart");
     let later = OmRequest {
         context: context(2),
         ..request.clone()
@@ -122,12 +123,12 @@ fn a_retry_gets_the_first_answer_and_changes_nothing_more() {
     assert_eq!(
         om.send(request).status(),
         Status::InvalidRequest,
-        "call 1 is awaited no more"
+        "call 1 is below the low-water mark"
     );
 }
 
 #[test]
-fn a_late_copy_of_an_answered_unlink_leaves_the_new_file_of_that_name() {
+fn a_late_duplicate_of_an_unlink_does_not_remove_a_new_file() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, _) = om.bucket();
@@ -165,7 +166,7 @@ fn a_late_copy_of_an_answered_unlink_leaves_the_new_file_of_that_name() {
 }
 
 #[test]
-fn nothing_keeps_the_bytes_of_a_command_that_was_applied() {
+fn an_applied_command_is_not_retained_in_memory() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let open = OmRequest {
@@ -179,7 +180,7 @@ fn nothing_keeps_the_bytes_of_a_command_that_was_applied() {
     };
     assert_eq!(om.send(open).status(), Status::Ok);
     let command = om.log.pop().unwrap();
-    assert!(command.data.is_unique(), "a slice of it is kept");
+    assert!(command.data.is_unique(), "the command is still referenced");
 }
 
 #[test]
@@ -195,32 +196,32 @@ fn a_directory_cannot_move_into_itself_and_only_replaces_an_empty_one() {
         parent_id: id(&om.create(a, "b", InodeKind::Directory)),
         ..root
     };
-    let into_itself = om.ask(Body::Rename(rename(root, "a", b, "c")));
+    let into_itself = om.call(Body::Rename(rename(root, "a", b, "c")));
     assert_eq!(into_itself.status(), Status::InvalidLoop);
     om.create(root, "full", InodeKind::Directory);
-    let over_full = om.ask(Body::Rename(rename(root, "full", root, "a")));
+    let over_full = om.call(Body::Rename(rename(root, "full", root, "a")));
     assert_eq!(over_full.status(), Status::DirectoryNotEmpty);
     om.create(root, "empty", InodeKind::Directory);
     assert_eq!(
-        om.ask(Body::Rename(rename(root, "a", root, "empty")))
+        om.call(Body::Rename(rename(root, "a", root, "empty")))
             .status(),
         Status::Ok
     );
     assert_eq!(
-        om.ask(unlink(root, "empty", true, None)).status(),
+        om.call(unlink(root, "empty", true, None)).status(),
         Status::DirectoryNotEmpty
     );
 }
 
 #[test]
-fn blocks_are_freed_when_the_last_reference_goes_and_not_before() {
+fn a_block_is_freed_with_its_last_reference() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, session) = om.bucket();
     om.block(session, 1);
     let file = om.create(root, "f", InodeKind::File);
     om.commit(&file, session, vec![extent(0, 100, 1, 0)]);
-    // Overwritten, yet the session may append to the block.
+    // Block 1 loses its reference, but the session may still append to it.
     om.block(session, 2);
     om.commit(&file, session, vec![extent(0, 100, 2, 0)]);
     assert_eq!(om.rows(tables::FREED_BLOCK), 0);
@@ -232,15 +233,15 @@ fn blocks_are_freed_when_the_last_reference_goes_and_not_before() {
         dir: Some(root),
         name: Bytes::from_static(b"g"),
     };
-    om.ask(Body::Link(link));
-    om.ask(unlink(root, "f", false, None));
+    om.call(Body::Link(link));
+    om.call(unlink(root, "f", false, None));
     om.purge();
     assert_eq!(
         om.rows(tables::FREED_BLOCK),
         1,
         "the other name still needs block 2"
     );
-    om.ask(unlink(root, "g", false, None));
+    om.call(unlink(root, "g", false, None));
     om.purge();
     assert_eq!(om.rows(tables::FREED_BLOCK), 2);
     assert_eq!(
@@ -254,41 +255,42 @@ fn blocks_are_freed_when_the_last_reference_goes_and_not_before() {
 }
 
 #[test]
-fn a_file_that_took_the_name_meanwhile_is_kept_for_every_session() {
+fn a_file_that_took_the_name_after_prepare_is_kept_for_every_session() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, _) = om.bucket();
     let file = om.create(root, "f", InodeKind::File);
-    let about_another = Keep {
+    let about_another = OpenHolders {
         object_id: id(&file) + 1,
         sessions: Vec::new(),
     };
-    om.ask(unlink(root, "f", false, Some(about_another)));
+    om.call(unlink(root, "f", false, Some(about_another)));
     assert_eq!((om.rows(tables::ORPHAN), om.rows(tables::DELETED)), (1, 0));
 }
 
 #[test]
-fn a_file_is_not_kept_for_a_session_that_ended_after_the_leader_looked() {
+fn a_file_is_not_kept_for_a_session_that_ended_after_prepare() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, session) = om.bucket();
     let file = om.create(root, "f", InodeKind::File);
-    let keep = Keep {
+    let keep = OpenHolders {
         object_id: id(&file),
         sessions: vec![session],
     };
     let close = CloseSessionRequest {
         session,
         expired: false,
+        resumable: None,
     };
-    assert_eq!(om.ask(Body::CloseSession(close)).status(), Status::Ok);
-    om.ask(unlink(root, "f", false, Some(keep)));
+    assert_eq!(om.call(Body::CloseSession(close)).status(), Status::Ok);
+    om.call(unlink(root, "f", false, Some(keep)));
     assert_eq!((om.rows(tables::ORPHAN), om.rows(tables::DELETED)), (0, 1));
     assert_eq!(om.rows(tables::SESSION_ORPHAN), 0);
 }
 
 #[test]
-fn inline_bytes_that_were_damaged_on_their_way_are_refused() {
+fn inline_data_with_a_wrong_checksum_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, _) = om.bucket();
@@ -302,7 +304,7 @@ fn inline_bytes_that_were_damaged_on_their_way_are_refused() {
         extents: vec![extent],
         ..Default::default()
     };
-    let refused = om.ask(Body::Commit(commit));
+    let refused = om.call(Body::Commit(commit));
     assert_eq!(refused.status(), Status::InvalidRequest);
     assert!(refused.message().contains("damaged"), "{refused:?}");
     assert_eq!(om.rows(tables::INLINE), 0);
@@ -314,11 +316,11 @@ fn an_unlinked_open_file_lives_until_its_session_ends() {
     let mut om = Om::open(dir.path());
     let (root, session) = om.bucket();
     let file = om.create(root, "f", InodeKind::File);
-    let keep = Keep {
+    let keep = OpenHolders {
         object_id: id(&file),
         sessions: vec![session],
     };
-    om.ask(unlink(root, "f", false, Some(keep)));
+    om.call(unlink(root, "f", false, Some(keep)));
     let inline = InlineSource {
         data: Bytes::from_static(b"late"),
         ..Default::default()
@@ -333,9 +335,10 @@ fn an_unlinked_open_file_lives_until_its_session_ends() {
         Status::Ok
     );
     assert_eq!((om.rows(tables::ORPHAN), om.rows(tables::INLINE)), (1, 1));
-    om.ask(Body::CloseSession(CloseSessionRequest {
+    om.call(Body::CloseSession(CloseSessionRequest {
         session,
         expired: true,
+        resumable: None,
     }));
     om.purge();
     assert_eq!(
@@ -376,12 +379,12 @@ fn a_scattered_map_equals_a_byte_array_and_leaves_no_reference_behind() {
                 size: Some(size),
                 ..Default::default()
             };
-            assert_eq!(om.ask(Body::SetAttr(request)).status(), Status::Ok);
+            assert_eq!(om.call(Body::SetAttr(request)).status(), Status::Ok);
             model.resize(size as usize, None);
             continue;
         }
         om.block(session, local);
-        // Some reach over whole rows of the table.
+        // Some extents span whole segments.
         let longest = if next(15) == 0 { 9 << 20 } else { 20_000 };
         let (at, length) = (next(9 << 20), 1 + next(longest));
         om.commit(&file, session, vec![extent(at, length, local, 0)]);
@@ -396,9 +399,9 @@ fn a_scattered_map_equals_a_byte_array_and_leaves_no_reference_behind() {
     );
     assert!(
         content(&om, &file, model.len() as u64) == model,
-        "the map is not what was written"
+        "the map differs from the model"
     );
-    om.ask(unlink(root, "f", false, None));
+    om.call(unlink(root, "f", false, None));
     om.purge();
     assert_eq!(
         (
@@ -408,12 +411,12 @@ fn a_scattered_map_equals_a_byte_array_and_leaves_no_reference_behind() {
         ),
         (0, 0, 0)
     );
-    let place = InodeRef {
+    let location = InodeRef {
         object_id: id(&file),
         ..file.r#ref.clone().unwrap()
     };
-    let gone = om.ask(Body::SetAttr(SetAttrRequest {
-        r#ref: Some(place),
+    let gone = om.call(Body::SetAttr(SetAttrRequest {
+        r#ref: Some(location),
         ..Default::default()
     }));
     assert_eq!(gone.status(), Status::Stale);
@@ -427,7 +430,7 @@ fn a_refused_operation_leaves_no_trace() {
     let file = om.create(root, "f", InodeKind::File);
     om.block(session, 1);
     let before = om.dump();
-    // The first extent is fine, the second speaks of a block that was never handed out.
+    // The first extent is valid. The second references a block that was never allocated.
     let refused = om.commit(
         &file,
         session,
@@ -443,12 +446,12 @@ fn a_refused_operation_leaves_no_trace() {
 }
 
 #[test]
-fn a_block_stays_while_the_file_refers_to_any_of_it_however_its_map_is_kept() {
+fn a_block_is_kept_while_the_extent_table_references_any_part_of_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, session) = om.bucket();
     let file = om.create(root, "f", InodeKind::File);
-    // One extent of several rows of the table, and enough others to move the map there.
+    // One extent that spans several segments, and enough others to move the map to `extentTable`.
     let mut extents = vec![extent(0, 12 << 20, 1, 0)];
     extents.extend((0..20).map(|n| extent((13 << 20) + n * 100, 50, 2, n * 100)));
     (1..=2).for_each(|local| om.block(session, local));
@@ -461,13 +464,13 @@ fn a_block_stays_while_the_file_refers_to_any_of_it_however_its_map_is_kept() {
             size: Some(size),
             ..Default::default()
         };
-        assert_eq!(om.ask(Body::SetAttr(request)).status(), Status::Ok);
+        assert_eq!(om.call(Body::SetAttr(request)).status(), Status::Ok);
         assert_eq!(om.rows(tables::FREED_BLOCK), freed, "at {size} bytes");
     }
 }
 
 #[test]
-fn nothing_is_put_below_a_directory_that_was_deleted_with_all_it_holds() {
+fn a_recursively_deleted_subtree_accepts_no_new_entries() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, _) = om.bucket();
@@ -489,7 +492,7 @@ fn nothing_is_put_below_a_directory_that_was_deleted_with_all_it_holds() {
         key_args,
         ..Default::default()
     };
-    assert_eq!(om.ask(Body::DeleteKeyRequest(delete)).status(), Status::Ok);
+    assert_eq!(om.call(Body::DeleteKeyRequest(delete)).status(), Status::Ok);
     let link = LinkRequest {
         source: thesis.r#ref.clone(),
         dir: Some(inner),
@@ -506,8 +509,8 @@ fn nothing_is_put_below_a_directory_that_was_deleted_with_all_it_holds() {
         Body::Link(link),
         Body::Create(create),
     ] {
-        let answer = om.ask(request);
-        assert_eq!(answer.status(), Status::DirectoryNotFound, "{answer:?}");
+        let response = om.call(request);
+        assert_eq!(response.status(), Status::DirectoryNotFound, "{response:?}");
     }
     om.purge();
     om.purge();
@@ -516,13 +519,13 @@ fn nothing_is_put_below_a_directory_that_was_deleted_with_all_it_holds() {
 }
 
 #[test]
-fn no_session_gives_up_what_others_write_to() {
+fn session_zero_cannot_release_the_blocks_of_other_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (_, session) = om.bucket();
     om.block(session, 1);
     om.release(0, 1);
     let close = Body::CloseSession(CloseSessionRequest::default());
-    assert_eq!(om.ask(close).status(), Status::SessionExpired);
+    assert_eq!(om.call(close).status(), Status::SessionExpired);
     assert_eq!(om.rows(tables::FREED_BLOCK), 0);
 }

@@ -1,9 +1,10 @@
-//! A state machine, fed with commands as the log would.
+//! Drives the state machine directly, without Raft.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
+use ozone_om::file_id::FileId;
 use ozone_om::namespace;
 use ozone_om::rows::{Row, Rows};
 use ozone_om::state_machine::OmState;
@@ -12,7 +13,7 @@ use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
-use ozone_proto::om::{CallContext, Decided, OmRequest, OmResponse, Status};
+use ozone_proto::om::{CallContext, LeaderContext, OmRequest, OmResponse, Status};
 use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError};
 use prost::Message;
 
@@ -23,7 +24,7 @@ pub(crate) const ROOT: DirRef = DirRef {
     snapshot: 0,
 };
 
-/// A state machine and the log that it was given.
+/// A state machine and the commands that it has applied.
 pub(crate) struct Om {
     pub(crate) state: OmState,
     pub(crate) log: Vec<Command>,
@@ -41,20 +42,20 @@ impl Om {
 
     pub(crate) fn send(&mut self, request: OmRequest) -> OmResponse {
         let index = self.log.len() as u64 + 1;
-        let decided = Some(Decided {
+        let decided = Some(LeaderContext {
             time_ns: Some(index * 1_000_000_000),
             replication: self.default_replication,
             ..Default::default()
         });
         let request = OmRequest {
             client_id: "test".into(),
-            decided,
+            leader_context: decided,
             ..request
         };
         self.log(request).unwrap()
     }
 
-    /// As it is.
+    /// Applies the request unmodified.
     pub(crate) fn log(&mut self, request: OmRequest) -> Result<OmResponse, StateMachineError> {
         let index = self.log.len() as u64 + 1;
         let command = Command {
@@ -72,19 +73,19 @@ impl Om {
         Ok(OmResponse::decode(replies[0].clone()).unwrap())
     }
 
-    /// A file that loses its name is kept for nobody, unless the request says otherwise.
-    pub(crate) fn ask(&mut self, mut body: Body) -> OmResponse {
+    /// Applies a request. By default, a file that Unlink or Rename removes is kept for no session.
+    pub(crate) fn call(&mut self, mut body: Body) -> OmResponse {
         let store = self.state.store().unwrap();
         let at = |dir: Option<DirRef>, name: &[u8]| {
             let found = namespace::child(&*store, &dir.unwrap(), name).unwrap();
-            found.map(|found| Keep {
+            found.map(|found| OpenHolders {
                 object_id: found.row.object_id,
                 sessions: Vec::new(),
             })
         };
         match &mut body {
-            Body::Unlink(r) if r.keep.is_none() => r.keep = at(r.dir, &r.name),
-            Body::Rename(r) if r.keep.is_none() => r.keep = at(r.to_dir, &r.to_name),
+            Body::Unlink(r) if r.holders.is_none() => r.holders = at(r.dir, &r.name),
+            Body::Rename(r) if r.holders.is_none() => r.holders = at(r.to_dir, &r.to_name),
             _ => {}
         }
         self.send(OmRequest {
@@ -93,8 +94,8 @@ impl Om {
         })
     }
 
-    /// In the name of a session, as a call that is sent once.
-    pub(crate) fn ask_as(&mut self, session: u64, body: Body) -> OmResponse {
+    /// Applies a request of `session` without a call id.
+    pub(crate) fn call_as(&mut self, session: u64, body: Body) -> OmResponse {
         self.send(OmRequest {
             context: Some(CallContext {
                 session: Some(session),
@@ -105,10 +106,10 @@ impl Om {
         })
     }
 
-    /// Object ids for the session to give; the first of them.
+    /// Reserves object ids for the session, and returns the first.
     pub(crate) fn reserve(&mut self, session: u64, count: u64) -> u64 {
         let body = Body::ReserveIds(ReserveIdsRequest { count });
-        match self.ask_as(session, body).body {
+        match self.call_as(session, body).body {
             Some(Reply::ReserveIds(reserved)) => {
                 assert_eq!(reserved.count, count);
                 reserved.first
@@ -119,9 +120,9 @@ impl Om {
 
     pub(crate) fn batch(&mut self, session: u64, parts: Vec<BatchPart>) -> Vec<BatchOutcome> {
         let count = parts.len();
-        let answer = self.ask_as(session, Body::Batch(BatchRequest { parts }));
-        let Some(Reply::Batch(done)) = answer.body else {
-            panic!("batch: {:?} {:?}", answer.status(), answer.message)
+        let response = self.call_as(session, Body::Batch(BatchRequest { parts }));
+        let Some(Reply::Batch(done)) = response.body else {
+            panic!("batch: {:?} {:?}", response.status(), response.message)
         };
         assert_eq!(done.outcomes.len(), count);
         done.outcomes
@@ -136,14 +137,18 @@ impl Om {
             exclusive: true,
             ..Default::default()
         };
-        let answer = self.ask(Body::Create(request));
-        match answer.body {
+        let response = self.call(Body::Create(request));
+        match response.body {
             Some(Reply::Create(reply)) => reply.inode.unwrap(),
-            _ => panic!("create {name}: {:?} {:?}", answer.status(), answer.message),
+            _ => panic!(
+                "create {name}: {:?} {:?}",
+                response.status(),
+                response.message
+            ),
         }
     }
 
-    /// `/vol/bucket`, and a session.
+    /// Creates `/vol/bucket` and opens a session.
     pub(crate) fn bucket(&mut self) -> (DirRef, u64) {
         let volume = id(&self.create(ROOT, "vol", InodeKind::Directory));
         let in_volume = DirRef {
@@ -153,8 +158,8 @@ impl Om {
             snapshot: 0,
         };
         let bucket = id(&self.create(in_volume, "bucket", InodeKind::Directory));
-        let answer = self.ask(Body::OpenSession(OpenSessionRequest::default()));
-        let Some(Reply::OpenSession(session)) = answer.body else {
+        let response = self.call(Body::OpenSession(OpenSessionRequest::default()));
+        let Some(Reply::OpenSession(session)) = response.body else {
             panic!("no session")
         };
         (
@@ -180,8 +185,8 @@ impl Om {
             allocated: vec![block],
             ..Default::default()
         };
-        let answer = self.ask(Body::AllocateBlocks(request));
-        assert_eq!(answer.status(), Status::Ok);
+        let response = self.call(Body::AllocateBlocks(request));
+        assert_eq!(response.status(), Status::Ok);
     }
 
     pub(crate) fn release(&mut self, session: u64, local: u64) {
@@ -190,7 +195,7 @@ impl Om {
             local,
             ..Default::default()
         }];
-        self.ask(Body::ReleaseBlocks(ReleaseBlocksRequest {
+        self.call(Body::ReleaseBlocks(ReleaseBlocksRequest {
             session,
             blocks,
         }));
@@ -208,7 +213,7 @@ impl Om {
             session,
             ..Default::default()
         };
-        self.ask(Body::Commit(request))
+        self.call(Body::Commit(request))
     }
 
     pub(crate) fn rows(&self, table: Table) -> usize {
@@ -235,7 +240,7 @@ impl Om {
             ..Default::default()
         };
         drop(store);
-        self.ask(Body::Purge(request));
+        self.call(Body::Purge(request));
     }
 
     /// Everything in the database, by table.
@@ -250,6 +255,11 @@ impl Om {
 
 pub(crate) fn id(inode: &Inode) -> u64 {
     inode.row.as_ref().unwrap().object_id
+}
+
+pub(crate) fn file_id(inode: &Inode) -> FileId {
+    let dir = inode.r#ref.as_ref().unwrap().dir.unwrap();
+    FileId::of(&dir, inode.row.as_ref().unwrap())
 }
 
 pub(crate) fn inline(file_offset: u64, data: &[u8]) -> Extent {
@@ -278,14 +288,14 @@ pub(crate) fn extent(file_offset: u64, length: u64, local: u64, offset: u64) -> 
     }
 }
 
-pub(crate) fn unlink(dir: DirRef, name: &str, directory: bool, keep: Option<Keep>) -> Body {
+pub(crate) fn unlink(dir: DirRef, name: &str, directory: bool, keep: Option<OpenHolders>) -> Body {
     let name = Bytes::copy_from_slice(name.as_bytes());
     Body::Unlink(UnlinkRequest {
         dir: Some(dir),
         name,
         object_id: 0,
         directory,
-        keep,
+        holders: keep,
     })
 }
 

@@ -1,9 +1,9 @@
-//! Messages as protobuf has them on the wire, without knowing what they mean: to put numbers into any of them.
+//! A schemaless protobuf codec, to inject numbers into any message.
 
 use bytes::Buf;
 use prost::encoding::{decode_varint, encode_varint};
 
-/// The fields of a message, in order. A later value of a number's field counts.
+/// The fields of a message, in order. The last value of a scalar field wins.
 pub(crate) type Message = Vec<(u64, Value)>;
 
 #[derive(Clone)]
@@ -11,9 +11,9 @@ pub(crate) enum Value {
     Varint(u64),
     Eight([u8; 8]),
     Four([u8; 4]),
-    /// What cannot be a message.
+    /// A length-delimited field that does not parse as a message.
     Bytes(Vec<u8>),
-    /// What may be one.
+    /// A length-delimited field that parses as a message.
     Message(Message),
 }
 
@@ -80,13 +80,13 @@ fn put_bytes(inner: &[u8], bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(inner);
 }
 
-/// Numbers of fields that any message of the OM has.
+/// The field numbers to try.
 fn numbers() -> impl Iterator<Item = u64> {
     (1..=50).chain(1999..=2010)
 }
 
-/// The message with a hostile number in one field, of itself or of a message in it, whether or not the field was
-/// there. Most of these are no messages of the kind any more, or none that differ.
+/// Returns variants with an extreme number in one field at any depth, whether or not the field was present. Most
+/// variants fail to decode, or decode to the original.
 pub(crate) fn with_hostile_numbers(message: &Message) -> Vec<Message> {
     let mut all = Vec::new();
     for (number, hostile) in numbers().flat_map(|number| HOSTILE.map(|hostile| (number, hostile))) {

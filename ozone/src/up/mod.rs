@@ -1,5 +1,5 @@
-//! `ozone up`: SCM, OM and datanodes in one process, over the same sockets and disks as when they
-//! are processes of their own. Formatted on first start, found again on the next.
+//! `ozone up`: SCM, the OM, datanodes and the S3 gateway in one process. They use the same sockets and disk formats as
+//! standalone servers. The first start formats the directory, and later starts reuse it.
 
 mod ports;
 mod probe;
@@ -28,16 +28,15 @@ use self::probe::Readiness;
 use crate::daemon::blocking;
 use crate::{output, signals};
 
-/// Datanodes of a new cluster for which nobody asked for another number.
-const DATANODES: u16 = 3;
+/// Default number of datanodes in a new cluster.
+const DEFAULT_DATANODES: u16 = 3;
 
-/// How many copies of data are kept.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Copies {
-    /// One.
+pub(crate) enum ReplicationFactor {
+    /// One replica.
     #[value(name = "ONE", alias = "1", alias = "one")]
     One,
-    /// Three, on three datanodes.
+    /// Three replicas, on different datanodes.
     #[value(name = "THREE", alias = "3", alias = "three")]
     Three,
 }
@@ -45,47 +44,42 @@ pub(crate) enum Copies {
 /// Arguments of `ozone up`.
 #[derive(Args)]
 pub(crate) struct UpArgs {
-    /// Where the cluster keeps everything.
+    /// Directory for the cluster's data, metadata and log. Created if missing.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Mounts the namespace at this empty directory.
+    /// Mounts the cluster on this empty directory.
     #[arg(long)]
     mount: Option<PathBuf>,
-    /// Mount options, as mount(8) takes them.
-    #[arg(short = 'o', value_name = "OPTIONS", requires = "mount")]
+    #[arg(short = 'o', help = crate::mount::options_help(), value_name = "OPTIONS", requires = "mount")]
     options: Vec<String>,
-    /// Datanodes to run; as many as the cluster has, 3 for a new one.
+    /// Number of datanodes, which cannot be reduced later. Default: 3 for a new cluster, otherwise unchanged.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=50))]
     datanodes: Option<u16>,
-    /// Copies of data; three where there are datanodes for them.
+    /// Default replication factor. If omitted, THREE with at least three datanodes, otherwise ONE.
     #[arg(long)]
-    replication: Option<Copies>,
-    /// Picks free ports instead of the well-known ones, and instead of the cluster's own that are taken.
+    replication: Option<ReplicationFactor>,
+    /// Picks free ports instead of the default ones. An existing cluster keeps its ports unless they are in use.
     #[arg(long)]
     auto_ports: bool,
 }
 
-/// Makes the directory of the cluster, or says why it cannot be used.
+/// Creates the cluster directory if it is missing.
 pub(crate) fn prepare_dir(dir: &Path) -> Result<(), String> {
-    std::fs::create_dir_all(dir).map_err(|e| {
-        format!(
-            "{}: {e}: --dir must be a directory that can be written",
-            dir.display()
-        )
-    })
+    std::fs::create_dir_all(dir)
+        .map_err(|e| format!("{}: {e}: --dir must be a writable directory", dir.display()))
 }
 
-/// A log file that cannot be had, in words that tell what would be right.
-pub(crate) fn no_log(error: &TelemetryError) -> String {
+/// Formats a logging error, with a remedy if the log file cannot be opened.
+pub(crate) fn explain_log_error(error: &TelemetryError) -> String {
     match error {
         TelemetryError::LogFile { source, .. } if source.kind() != ErrorKind::StorageFull => {
-            format!("{error}: --dir must be a directory that can be written")
+            format!("{error}: --dir must be a writable directory")
         }
         other => other.to_string(),
     }
 }
 
-/// An error in words that tell what to do about it, where that is not said by who met it.
+/// Appends a remedy if `error` reports a full disk.
 pub(crate) fn explain(dir: &Path, error: String) -> String {
     match error.contains("No space left on device") {
         true => format!(
@@ -103,177 +97,177 @@ struct Cluster {
     client: Client,
     s3: S3Server,
     om_address: String,
-    /// What the servers and the client share.
+    /// Shared by the servers and the client.
     config: Config,
 }
 
-/// What there is once a cluster can be used.
-struct Up {
-    /// Why it cannot be written to, if so.
+/// The state of a cluster that is ready for use.
+struct ReadyState {
+    /// Set if the cluster cannot accept writes.
     warning: Option<String>,
     mounted: Option<MountedFs>,
-    signals: signals::Stop,
+    signals: signals::StopSignals,
 }
 
-/// What is settled before anything starts.
+/// The settings and reservations that are fixed before any server starts.
 struct Plan {
     dir: PathBuf,
     /// Held as long as the cluster runs.
     _lock: Flock<File>,
     datanodes: u16,
     ports: Ports,
-    /// Held as well, where ports were picked.
-    _slice: Option<ports::Slice>,
-    /// Ports with which the cluster was up before; none if it never was.
+    /// The reserved port range, with `--auto-ports`.
+    _port_range: Option<ports::PortRange>,
+    /// Ports of the last successful start. Empty for a new cluster.
     recorded: Ports,
 }
 
-/// Runs the cluster until told to stop.
+/// Runs the cluster until a stop signal, an unmount or a fatal error.
 pub(crate) async fn run(args: UpArgs, config: Config) -> Result<(), String> {
     let started = Instant::now();
     ozone_om::server::check_config(&config).map_err(|e| e.to_string())?;
-    let (dir, asked, auto) = (args.dir.clone(), args.datanodes, args.auto_ports);
-    let plan = blocking(move || plan(&dir, asked, auto)).await??;
+    let (dir, requested, auto) = (args.dir.clone(), args.datanodes, args.auto_ports);
+    let plan = blocking(move || plan(&dir, requested, auto)).await??;
     if !args.auto_ports {
         ports::check_free(&plan.ports, &config)?;
     }
     let config = shared_config(&args, &config, &plan)?;
-    let place = place(&args).await?;
+    let mount_target = check_mount(&args).await?;
     let cluster = start::start(&plan.dir, &config, (&plan.ports, plan.datanodes)).await?;
-    let Up {
+    let ReadyState {
         warning,
         mounted,
         mut signals,
-    } = match bring_up(&cluster, &plan, place).await {
+    } = match bring_up(&cluster, &plan, mount_target).await {
         Ok(up) => up,
         Err(error) => {
             stop(cluster).await;
             return Err(error);
         }
     };
-    tell(summary::text(&args, &cluster, started.elapsed(), warning));
+    print_status(summary::text(&args, &cluster, started.elapsed(), warning));
     let ended = tokio::select! {
         ended = until_stopped(mounted.as_ref(), &mut signals) => ended,
-        doomed = cluster.doomed() => Err(give_up(&doomed, mounted.as_ref()).await),
+        error = cluster.fatal_error() => Err(unmount_after_failure(&error, mounted.as_ref()).await),
     };
     stop(cluster).await;
     ended
 }
 
-/// Returns when it is told to stop, with nothing mounted any more, or when somebody has unmounted.
+/// Waits for a stop signal and unmounts, or returns after an external unmount.
 async fn until_stopped(
     mounted: Option<&MountedFs>,
-    signals: &mut signals::Stop,
+    signals: &mut signals::StopSignals,
 ) -> Result<(), String> {
     let Some(mounted) = mounted else {
-        signals.told().await;
+        signals.recv().await;
         return Ok(());
     };
     tokio::select! {
         ended = mounted.wait() => {
-            tell("unmounted: stopping");
+            print_status("unmounted: stopping");
             ended.map_err(|error| error.to_string())
         }
-        () = signals.told() => signals::unmount(mounted, signals).await,
+        () = signals.recv() => signals::unmount(mounted, signals).await,
     }
 }
 
-/// Leaves the mount, as the cluster cannot go on; says why at once, for stopping may take a while.
-async fn give_up(why: &str, mounted: Option<&MountedFs>) -> String {
-    eprintln!("ozone: {why}");
+/// Forces an unmount after a fatal error. Prints the reason first, because the shutdown may be slow.
+async fn unmount_after_failure(reason: &str, mounted: Option<&MountedFs>) -> String {
+    eprintln!("ozone: {reason}");
     if let Some(mounted) = mounted
-        && let Err(lost) = signals::take_away(mounted).await
+        && let Err(lost) = signals::force_unmount(mounted).await
     {
         eprintln!("ozone: {lost}");
     }
-    "the cluster could not go on".to_owned()
+    "the cluster stopped after a fatal error".to_owned()
 }
 
 impl Cluster {
-    /// Returns when a server cannot go on, with the reason.
-    async fn doomed(&self) -> String {
+    /// Waits for a fatal error of the OM or SCM.
+    async fn fatal_error(&self) -> String {
         tokio::select! {
-            om = self.om.doomed() => format!("the OM has stopped: {om}"),
-            scm = self.scm.doomed() => format!("SCM has stopped: {scm}"),
+            om = self.om.fatal_error() => format!("the OM has stopped: {om}"),
+            scm = self.scm.fatal_error() => format!("SCM has stopped: {scm}"),
         }
     }
 }
 
-/// Says something of a cluster that runs, whether or not that can be heard.
-fn tell(text: impl std::fmt::Display) {
+/// Prints a status line. A broken stdout must not stop the cluster.
+fn print_status(text: impl std::fmt::Display) {
     if let Err(error) = output::line(text) {
         tracing::warn!(error);
     }
 }
 
-/// Takes the directory, and finds out what is there. Blocks.
-fn plan(dir: &Path, asked: Option<u16>, auto_ports: bool) -> Result<Plan, String> {
+/// Locks and inspects the directory, and chooses the ports. Blocks.
+fn plan(dir: &Path, requested: Option<u16>, auto_ports: bool) -> Result<Plan, String> {
     let lock = lock(dir)?;
     let dir = std::path::absolute(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     let recorded = ports::recorded(&dir)?;
     let existing = ports::datanodes(&recorded);
-    let datanodes = count_datanodes(&dir, asked, existing)?;
-    check_whole(&dir, existing)?;
-    let (ports, slice) = match auto_ports {
-        true => ports::free(&recorded, datanodes).map(|(ports, slice)| (ports, Some(slice)))?,
+    let datanodes = count_datanodes(&dir, requested, existing)?;
+    check_server_dirs(&dir, existing)?;
+    let (ports, range) = match auto_ports {
+        true => ports::free(&recorded, datanodes).map(|(ports, range)| (ports, Some(range)))?,
         false => (ports::fixed(&recorded, datanodes), None),
     };
     Ok(Plan {
         _lock: lock,
         datanodes,
         ports,
-        _slice: slice,
+        _port_range: range,
         recorded,
         dir,
     })
 }
 
-/// How many datanodes to run. Fewer than there are would take what the others hold out of reach.
-fn count_datanodes(dir: &Path, asked: Option<u16>, existing: u16) -> Result<u16, String> {
-    match asked {
-        None if existing == 0 => Ok(DATANODES),
+/// Returns the number of datanodes to run. Rejects fewer than exist, because data would become unreachable.
+fn count_datanodes(dir: &Path, requested: Option<u16>, existing: u16) -> Result<u16, String> {
+    match requested {
+        None if existing == 0 => Ok(DEFAULT_DATANODES),
         None => Ok(existing),
-        Some(asked) if asked < existing => Err(format!(
-            "{} has {existing} datanodes and --datanodes {asked} would leave some out, with the data \
-             that only they hold: say --datanodes {existing}, or nothing",
+        Some(requested) if requested < existing => Err(format!(
+            "{} has {existing} datanodes, so --datanodes {requested} could make data \
+             unreachable: use --datanodes {existing} or omit the option",
             dir.display()
         )),
-        Some(asked) => Ok(asked),
+        Some(requested) => Ok(requested),
     }
 }
 
-/// Refuses to begin anew, without a word, what a cluster of so many datanodes had and is not there: its disk may not
-/// be mounted, so that only an empty directory is left. Blocks.
-fn check_whole(dir: &Path, datanodes: u16) -> Result<(), String> {
-    let gone = |name: &String| match std::fs::read_dir(dir.join(name)) {
-        // What mkfs leaves in an empty filesystem is nothing.
+/// Fails if a server directory of an existing cluster is missing or empty. Its disk may just be unmounted, so it must
+/// not be formatted again. Blocks.
+fn check_server_dirs(dir: &Path, datanodes: u16) -> Result<(), String> {
+    let is_missing = |name: &String| match std::fs::read_dir(dir.join(name)) {
+        // A fresh filesystem that has only `lost+found` counts as empty.
         Ok(entries) => {
             let names = entries.flatten().map(|entry| entry.file_name());
             names.filter(|name| name != "lost+found").count() == 0
         }
-        // Whatever else is wrong with it, its server says.
+        // The server reports other errors when it starts.
         Err(error) => error.kind() == ErrorKind::NotFound,
     };
     let servers = ["scm", "om"].map(str::to_owned).into_iter();
-    let missing = servers.filter(|_| datanodes > 0).find(gone);
+    let missing = servers.filter(|_| datanodes > 0).find(is_missing);
     if let Some(name) = missing {
         return Err(format!(
-            "{} is missing or empty, and with it what this cluster is: mount its disk, or put it back from a backup",
+            "{} is missing or empty, but should hold the cluster's metadata: mount its disk or restore a backup",
             dir.join(name).display()
         ));
     }
-    let Some(name) = (0..datanodes).map(start::datanode_dir).find(gone) else {
+    let Some(name) = (0..datanodes).map(start::datanode_dir).find(is_missing) else {
         return Ok(());
     };
     let path = dir.join(name);
     let path = path.display();
     Err(format!(
-        "{path} is missing or empty, and with it the data that only it holds: mount its disk, or put it back; if it \
-         is lost for good, `mkdir -p {path}/data` lets an empty datanode begin there"
+        "{path} is missing or empty, but should hold a datanode's blocks: mount its disk or restore it; if it \
+         is permanently lost, run `mkdir -p {path}/data` to start an empty datanode"
     ))
 }
 
-/// One process at a time may use the directory. Blocks.
+/// Locks the directory against other `ozone up` processes. Blocks.
 fn lock(dir: &Path) -> Result<Flock<File>, String> {
     let path = dir.join("up.lock");
     let file = File::options()
@@ -288,13 +282,16 @@ fn lock(dir: &Path) -> Result<Flock<File>, String> {
         }
         let holder = std::fs::read_to_string(&path).unwrap_or_default();
         let dir = dir.display();
-        format!("{dir} is in use by another `ozone up` (process {}): stop that one, or take another --dir", holder.trim())
+        format!(
+            "{dir} is in use by another `ozone up` (process {}): stop it or use another --dir",
+            holder.trim()
+        )
     })?;
     let written = lock
         .set_len(0)
         .and_then(|()| writeln!(lock, "{}", std::process::id()));
     match written {
-        // The lock holds without the number of who holds it.
+        // The pid is only informational.
         Err(full) if full.kind() == ErrorKind::StorageFull => Ok(lock),
         Err(e) => Err(format!("{}: {e}", path.display())),
         Ok(()) => Ok(lock),
@@ -302,16 +299,16 @@ fn lock(dir: &Path) -> Result<Flock<File>, String> {
 }
 
 fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Result<Config, String> {
-    if args.replication == Some(Copies::Three) && plan.datanodes < 3 {
+    if args.replication == Some(ReplicationFactor::Three) && plan.datanodes < 3 {
         return Err("--replication THREE needs --datanodes 3 or more".to_owned());
     }
-    let copies = args.replication.unwrap_or(match plan.datanodes {
-        ..3 => Copies::One,
-        _ => Copies::Three,
+    let replication = args.replication.unwrap_or(match plan.datanodes {
+        ..3 => ReplicationFactor::One,
+        _ => ReplicationFactor::Three,
     });
-    let factor = match copies {
-        Copies::One => "ONE",
-        Copies::Three => "THREE",
+    let factor = match replication {
+        ReplicationFactor::One => "ONE",
+        ReplicationFactor::Three => "THREE",
     };
     let mut pairs = ports::shared(&plan.ports);
     let set = [
@@ -323,14 +320,14 @@ fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Result<Config, 
         ("ozone.block.deleting.service.interval", "10s".to_owned()),
     ];
     pairs.extend(set.map(|(key, value)| (key.to_owned(), value)));
-    // What the user sets wins.
+    // The user's settings take precedence.
     pairs.retain(|(key, _)| !config.is_set(key));
     config.with(pairs).map_err(|e| e.to_string())
 }
 
-/// Returns when the cluster can be used; with a warning when it cannot be written to for want of room.
+/// Waits until the cluster is usable. A full disk is a warning for an existing cluster, and an error for a new one.
 async fn ready(cluster: &Cluster, plan: &Plan) -> Result<Option<String>, String> {
-    let damage = || {
+    let list_failures = || {
         let nodes = cluster.datanodes.iter().zip(1..);
         let of_node = |(node, n): (&DatanodeServer, u32)| {
             let failures = node.pipeline_failures().into_iter();
@@ -338,29 +335,29 @@ async fn ready(cluster: &Cluster, plan: &Plan) -> Result<Option<String>, String>
         };
         nodes.flat_map(of_node).collect()
     };
-    let refused = match probe::wait_ready(&cluster.client, damage).await? {
+    let refused = match probe::wait_ready(&cluster.client, list_failures).await? {
         Readiness::Writable => return Ok(None),
         Readiness::Full(refused) => refused,
     };
     tracing::warn!(refused, "the disk is nearly full");
     let (dir, config) = (plan.dir.clone(), cluster.config.clone());
-    let lacking = blocking(move || summary::lacking(&dir, &config)).await?;
+    let space_to_free = blocking(move || summary::space_to_free(&dir, &config)).await?;
     match plan.recorded.is_empty() {
         true => Err(format!(
-            "no space left for a new cluster: {} is on a disk that is nearly full: free {lacking} and \
+            "no space left for a new cluster: {} is on a disk that is nearly full: free {space_to_free} and \
              start again ({refused})",
             plan.dir.display()
         )),
         false => Ok(Some(format!(
-            "the disk of {} is nearly full: writes are refused until {lacking} are freed \
-             (hdds.datanode.volume.min.free.space stays free); reading and deleting work",
+            "the disk of {} is nearly full: writes are refused until {space_to_free} are freed \
+             (hdds.datanode.volume.min.free.space is reserved); reading and deleting work",
             plan.dir.display()
         ))),
     }
 }
 
-/// Where to mount, and how: looked at before anything is started.
-async fn place(args: &UpArgs) -> Result<Option<(PathBuf, MountOptions)>, String> {
+/// Validates the mount point and options, before any server starts.
+async fn check_mount(args: &UpArgs) -> Result<Option<(PathBuf, MountOptions)>, String> {
     let mut options = MountOptions {
         source: "ozone".to_owned(),
         guard: std::env::current_exe().ok(),
@@ -377,27 +374,27 @@ async fn place(args: &UpArgs) -> Result<Option<(PathBuf, MountOptions)>, String>
     Ok(Some((path, options)))
 }
 
-/// From a cluster that answers to one that can be used: with a warning when it cannot be written to, and mounted.
+/// Waits for readiness, records the ports and mounts the filesystem.
 async fn bring_up(
     cluster: &Cluster,
     plan: &Plan,
-    place: Option<(PathBuf, MountOptions)>,
-) -> Result<Up, String> {
+    mount_target: Option<(PathBuf, MountOptions)>,
+) -> Result<ReadyState, String> {
     let warning = ready(cluster, plan).await?;
     if plan.ports != plan.recorded {
         let (dir, ports) = (plan.dir.clone(), plan.ports.clone());
         blocking(move || ports::record(&dir, &ports)).await??;
     }
-    // Whoever sees that it is mounted, or reads that it is up, may stop it in the same moment.
-    let signals = signals::Stop::watch()?;
-    let mounted = match place {
+    // Install the handlers first: a signal may arrive as soon as the mount or the summary is visible.
+    let signals = signals::StopSignals::watch()?;
+    let mounted = match mount_target {
         Some((path, options)) => {
             let mounted = ozone_fs::mount(cluster.client.clone(), &path, options).await;
             Some(mounted.map_err(|e| e.to_string())?)
         }
         None => None,
     };
-    Ok(Up {
+    Ok(ReadyState {
         warning,
         mounted,
         signals,
@@ -420,15 +417,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_cluster_had_and_is_not_there_is_not_begun_anew() {
+    fn missing_server_directories_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        let check = |datanodes| check_whole(dir.path(), datanodes);
+        let check = |datanodes| check_server_dirs(dir.path(), datanodes);
         assert_eq!(check(0), Ok(()));
         for name in ["scm", "om", "datanode-1", "datanode-2"] {
             let path = dir.path().join(name);
             let refused = check(2).unwrap_err();
             assert!(refused.contains(&path.display().to_string()), "{refused}");
-            // As where a disk is not mounted.
+            // Like the mount point of an unmounted disk.
             std::fs::create_dir(&path).unwrap();
             assert_eq!(check(2).unwrap_err(), refused);
             std::fs::create_dir(path.join("data")).unwrap();
@@ -437,8 +434,8 @@ mod tests {
     }
 
     #[test]
-    fn fewer_datanodes_than_there_are_would_lose_data_and_are_refused() {
-        let count = |asked, existing| count_datanodes(Path::new("/c"), asked, existing);
+    fn reducing_the_datanode_count_is_rejected() {
+        let count = |requested, existing| count_datanodes(Path::new("/c"), requested, existing);
         assert_eq!(count(None, 0), Ok(3));
         assert_eq!(count(None, 1), Ok(1));
         assert_eq!(count(Some(4), 3), Ok(4));

@@ -1,5 +1,4 @@
-//! The ports of an embedded cluster: well-known ones, or free ones. A cluster keeps those with which
-//! it has once been up; a start that fails leaves no trace here.
+//! Port allocation for an embedded cluster. Ports are recorded only after a successful start, and reused afterwards.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +10,7 @@ use ozone_common::config::{Config, listener_hint};
 use ozone_common::disk::{RealDisk, replace_file};
 use ozone_common::rng::{OsRng, Rng};
 
-/// Ports by configuration key; datanodes' keys begin with their number.
+/// Ports by configuration key. A datanode's keys have the prefix `<index>/`.
 pub(super) type Ports = BTreeMap<String, u16>;
 
 const FILE: &str = "ports.properties";
@@ -32,19 +31,17 @@ const DATANODE: &[&str] = &[
     "hdds.container.ratis.server.port",
     "hdds.datanode.http-address",
 ];
-/// First port of the first datanode; the next one's are ten further.
+/// First port of the first datanode. Each further datanode adds 10.
 const DATANODE_BASE: u16 = 19_860;
-/// Where free ports are picked: below those that the kernel gives to outgoing connections, so that
-/// none of these has the port of a server that was down for a moment.
-const FREE: std::ops::Range<u16> = 10_000..32_000;
-/// Ports that one cluster takes from: the first of them is never given to a server, but listened on by whoever
-/// takes from the others. So no cluster picks what another one picked and has not bound yet.
-const SLICE: u16 = 64;
-/// Ports that are tried before there is said to be none.
-const ATTEMPTS: usize = 10_000;
+/// Range for automatic ports. It lies below the ephemeral range, so that no outgoing connection takes the port of a
+/// restarting server.
+const AUTO_PORTS: std::ops::Range<u16> = 10_000..32_000;
+/// Number of ports in a [`PortRange`].
+const RANGE_SIZE: u16 = 64;
+/// Maximum number of random ports to try.
+const MAX_ATTEMPTS: usize = 10_000;
 
-/// The ports with which the cluster in `dir` was up; none before its first start has succeeded.
-/// Blocks.
+/// Reads the ports of the last successful start. Empty for a new cluster. Blocks.
 pub(super) fn recorded(dir: &Path) -> Result<Ports, String> {
     let file = dir.join(FILE);
     let text = match std::fs::read_to_string(&file) {
@@ -72,7 +69,7 @@ pub(super) fn record(dir: &Path, ports: &Ports) -> Result<(), String> {
     replace_file(&RealDisk, &file, text.as_bytes()).map_err(|e| format!("{}: {e}", file.display()))
 }
 
-/// With how many datanodes a cluster was up that has these ports.
+/// Returns the number of datanodes that have recorded ports.
 pub(super) fn datanodes(recorded: &Ports) -> u16 {
     let nodes: BTreeSet<_> = recorded
         .keys()
@@ -81,17 +78,17 @@ pub(super) fn datanodes(recorded: &Ports) -> u16 {
     u16::try_from(nodes.len()).unwrap_or(u16::MAX)
 }
 
-/// The ports for a start: those recorded, and well-known ones where there are none.
+/// Returns the recorded ports, completed with defaults.
 pub(super) fn fixed(recorded: &Ports, datanodes: u16) -> Ports {
     let mut ports = recorded.clone();
-    for (key, port) in wanted(datanodes) {
+    for (key, port) in defaults(datanodes) {
         ports.entry(key).or_insert(port);
     }
     ports
 }
 
-/// Every server's key, with its well-known port.
-fn wanted(datanodes: u16) -> impl Iterator<Item = (String, u16)> {
+/// Returns each listener's key with its default port.
+fn defaults(datanodes: u16) -> impl Iterator<Item = (String, u16)> {
     let servers = SERVERS.iter().map(|(key, port)| ((*key).to_owned(), *port));
     let of_datanode = |node: u16| {
         let first = DATANODE_BASE + node * 10;
@@ -101,28 +98,27 @@ fn wanted(datanodes: u16) -> impl Iterator<Item = (String, u16)> {
     servers.chain((0..datanodes).flat_map(of_datanode))
 }
 
-/// Free ports for a start: those recorded, where they are free. They are the cluster's as long as
-/// what comes with them is held. Blocks.
-pub(super) fn free(recorded: &Ports, datanodes: u16) -> Result<(Ports, Slice), String> {
-    let slice = Slice::take(recorded)?;
+/// Picks free ports, preferring the recorded ones. They stay reserved until the returned range is dropped. Blocks.
+pub(super) fn free(recorded: &Ports, datanodes: u16) -> Result<(Ports, PortRange), String> {
+    let range = PortRange::reserve(recorded)?;
     // Held until all are chosen, so that none is picked twice.
     let mut held = Vec::new();
     let mut ports = recorded.clone();
     ports.retain(|_, port| {
-        let listener = listen(*port).filter(|_| slice.may_have(*port));
+        let listener = listen(*port).filter(|_| range.allows(*port));
         let kept = listener.is_some();
         held.extend(listener);
         kept
     });
-    for (key, _) in wanted(datanodes) {
-        if let Entry::Vacant(place) = ports.entry(key) {
-            place.insert(slice.pick(&mut held)?);
+    for (key, _) in defaults(datanodes) {
+        if let Entry::Vacant(entry) = ports.entry(key) {
+            entry.insert(range.pick(&mut held)?);
         }
     }
-    Ok((ports, slice))
+    Ok((ports, range))
 }
 
-/// Refuses ports that are taken, before anything is made. What the user sets in `config` is not from here.
+/// Fails if a port is in use. Skips the shared listeners that `config` overrides.
 pub(super) fn check_free(ports: &Ports, config: &Config) -> Result<(), String> {
     for (key, port) in ports {
         let name = key.split_once('/').map_or(key.as_str(), |(_, name)| name);
@@ -144,24 +140,25 @@ fn listen(port: u16) -> Option<TcpListener> {
     TcpListener::bind(("127.0.0.1", port)).ok()
 }
 
-/// The ports that are one cluster's to take from.
-pub(super) struct Slice {
+/// A range of ports reserved for one cluster. A listener on its first port acts as a lock, so that no cluster picks a
+/// port that another has picked but not yet bound.
+pub(super) struct PortRange {
     first: u16,
-    /// On the first port.
+    /// Bound to `first`.
     _guard: TcpListener,
 }
 
-impl Slice {
-    /// The slice of the ports that a cluster has had, if it is nobody's, or another one.
-    fn take(recorded: &Ports) -> Result<Self, String> {
-        let slices = (FREE.end - FREE.start) / SLICE;
-        let had = recorded.values().find(|port| FREE.contains(port));
-        let own = match had {
-            Some(port) => (port - FREE.start) / SLICE,
-            None => (std::process::id() % u32::from(slices)) as u16,
+impl PortRange {
+    /// Reserves the range of the recorded ports if it is free, or else another one.
+    fn reserve(recorded: &Ports) -> Result<Self, String> {
+        let ranges = (AUTO_PORTS.end - AUTO_PORTS.start) / RANGE_SIZE;
+        let previous = recorded.values().find(|port| AUTO_PORTS.contains(port));
+        let own = match previous {
+            Some(port) => (port - AUTO_PORTS.start) / RANGE_SIZE,
+            None => (std::process::id() % u32::from(ranges)) as u16,
         };
-        let all = (own..slices).chain(0..own);
-        all.map(|slice| FREE.start + slice * SLICE)
+        let all = (own..ranges).chain(0..own);
+        all.map(|range| AUTO_PORTS.start + range * RANGE_SIZE)
             .find_map(|first| {
                 let guard = listen(first)?;
                 Some(Self {
@@ -169,30 +166,34 @@ impl Slice {
                     _guard: guard,
                 })
             })
-            .ok_or_else(|| format!("no {SLICE} free ports in a row in {FREE:?}"))
+            .ok_or_else(|| {
+                format!("cannot reserve {RANGE_SIZE} consecutive ports in {AUTO_PORTS:?}")
+            })
     }
 
-    /// Whether a port that was recorded is nobody else's to take.
-    fn may_have(&self, port: u16) -> bool {
-        let own = self.first..self.first + SLICE;
-        own.contains(&port) || !FREE.contains(&port)
+    /// Whether `port` lies outside the ranges that other clusters may reserve.
+    fn allows(&self, port: u16) -> bool {
+        let own = self.first..self.first + RANGE_SIZE;
+        own.contains(&port) || !AUTO_PORTS.contains(&port)
     }
 
     fn pick(&self, held: &mut Vec<TcpListener>) -> Result<u16, String> {
-        let chance = || FREE.start + (OsRng.u64() % u64::from(FREE.end - FREE.start)) as u16;
-        let own = self.first + 1..self.first + SLICE;
-        // A cluster that is larger than that takes its chance.
-        for port in own.chain(std::iter::repeat_with(chance).take(ATTEMPTS)) {
+        let random_port = || {
+            AUTO_PORTS.start + (OsRng.u64() % u64::from(AUTO_PORTS.end - AUTO_PORTS.start)) as u16
+        };
+        let own = self.first + 1..self.first + RANGE_SIZE;
+        // A cluster that outgrows its range falls back to random, unreserved ports.
+        for port in own.chain(std::iter::repeat_with(random_port).take(MAX_ATTEMPTS)) {
             if let Some(listener) = listen(port) {
                 held.push(listener);
                 return Ok(port);
             }
         }
-        Err(format!("no free port in {FREE:?}"))
+        Err(format!("no free port in {AUTO_PORTS:?}"))
     }
 }
 
-/// Configuration of the servers that all share.
+/// Returns the port settings that all servers share.
 pub(super) fn shared(ports: &Ports) -> Vec<(String, String)> {
     ports
         .iter()
@@ -201,7 +202,7 @@ pub(super) fn shared(ports: &Ports) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Configuration of one datanode alone.
+/// Returns the port settings of one datanode.
 pub(super) fn of_datanode(ports: &Ports, node: u16) -> Vec<(String, String)> {
     let prefix = format!("{node}/");
     ports
@@ -228,38 +229,38 @@ mod tests {
 
     use super::*;
 
-    /// Held by tests that take free ports: all would begin with the slice of this process.
-    static TAKING: Mutex<()> = Mutex::new(());
+    /// Serializes the tests that pick ports, because all start from the same pid-derived range.
+    static PORTS_LOCK: Mutex<()> = Mutex::new(());
 
     #[test]
     fn recorded_ports_are_kept_and_count_the_datanodes() {
-        let _taking = TAKING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _lock = PORTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let dir = tempfile::tempdir().unwrap();
         assert!(recorded(dir.path()).unwrap().is_empty());
-        let (first, slice) = free(&Ports::new(), 2).unwrap();
+        let (first, range) = free(&Ports::new(), 2).unwrap();
         record(dir.path(), &first).unwrap();
         let known = recorded(dir.path()).unwrap();
         assert_eq!((&known, datanodes(&known)), (&first, 2));
         assert_eq!(fixed(&known, 2), first);
-        drop(slice);
+        drop(range);
         assert_eq!(free(&known, 2).unwrap().0, first);
     }
 
     #[test]
-    fn clusters_that_start_at_once_share_no_port_though_none_is_bound_yet() {
-        let _taking = TAKING.lock().unwrap_or_else(PoisonError::into_inner);
-        let (first, _slice) = free(&Ports::new(), 3).unwrap();
+    fn concurrent_clusters_get_disjoint_ports() {
+        let _lock = PORTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let (first, _port_range) = free(&Ports::new(), 3).unwrap();
         let own = |ports: &Ports| ports.values().copied().collect::<BTreeSet<_>>();
         let (second, _other) = free(&Ports::new(), 3).unwrap();
         assert!(own(&first).is_disjoint(&own(&second)));
-        // Not even one that has had the same ports.
+        // This also holds for a cluster that has recorded the same ports.
         let (third, _another) = free(&first, 3).unwrap();
         assert!(own(&first).is_disjoint(&own(&third)));
         assert!(own(&second).is_disjoint(&own(&third)));
     }
 
     #[test]
-    fn a_port_that_is_taken_is_refused_before_anything_is_made_unless_the_user_sets_another() {
+    fn port_in_use_is_rejected_unless_overridden() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         let key = "ozone.om.address";
@@ -275,8 +276,8 @@ mod tests {
     }
 
     #[test]
-    fn a_recorded_port_that_is_taken_is_chosen_anew_where_that_was_asked_for() {
-        let _taking = TAKING.lock().unwrap_or_else(PoisonError::into_inner);
+    fn auto_ports_replaces_a_recorded_port_in_use() {
+        let _lock = PORTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         let known = Ports::from([("ozone.om.address".to_owned(), port)]);

@@ -1,5 +1,5 @@
-//! Whether the cluster takes writes: a key is written to datanodes, read back and deleted, in a volume
-//! that nobody else can have. What a probe that was killed has left is removed by the next one.
+//! The readiness probe: writes a key to the datanodes, reads it back and deletes it, in a randomly named volume. It
+//! also removes the leftovers of killed probes.
 
 use std::time::{Duration, Instant};
 
@@ -8,40 +8,36 @@ use ozone_client::objects::{KeyName, NewBucket, NewKey, Objects, Page};
 use ozone_client::{Client, ClientError};
 use ozone_common::rng::{OsRng, Rng};
 
-/// How long the cluster may take until a write succeeds.
-const LIMIT: Duration = Duration::from_secs(60);
-/// The same when a datanode has said that it cannot open a pipeline: it will not later either.
-const DAMAGED_LIMIT: Duration = Duration::from_secs(15);
-/// Between attempts to write.
-const PAUSE: Duration = Duration::from_millis(50);
-/// What the names of the volumes begin with; 16 random hexadecimal digits follow.
+/// Timeout for the first successful write.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Shorter timeout for when a datanode has failed to open a pipeline, which is a permanent failure.
+const DEGRADED_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Prefix of the probe volume's name. 16 random hexadecimal digits follow.
 const PREFIX: &str = "ozone-up-probe-";
 /// Name of the bucket, and of the key in it.
 const NAME: &str = "probe";
-/// More than rides inline, so that datanodes take part.
+/// Size of the key. It exceeds the inline limit, so that the data goes to datanodes.
 const BYTES: usize = 64 << 10;
-/// Volumes that are looked at for what earlier probes have left.
-const LEFTOVERS: u32 = 100;
+/// Maximum number of probe volumes that one cleanup examines.
+const MAX_LEFTOVERS: u32 = 100;
 
-/// What a cluster that has started can do.
+/// The result of the probe.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Readiness {
-    /// Everything.
     Writable,
-    /// Everything but take room: its disk is nearly full. With the words of who refused.
+    /// The disk is nearly full, so only reads and deletions work. Contains the server's error message.
     Full(String),
 }
 
-/// Why a probe failed.
 #[derive(Debug, thiserror::Error)]
 enum ProbeError {
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error(
-        "what was written was read back as other bytes: the memory, the disk or the network of this \
-         machine damages data"
+        "the probe key was corrupted when read back: check this machine's memory, disk and network"
     )]
-    OtherBytes,
+    ContentMismatch,
 }
 
 impl ProbeError {
@@ -50,11 +46,10 @@ impl ProbeError {
     }
 }
 
-/// Returns when a key has been written, or when the disk is too full for that. `damage` tells what the
-/// datanodes found wrong so far.
+/// Waits until a write succeeds or fails for lack of space. `failures` returns the pipeline failures so far.
 pub(super) async fn wait_ready(
     client: &Client,
-    damage: impl Fn() -> Vec<String>,
+    failures: impl Fn() -> Vec<String>,
 ) -> Result<Readiness, String> {
     let probe = Probe {
         objects: client.objects(),
@@ -62,26 +57,29 @@ pub(super) async fn wait_ready(
     };
     let ready = tokio::select! {
         ready = probe.wait() => ready?,
-        reason = hopeless(damage) => return Err(reason),
+        reason = watch_failures(failures) => return Err(reason),
     };
     probe.clean_up().await;
     Ok(ready)
 }
 
-/// Returns when it is no use to wait on. What is damaged is told at once.
-async fn hopeless(damage: impl Fn() -> Vec<String>) -> String {
+/// Prints pipeline failures as they appear. Returns an error message if there are any after [`DEGRADED_TIMEOUT`].
+async fn watch_failures(failures: impl Fn() -> Vec<String>) -> String {
     let started = Instant::now();
-    let mut told = 0;
+    let mut reported = 0;
     loop {
-        let damage = damage();
-        for one in damage.iter().skip(told) {
-            eprintln!("ozone: {one}");
+        let failures = failures();
+        for failure in failures.iter().skip(reported) {
+            eprintln!("ozone: {failure}");
         }
-        told = damage.len();
-        if told > 0 && started.elapsed() > DAMAGED_LIMIT {
-            return format!("the cluster does not take writes: {}", damage.join("; "));
+        reported = failures.len();
+        if reported > 0 && started.elapsed() > DEGRADED_TIMEOUT {
+            return format!(
+                "the cluster does not accept writes: {}",
+                failures.join("; ")
+            );
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -92,26 +90,26 @@ struct Probe<'a> {
 
 impl Probe<'_> {
     async fn wait(&self) -> Result<Readiness, String> {
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
             match self.write().await {
                 Ok(()) => return Ok(Readiness::Writable),
                 Err(error) if error.is_full() => return Ok(Readiness::Full(error.to_string())),
-                Err(error @ ProbeError::OtherBytes) => return Err(error.to_string()),
+                Err(error @ ProbeError::ContentMismatch) => return Err(error.to_string()),
                 Err(error) if Instant::now() > deadline => {
-                    return Err(format!("the cluster does not take writes: {error}"));
+                    return Err(format!("the cluster does not accept writes: {error}"));
                 }
                 Err(error) => tracing::debug!(%error, "not writable yet"),
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
     async fn write(&self) -> Result<(), ProbeError> {
         let objects = self.objects;
-        made(objects.create_volume(&self.volume, None).await)?;
+        ignore_exists(objects.create_volume(&self.volume, None).await)?;
         let bucket = NewBucket::default();
-        made(objects.create_bucket(&self.volume, NAME, bucket).await)?;
+        ignore_exists(objects.create_bucket(&self.volume, NAME, bucket).await)?;
         let name = key_of(&self.volume);
         let content: Vec<u8> = (0..BYTES).map(|at| at as u8 ^ (at >> 8) as u8).collect();
         objects
@@ -121,35 +119,37 @@ impl Probe<'_> {
         check(&content, &reader.read(0, BYTES).await?)
     }
 
-    /// Removes what this probe and killed ones have made. What stays is in nobody's way.
+    /// Removes the volumes of this and earlier probes. Best effort: leftovers are harmless.
     async fn clean_up(&self) {
         let page = Page {
             prefix: PREFIX.to_owned(),
-            limit: LEFTOVERS,
+            limit: MAX_LEFTOVERS,
             ..Page::default()
         };
         let found = match self.objects.list_volumes(None, &page).await {
             Ok(found) => found,
-            Err(error) => return tracing::debug!(%error, "leftovers of probes are not looked for"),
+            Err(error) => return tracing::debug!(%error, "cannot list probe volumes for cleanup"),
         };
-        for volume in found.iter().filter(|found| is_of_a_probe(&found.volume)) {
+        for volume in found.iter().filter(|found| is_probe_volume(&found.volume)) {
             match self.remove(&volume.volume).await {
                 Ok(()) => {}
-                Err(error) => tracing::debug!(%error, volume.volume, "volume of a probe stays"),
+                Err(error) => {
+                    tracing::debug!(%error, volume.volume, "cannot remove a probe volume")
+                }
             }
         }
     }
 
-    /// Removes a volume that holds nothing but what a probe writes.
+    /// Removes a volume if it contains only the probe's bucket and key.
     async fn remove(&self, volume: &str) -> Result<(), ClientError> {
         let objects = self.objects;
         let name = key_of(volume);
         match objects.key_info(name).await {
             Ok(info) if info.data_size == BYTES as u64 => objects.delete_key(name).await?,
             Ok(_) => return Ok(()),
-            Err(error) => gone(Err(error))?,
+            Err(error) => ignore_not_found(Err(error))?,
         }
-        gone(objects.delete_bucket(volume, NAME).await)?;
+        ignore_not_found(objects.delete_bucket(volume, NAME).await)?;
         objects.delete_volume(volume).await
     }
 }
@@ -162,16 +162,16 @@ fn key_of(volume: &str) -> KeyName<'_> {
     }
 }
 
-/// An earlier attempt of the same probe may have made it.
-fn made(outcome: Result<(), ClientError>) -> Result<(), ClientError> {
+/// Ignores `EEXIST`, because an earlier attempt may have succeeded in part.
+fn ignore_exists(outcome: Result<(), ClientError>) -> Result<(), ClientError> {
     match outcome {
         Err(error) if error.errno() == libc::EEXIST => Ok(()),
         outcome => outcome,
     }
 }
 
-/// It may not have got that far.
-fn gone(outcome: Result<(), ClientError>) -> Result<(), ClientError> {
+/// Ignores `ENOENT`, because a killed probe may not have created the object.
+fn ignore_not_found(outcome: Result<(), ClientError>) -> Result<(), ClientError> {
     match outcome {
         Err(error) if error.is_not_found() => Ok(()),
         outcome => outcome,
@@ -181,11 +181,11 @@ fn gone(outcome: Result<(), ClientError>) -> Result<(), ClientError> {
 fn check(written: &[u8], read: &[u8]) -> Result<(), ProbeError> {
     match written == read {
         true => Ok(()),
-        false => Err(ProbeError::OtherBytes),
+        false => Err(ProbeError::ContentMismatch),
     }
 }
 
-fn is_of_a_probe(volume: &str) -> bool {
+fn is_probe_volume(volume: &str) -> bool {
     let hex = |c: char| c.is_ascii_digit() || ('a'..='f').contains(&c);
     let id = volume.strip_prefix(PREFIX);
     id.is_some_and(|id| id.len() == 16 && id.chars().all(hex))
@@ -197,18 +197,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_bytes_than_were_written_are_an_error() {
+    fn content_mismatch_is_an_error() {
         check(b"same", b"same").unwrap();
         for read in [&b"sane"[..], b"sam", b""] {
             let error = check(b"same", read).unwrap_err();
-            assert!(matches!(error, ProbeError::OtherBytes));
+            assert!(matches!(error, ProbeError::ContentMismatch));
             assert!(!error.is_full());
         }
     }
 
     #[test]
-    fn only_names_that_a_probe_gives_are_taken_for_its_own() {
-        assert!(is_of_a_probe("ozone-up-probe-0123456789abcdef"));
+    fn only_generated_names_count_as_probe_volumes() {
+        assert!(is_probe_volume("ozone-up-probe-0123456789abcdef"));
         for name in [
             "ozone-up-probe",
             "ozone-up-probe-",
@@ -217,7 +217,7 @@ mod tests {
             "ozone-up-probe-0123456789abcdef0",
             "vol",
         ] {
-            assert!(!is_of_a_probe(name), "{name}");
+            assert!(!is_probe_volume(name), "{name}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Starting the servers of an embedded cluster, each in directories of its own.
+//! Starts the servers of an embedded cluster, each in its own directories.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,24 +9,25 @@ use ozone_common::config::Config;
 use ozone_common::net::TcpNet;
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_om::OmServer;
+use ozone_om::layout::Layout;
 use ozone_s3::S3Server;
 use ozone_scm::{CertificateFor, ScmOptions, ScmServer};
-use ozone_security::settings::{CLIENT_FILE, JOIN_FILE, tls_wanted};
+use ozone_security::settings::{CLIENT_FILE, JOIN_FILE, tls_enabled};
 
 use super::Cluster;
 use super::ports::{self, Ports};
 use crate::daemon::{blocking, om_options};
 
-/// How long the servers have for their first certificate.
+/// Validity period of the join certificate.
 const JOIN_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// Servers that run for an OM that does not yet.
-struct Below {
+/// SCM and the datanodes, which start before the OM.
+struct StorageLayer {
     scm: ScmServer,
     datanodes: Vec<DatanodeServer>,
 }
 
-impl Below {
+impl StorageLayer {
     async fn stop(self) {
         for datanode in self.datanodes {
             datanode.shutdown().await;
@@ -35,34 +36,34 @@ impl Below {
     }
 }
 
-/// Starts everything; returns when it listens and the OM answers. What runs when something else
-/// cannot be started is stopped in order.
+/// Starts all servers and returns once the OM responds. On failure, shuts down the servers that have started.
 pub(super) async fn start(
     dir: &Path,
     config: &Config,
     nodes: (&Ports, u16),
 ) -> Result<Cluster, String> {
-    let mut below = Below {
+    check_om_layout(dir, config).await?;
+    let mut storage = StorageLayer {
         scm: start_scm(dir, config).await?,
         datanodes: Vec::new(),
     };
-    let (om, config) = match start_above(dir, config, nodes, &mut below).await {
+    let (om, config) = match start_datanodes_and_om(dir, config, nodes, &mut storage).await {
         Ok(started) => started,
         Err(error) => {
-            below.stop().await;
+            storage.stop().await;
             return Err(error);
         }
     };
     let om_address = om.addresses().client.to_string();
-    let (client, s3) = match start_faces(&config, &om_address).await {
+    let (client, s3) = match start_gateway(&config, &om_address).await {
         Ok(started) => started,
         Err(error) => {
             om.shutdown().await;
-            below.stop().await;
+            storage.stop().await;
             return Err(error);
         }
     };
-    let Below { scm, datanodes } = below;
+    let StorageLayer { scm, datanodes } = storage;
     Ok(Cluster {
         scm,
         om,
@@ -74,8 +75,8 @@ pub(super) async fn start(
     })
 }
 
-/// The client of this process, and the S3 gateway that uses it.
-async fn start_faces(config: &Config, om: &str) -> Result<(Client, S3Server), String> {
+/// Connects the client of this process and starts the S3 gateway on it.
+async fn start_gateway(config: &Config, om: &str) -> Result<(Client, S3Server), String> {
     let mut client = ClientConfig::from_config(config).map_err(|e| e.to_string())?;
     client.om = vec![om.to_owned()];
     let client = Client::connect(client).await.map_err(|e| e.to_string())?;
@@ -83,17 +84,17 @@ async fn start_faces(config: &Config, om: &str) -> Result<(Client, S3Server), St
     Ok((client, s3.map_err(|e| e.to_string())?))
 }
 
-/// Starts what needs SCM; gives the OM, and the configuration that all of them share.
-async fn start_above(
+/// Starts the datanodes and the OM. Returns the OM and the shared configuration.
+async fn start_datanodes_and_om(
     dir: &Path,
     config: &Config,
     (ports, count): (&Ports, u16),
-    below: &mut Below,
+    storage: &mut StorageLayer,
 ) -> Result<(OmServer, Config), String> {
     let config = with_certificates(dir, config).await?;
     for node in 0..count {
         let datanode = start_datanode(dir, &config, ports, node).await?;
-        below.datanodes.push(datanode);
+        storage.datanodes.push(datanode);
     }
     Ok((start_om(dir, &config).await?, config))
 }
@@ -114,17 +115,16 @@ fn scm_config(dir: &Path, config: &Config) -> Result<Config, String> {
     with_dirs(config, &dir.join("scm"), &keys)
 }
 
-/// With security on: the files with which the other servers join, and with which the user who runs
-/// the cluster asks it; made anew at each start.
+/// With security enabled, issues a join certificate and a client certificate for the current user, at every start.
 async fn with_certificates(dir: &Path, config: &Config) -> Result<Config, String> {
-    if !tls_wanted(config).map_err(|e| e.to_string())? {
+    if !tls_enabled(config).map_err(|e| e.to_string())? {
         return Ok(config.clone());
     }
     let options = ScmOptions::new(scm_config(dir, config)?);
     let user = Caller::of_process().user;
     let servers = ["OM", "DATANODE"].map(str::to_owned).to_vec();
     let mut pairs = Vec::new();
-    for (key, name, whom, valid) in [
+    for (key, name, subject, valid) in [
         (CLIENT_FILE, "client.pem", CertificateFor::User(user), None),
         (
             JOIN_FILE,
@@ -134,7 +134,7 @@ async fn with_certificates(dir: &Path, config: &Config) -> Result<Config, String
         ),
     ] {
         let file = dir.join(name);
-        let issued = ozone_scm::issue(&options, whom, valid, &file).await;
+        let issued = ozone_scm::issue(&options, subject, valid, &file).await;
         issued.map_err(|e| e.to_string())?;
         if !config.is_set(key) {
             pairs.push((key, file.display().to_string()));
@@ -156,7 +156,7 @@ async fn start_scm(dir: &Path, config: &Config) -> Result<ScmServer, String> {
     Ok(scm)
 }
 
-/// The directory of a datanode, the first of which is 0, in that of the cluster.
+/// Returns the directory name of the datanode with this zero-based index.
 pub(super) fn datanode_dir(node: u16) -> String {
     format!("datanode-{}", node + 1)
 }
@@ -183,13 +183,25 @@ async fn start_datanode(
     Ok(server)
 }
 
-async fn start_om(dir: &Path, config: &Config) -> Result<OmServer, String> {
+fn om_config(dir: &Path, config: &Config) -> Result<Config, String> {
     let keys = [
         ("ozone.om.db.dirs", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
         ("ozone.om.ratis.storage.dir", "ratis"),
     ];
-    let options = om_options(with_dirs(config, &dir.join("om"), &keys)?);
+    with_dirs(config, &dir.join("om"), &keys)
+}
+
+/// The OM starts last, but an older layout must be refused before SCM and the datanodes modify their data.
+async fn check_om_layout(dir: &Path, config: &Config) -> Result<(), String> {
+    let options = om_options(om_config(dir, config)?);
+    blocking(move || Layout::from_config(&options.config)?.check_not_older(&*options.disk))
+        .await?
+        .map_err(|e| e.to_string())
+}
+
+async fn start_om(dir: &Path, config: &Config) -> Result<OmServer, String> {
+    let options = om_options(om_config(dir, config)?);
     ozone_om::server::init(&options)
         .await
         .map_err(|e| e.to_string())?;

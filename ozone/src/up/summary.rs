@@ -1,18 +1,18 @@
-//! What `ozone up` says when the cluster can be used: where everything is, and what to try.
+//! The startup summary of `ozone up`: addresses and example commands.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ozone_common::config::Config;
 use ozone_common::disk::{Disk, RealDisk};
-use ozone_om::room::RESERVE;
+use ozone_om::disk_space::RESERVE;
 use ozone_security::settings::CLIENT_FILE;
 
 use super::{Cluster, UpArgs};
 
 const MIB: u64 = 1 << 20;
 
-/// The text; the last line is that on stopping.
+/// Formats the summary. The test harness parses it, and detects its end by the Ctrl-C line.
 pub(super) fn text(
     args: &UpArgs,
     cluster: &Cluster,
@@ -66,7 +66,7 @@ fn examples(args: &UpArgs, cluster: &Cluster) -> Vec<String> {
         Some(file) => format!(" --set ozone.security.enabled=true --set {CLIENT_FILE}={file}"),
         None => String::new(),
     };
-    // A binary that was built here is not in anybody's $PATH.
+    // A locally built binary is usually not in $PATH.
     let binary = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("ozone"));
     let by_command = format!(
         "      {} sh --set ozone.om.address={}{identity} key cat vol/bucket/file",
@@ -76,12 +76,12 @@ fn examples(args: &UpArgs, cluster: &Cluster) -> Vec<String> {
     through_mount.into_iter().chain([by_command]).collect()
 }
 
-/// How much has to be freed before the cluster in `dir` takes writes. Blocks.
-pub(super) fn lacking(dir: &Path, config: &Config) -> String {
+/// Formats the space that must be freed before the cluster in `dir` accepts writes. Blocks.
+pub(super) fn space_to_free(dir: &Path, config: &Config) -> String {
     let kept = config.get_size("hdds.datanode.volume.min.free.space");
     let wanted = RESERVE.max(kept.unwrap_or_default());
     let available = RealDisk.space(dir).map_or(0, |space| space.available);
-    // Never nothing: whoever refused a moment ago had a reason.
+    // Never report 0 MiB: a write has just failed for lack of space.
     let bytes = wanted.saturating_sub(available).max(1);
     format!("{} MiB", bytes.div_ceil(MIB))
 }

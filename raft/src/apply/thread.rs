@@ -1,4 +1,4 @@
-//! The thread that a state machine lives on.
+//! The dedicated thread that calls a state machine.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -9,12 +9,12 @@ use tokio::sync::oneshot;
 
 type Task = Box<dyn FnOnce() + Send>;
 
-/// Runs calls one after the other; ends when dropped.
-pub(super) struct MachineThread {
+/// Runs calls sequentially. The thread exits when this handle is dropped.
+pub(super) struct ApplyThread {
     tasks: Mutex<Sender<Task>>,
 }
 
-impl MachineThread {
+impl ApplyThread {
     pub(super) fn start(name: &str) -> io::Result<Self> {
         let (tasks, queue): (Sender<Task>, Receiver<Task>) = channel();
         thread::Builder::new()
@@ -29,7 +29,7 @@ impl MachineThread {
         })
     }
 
-    /// Runs `call` on the thread. Fails when the thread is gone, which takes a panic of the machine.
+    /// Runs `call` on the thread. Fails only if the state machine has panicked.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce() -> T + Send + 'static,
@@ -38,7 +38,7 @@ impl MachineThread {
         let task = Box::new(move || {
             let _ = done.send(call());
         });
-        let gone = || io::Error::other("the thread of the state machine is gone");
+        let gone = || io::Error::other("the apply thread has exited");
         self.tasks.lock().send(task).map_err(|_| gone())?;
         waiting.await.map_err(|_| gone())
     }

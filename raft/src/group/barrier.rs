@@ -1,4 +1,4 @@
-//! Read barriers: what makes a read of the local state linearizable.
+//! Read barriers, which make reads of the local state linearizable.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,32 +14,32 @@ use crate::types::LogId;
 use crate::wire::{self, ReadIndexReply, ReadIndexRequest};
 use crate::{Peer, Result};
 
-/// Lets calls share a barrier: those that come while one is under way wait for the next, which
-/// serves them all.
+/// Coalesces concurrent barriers: all callers that arrive while one is running share the next one.
 #[derive(Debug, Default)]
 pub(super) struct Barriers {
-    /// Number of the last barrier that succeeded. Held while one is under way.
+    /// Sequence number of the last successful barrier. Locked while a barrier is running.
     done: AsyncMutex<u64>,
-    /// Number of the last barrier that began.
-    begun: Mutex<u64>,
+    /// Sequence number of the last barrier started.
+    started: Mutex<u64>,
 }
 
 impl Barriers {
-    /// Returns after a barrier that began after this call has succeeded.
+    /// Waits for the success of a barrier that started after this call.
     pub(super) async fn pass<F>(&self, barrier: impl Fn() -> F) -> Result<()>
     where
         F: Future<Output = Result<()>>,
     {
-        let needed = *self.begun.lock() + 1;
+        let needed = *self.started.lock() + 1;
         let mut done = self.done.lock().await;
         if *done >= needed {
             return Ok(());
         }
         let number = {
-            let mut begun = self.begun.lock();
-            *begun += 1;
-            *begun
+            let mut started = self.started.lock();
+            *started += 1;
+            *started
         };
+        debug_assert!(number >= needed, "the barrier must start after the call");
         barrier().await?;
         *done = number;
         Ok(())
@@ -47,31 +47,31 @@ impl Barriers {
 }
 
 impl Group {
-    /// One barrier: finds out up to where everything was answered, and waits for that to be applied.
+    /// Obtains a read index and waits until it is applied.
     pub(super) async fn barrier(&self) -> Result<()> {
-        let mut pause = Duration::from_millis(1);
+        let mut backoff = Duration::from_millis(1);
         loop {
             let read = match self.read_log_id().await? {
                 Some(read) => Some(read),
-                None => self.ask_leader().await,
+                None => self.read_index_from_leader().await,
             };
             if let Some(read) = read {
                 self.adapter.wait_applied(read.index()).await;
                 return Ok(());
             }
-            // Nobody leads, or not yet for sure. The caller limits the time.
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(50));
+            // There is no confirmed leader yet. The caller enforces the timeout.
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(Duration::from_millis(50));
         }
     }
 
-    /// As the leader: everything answered so far lies at or before this. `None` when this member
-    /// does not lead, or cannot tell.
+    /// Returns the read index: a log id at or after every acknowledged command. Returns `None` if this member is not
+    /// the leader or cannot confirm its leadership.
     pub(crate) async fn read_log_id(&self) -> Result<Option<LogId>> {
         if !self.is_leader() {
             return Ok(None);
         }
-        // Clocks of members may run apart by a tenth before the lease is wrong.
+        // Allows for 10% clock drift between members.
         let lease = self.options.election_max * 9 / 10;
         let option = LinearizerOption::new(Some(lease), true);
         match self.raft.get_read_linearizer(option).await {
@@ -84,13 +84,13 @@ impl Group {
         }
     }
 
-    async fn ask_leader(&self) -> Option<LogId> {
+    async fn read_index_from_leader(&self) -> Option<LogId> {
         let leader: Peer = self.leader().filter(|peer| peer.id != self.me.0)?;
-        let reply = self.ask_read_index(&leader).await.ok()?;
+        let reply = self.request_read_index(&leader).await.ok()?;
         reply.read.map(wire::read_log_id)
     }
 
-    async fn ask_read_index(&self, peer: &Peer) -> std::result::Result<ReadIndexReply, Status> {
+    async fn request_read_index(&self, peer: &Peer) -> std::result::Result<ReadIndexReply, Status> {
         let request = ReadIndexRequest {
             group: wire::write_id(self.id),
             to: wire::write_id(peer.id),
@@ -100,16 +100,17 @@ impl Group {
         Ok(client.read_index(request).await?.into_inner())
     }
 
-    /// Whether every other member says that it has left the group, so that nobody will ever lead it.
-    pub async fn is_left_by_others(&self) -> bool {
+    /// Returns whether all other members report that they have left the group, in which case it can never elect a
+    /// leader.
+    pub async fn all_peers_have_left(&self) -> bool {
         let mut others = self.status().members;
         others.retain(|peer| peer.id != self.me.0);
         let limit = self.options.election_max;
         let left = async |peer: &Peer| {
-            let answer = tokio::time::timeout(limit, self.ask_read_index(peer)).await;
-            matches!(answer, Ok(Err(status)) if status.code() == Code::NotFound)
+            let reply = tokio::time::timeout(limit, self.request_read_index(peer)).await;
+            matches!(reply, Ok(Err(status)) if status.code() == Code::NotFound)
         };
-        let answers = futures::future::join_all(others.iter().map(left)).await;
-        !answers.is_empty() && answers.iter().all(|left| *left)
+        let replies = futures::future::join_all(others.iter().map(left)).await;
+        !replies.is_empty() && replies.iter().all(|left| *left)
     }
 }

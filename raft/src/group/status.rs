@@ -1,4 +1,4 @@
-//! How a group stands, as this member sees it.
+//! This member's view of a group's status.
 
 use std::time::Duration;
 
@@ -12,44 +12,41 @@ use super::{Group, Raft};
 use crate::types::{MemberId, StoredMembership, Types, position};
 use crate::{Peer, RaftError, Result};
 
-/// Who leads, as this member sees it.
+/// This member's view of the current leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// This member does.
+    /// Whether this member is the leader.
     pub is_leader: bool,
-    /// Term that this was seen in.
     pub term: u64,
-    /// The leader, where known.
+    /// The leader, if known.
     pub leader: Option<Peer>,
 }
 
-/// A place in the log.
+/// Identifies a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
     /// Term of the leader that wrote the entry.
     pub term: u64,
-    /// Place of the entry.
     pub index: u64,
 }
 
-/// How a group stands on this member.
+/// The status of a group on this member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// Who leads, and in which term.
     pub leadership: Leadership,
     /// Index of the last entry of the log.
     pub last_log: Option<u64>,
-    /// Known to be on a majority up to here.
+    /// Last entry known to be stored on a quorum.
     pub committed: Option<LogPosition>,
-    /// In the state machine up to here.
+    /// Last entry applied to the state machine.
     pub applied: Option<LogPosition>,
-    /// Durable in the state machine up to here, as of the last flush of this process.
+    /// Last entry that is durable in the state machine, as of this process's last flush.
     pub flushed: Option<LogPosition>,
-    /// No longer in the log up to here.
+    /// Last entry purged from the log.
     pub purged: Option<LogPosition>,
-    /// Those who vote.
+    /// Voting members.
     pub members: Vec<Peer>,
-    /// Those who follow without a vote.
+    /// Non-voting members.
     pub learners: Vec<Peer>,
 }
 
@@ -72,7 +69,7 @@ fn leadership(metrics: &RaftServerMetrics<Types>) -> Leadership {
     }
 }
 
-/// Why a group stopped, unless it was told to.
+/// Returns why the group stopped, unless it was shut down on request.
 fn fault(metrics: &RaftMetrics<Types>) -> Option<String> {
     match &metrics.running_state {
         Ok(()) | Err(Fatal::Stopped) => None,
@@ -80,42 +77,42 @@ fn fault(metrics: &RaftMetrics<Types>) -> Option<String> {
     }
 }
 
-/// Follows what openraft says of leadership until it stops.
-pub(super) async fn follow(raft: Raft, tell: watch::Sender<Leadership>) {
+/// Publishes leadership changes until openraft stops.
+pub(super) async fn publish_leadership(raft: Raft, sender: watch::Sender<Leadership>) {
     let mut metrics = raft.server_metrics();
     drop(raft);
     loop {
         let now = leadership(&metrics.borrow_watched());
-        tell.send_if_modified(|before| {
+        sender.send_if_modified(|before| {
             let changed = *before != now;
             *before = now;
             changed
         });
         if metrics.changed().await.is_err() {
-            tell.send_modify(|last| (last.is_leader, last.leader) = (false, None));
+            sender.send_modify(|last| (last.is_leader, last.leader) = (false, None));
             return;
         }
     }
 }
 
 impl Group {
-    /// Whether this member believes to lead. Another may already have taken over; what is proposed
-    /// or read behind a [barrier](Self::read_barrier) finds out.
+    /// Returns whether this member considers itself the leader. The result may be stale; a proposal or a
+    /// [barrier](Self::read_barrier) verifies it.
     pub fn is_leader(&self) -> bool {
         self.leadership.borrow().is_leader
     }
 
-    /// Who leads, where known.
+    /// Returns the leader, if known.
     pub fn leader(&self) -> Option<Peer> {
         self.leadership.borrow().leader.clone()
     }
 
-    /// The latest term seen.
+    /// Returns the latest term seen.
     pub fn term(&self) -> u64 {
         self.leadership.borrow().term
     }
 
-    /// Follows changes of leadership.
+    /// Subscribes to leadership changes.
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
@@ -131,9 +128,9 @@ impl Group {
         }
     }
 
-    /// Entries that the member furthest behind lacks, of those that have answered this leader; 0 on
-    /// a member that does not lead.
-    pub fn slowest_lacks(&self) -> u64 {
+    /// Returns the replication lag, in entries, of the slowest member that has replied to this leader. Returns 0 on a
+    /// follower.
+    pub fn max_follower_lag(&self) -> u64 {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let (Some(last), Some(progress)) = (metrics.last_log_index, &metrics.replication) else {
@@ -143,13 +140,12 @@ impl Group {
         last.saturating_sub(reached.min().unwrap_or(last))
     }
 
-    /// Why the group stopped for good on this member, if it did: see [`RaftError::Fatal`].
+    /// Returns the cause if the group has failed on this member; see [`RaftError::Fatal`].
     pub fn fault(&self) -> Option<String> {
         fault(&self.raft.metrics().borrow_watched())
     }
 
-    /// Returns once the group has stopped for good on this member, with the reason; never when it is
-    /// told to stop.
+    /// Waits until the group fails on this member and returns the cause. Never returns after a normal shutdown.
     pub async fn failed(&self) -> RaftError {
         let mut metrics = self.raft.metrics();
         loop {
@@ -162,7 +158,6 @@ impl Group {
         }
     }
 
-    /// How the group stands on this member.
     pub fn status(&self) -> GroupStatus {
         let metrics: RaftMetrics<Types> = self.raft.metrics().borrow_watched().clone();
         let membership = &metrics.membership_config;

@@ -1,4 +1,4 @@
-//! `raft-meta.conf`: the membership last seen, for operators to read. Nothing depends on it.
+//! `raft-meta.conf`: the latest membership, for operators. No code reads it.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -27,6 +27,6 @@ pub(super) fn save(disk: &dyn Disk, dir: &Path, at: &LogId, membership: &Members
     }
     let path = dir.join(CONF_NAME);
     if let Err(cause) = replace_file(disk, &path, text.as_bytes()) {
-        tracing::warn!(path = %path.display(), %cause, "membership could not be noted");
+        tracing::warn!(path = %path.display(), %cause, "cannot write the membership file");
     }
 }

@@ -1,10 +1,8 @@
-//! Group commit: the threads of a disk write for all logs on it.
+//! Group commit: a pool of threads per disk writes all logs on that disk.
 //!
-//! A log that has something to do is taken by one thread, which writes everything that waits and
-//! makes one fsync for it. While it is at it, more entries gather for the log's next turn. Logs take
-//! their turns at the same time: the disk serves fsyncs of several files at once in hardly more time
-//! than one, since one flush of its cache covers all that was written before. Within a log
-//! everything happens in the order in which it was asked for.
+//! One thread takes a log, writes all its pending entries and fsyncs once. Meanwhile new entries queue up for the next
+//! round. Different logs are fsynced concurrently, which costs little more than one fsync, because one flush of the
+//! disk's cache covers all earlier writes. The operations of one log run in submission order.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -19,13 +17,13 @@ use super::housekeeper::Housekeeper;
 use super::store::Log;
 use crate::types::{Entry, LogId, Types, Vote};
 
-/// Most fsyncs at a time on one disk.
+/// Maximum fsync concurrency per disk.
 const MAX_THREADS: usize = 8;
 
-/// Told when an operation is durable, or why it is not.
+/// Receives the result of an operation once it is durable or has failed.
 pub(super) type Done = oneshot::Sender<io::Result<()>>;
 
-/// One change of a log, in the order they have to happen.
+/// An operation on a log.
 pub(super) enum Op {
     Append {
         entries: Vec<Entry>,
@@ -42,21 +40,21 @@ pub(super) enum Op {
     Purge {
         upto: LogId,
     },
-    /// Nothing but to be told that all before is done.
+    /// Completes when all earlier operations have completed.
     Barrier {
         done: Done,
     },
 }
 
-/// What a log has still to do.
+/// The queued operations of one log.
 #[derive(Default)]
 pub(super) struct Pending {
     ops: Vec<Op>,
-    /// Whether a thread has the log, or will take it.
+    /// Whether the log is in the run queue or being processed.
     scheduled: bool,
 }
 
-/// Logs that wait for a thread, and the threads.
+/// The run queue and the state of the thread pool.
 #[derive(Default)]
 struct Ready {
     logs: VecDeque<Arc<Log>>,
@@ -71,7 +69,7 @@ struct Queue {
     wake: Condvar,
 }
 
-/// The fsync threads of one disk. They end when this is dropped and everything is done.
+/// The fsync threads of one disk. After a drop, they finish the queued work and exit.
 pub(super) struct Flusher {
     queue: Arc<Queue>,
     pub(super) housekeeper: Arc<Housekeeper>,
@@ -116,10 +114,14 @@ impl Queue {
             .map(drop)
     }
 
-    /// Gives a log to the next thread, a new one when all are at work.
+    /// Queues a log, and starts another thread if all are busy.
     fn schedule(self: &Arc<Self>, log: Arc<Log>) {
         let mut ready = self.ready.lock();
         ready.logs.push_back(log);
+        debug_assert!(
+            ready.idle <= ready.threads && ready.threads <= MAX_THREADS,
+            "fsync thread counts are inconsistent"
+        );
         if ready.logs.len() <= ready.idle || ready.threads == MAX_THREADS {
             self.wake.notify_one();
             return;
@@ -127,8 +129,8 @@ impl Queue {
         ready.threads += 1;
         drop(ready);
         if let Err(cause) = self.clone().start_thread() {
-            // Those that run serve it, one after the other.
-            tracing::warn!(%cause, "no further fsync thread");
+            // The existing threads will process the log.
+            tracing::warn!(%cause, "cannot start another fsync thread");
             self.ready.lock().threads -= 1;
         }
     }
@@ -136,14 +138,15 @@ impl Queue {
     fn run(&self) {
         while let Some(log) = self.take() {
             let ops = std::mem::take(&mut log.pending.lock().ops);
-            turn(&log, ops);
+            run_ops(&log, ops);
             let mut pending = log.pending.lock();
+            debug_assert!(pending.scheduled, "processed a log that was not scheduled");
             if pending.ops.is_empty() {
                 pending.scheduled = false;
                 continue;
             }
             drop(pending);
-            // Behind the others; this thread takes the next.
+            // Requeue at the back for fairness. No wakeup is needed, because this thread continues.
             self.ready.lock().logs.push_back(log);
         }
     }
@@ -164,8 +167,8 @@ impl Queue {
     }
 }
 
-/// Does all that waits for a log, with one fsync for entries that follow one another.
-fn turn(log: &Log, ops: Vec<Op>) {
+/// Executes the operations of a log, with one fsync for each run of consecutive appends.
+fn run_ops(log: &Log, ops: Vec<Op>) {
     let mut waiting = Vec::new();
     for op in ops {
         if !matches!(op, Op::Append { .. }) {
@@ -185,7 +188,7 @@ fn turn(log: &Log, ops: Vec<Op>) {
                 let _ = done.send(log.with_writer(|writer| writer.truncate(next)));
             }
             Op::Purge { upto } => {
-                // A failure shows at the next write.
+                // The next write reports a failure.
                 let _ = log.with_writer(|writer| writer.purge(upto));
             }
             Op::Barrier { done } => {

@@ -1,4 +1,4 @@
-//! Work on files that nobody waits for: preparing segments, removing purged ones.
+//! Background file operations: preallocating segments and removing purged ones.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 type Task = Box<dyn FnOnce() + Send>;
 
-/// A thread that runs tasks one after the other, until dropped.
+/// A thread that runs tasks sequentially until this handle is dropped.
 #[derive(Debug)]
 pub(super) struct Housekeeper {
     tasks: Mutex<Sender<Task>>,

@@ -1,6 +1,6 @@
-//! `raft-meta`: the few facts of a log that are not entries.
+//! `raft-meta`: the format version, vote and purge point of a log.
 //!
-//! Lines of `key=value` with a CRC at the end, so that an operator can read it; replaced as a whole.
+//! The file holds human-readable `key=value` lines followed by a CRC, and is replaced atomically.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -15,11 +15,11 @@ use crate::RaftError;
 use crate::types::{LogId, MemberId, Vote, log_id};
 
 pub(super) const META_NAME: &str = "raft-meta";
+/// Version of the format of all files of a log. Version 2 added the segment salt.
+pub(super) const FORMAT_VERSION: u8 = 2;
 
-/// What is kept in `raft-meta`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Meta {
-    /// The vote that must not be forgotten.
     pub(super) vote: Option<Vote>,
     /// Entries up to here may be missing from the files.
     pub(super) purged: Option<LogId>,
@@ -30,7 +30,7 @@ impl Meta {
         replace_file(disk, &dir.join(META_NAME), self.to_text().as_bytes())
     }
 
-    /// Reads it; none where no log was begun.
+    /// Returns `None` if the log has never been created. Fails if the file is damaged or has another format version.
     pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, RaftError> {
         let path = dir.join(META_NAME);
         let bytes = match disk.read(&path) {
@@ -44,16 +44,25 @@ impl Meta {
                 });
             }
         };
-        let read = Self::from_text(&bytes).map_err(|reason| RaftError::Corrupt {
-            file: path,
+        let corrupt = |reason: &str| RaftError::Corrupt {
+            file: path.clone(),
             offset: 0,
             reason: reason.to_owned(),
-        });
-        read.map(Some)
+        };
+        let values = parse_lines(&bytes).map_err(corrupt)?;
+        let version = values.get("version").and_then(|text| text.parse().ok());
+        match version.ok_or_else(|| corrupt("no version"))? {
+            FORMAT_VERSION => Self::from_values(&values).map(Some).map_err(corrupt),
+            found => Err(RaftError::UnsupportedFormat {
+                dir: dir.to_path_buf(),
+                found,
+                supported: FORMAT_VERSION,
+            }),
+        }
     }
 
     fn to_text(&self) -> String {
-        let mut text = String::from("version=1\n");
+        let mut text = format!("version={FORMAT_VERSION}\n");
         // Writing to a string cannot fail.
         if let Some(vote) = &self.vote {
             let (term, id) = (vote.leader_id.term, vote.leader_id.voted_for);
@@ -72,24 +81,12 @@ impl Meta {
         text
     }
 
-    fn from_text(bytes: &[u8]) -> Result<Self, &'static str> {
-        let text = std::str::from_utf8(bytes).map_err(|_| "not text")?;
-        let (body, crc) = text.rsplit_once("crc32c=").ok_or("no checksum")?;
-        if format!("{:08x}", crc32c(body.as_bytes())) != crc.trim_end() {
-            return Err("checksum mismatch");
-        }
-        let values: BTreeMap<&str, &str> = body
-            .lines()
-            .filter_map(|line| line.split_once('='))
-            .collect();
-        if values.get("version") != Some(&"1") {
-            return Err("unknown version");
-        }
+    fn from_values(values: &BTreeMap<&str, &str>) -> Result<Self, &'static str> {
         let number = |key| values.get(key).and_then(|v| v.parse::<u64>().ok());
         let vote = match values.get("votedFor") {
             None => None,
             Some(id) => {
-                let id = MemberId(Uuid::parse_str(id).map_err(|_| "votedFor is no UUID")?);
+                let id = MemberId(Uuid::parse_str(id).map_err(|_| "votedFor is not a UUID")?);
                 let term = number("term").ok_or("no term")?;
                 Some(match values.get("elected") {
                     Some(&"true") => Vote::new_committed(term, id),
@@ -102,5 +99,29 @@ impl Meta {
             Some(index) => Some(log_id(number("purgedTerm").ok_or("no purgedTerm")?, index)),
         };
         Ok(Self { vote, purged })
+    }
+}
+
+/// Verifies the checksum and returns the `key=value` pairs.
+fn parse_lines(bytes: &[u8]) -> Result<BTreeMap<&str, &str>, &'static str> {
+    let text = std::str::from_utf8(bytes).map_err(|_| "not text")?;
+    let (body, crc) = text.rsplit_once("crc32c=").ok_or("no checksum")?;
+    if format!("{:08x}", crc32c(body.as_bytes())) != crc.trim_end() {
+        return Err("checksum mismatch");
+    }
+    Ok(body
+        .lines()
+        .filter_map(|line| line.split_once('='))
+        .collect())
+}
+
+/// Checks the format version of a group's log without opening or changing the log. Blocks.
+///
+/// Fails only with [`RaftError::UnsupportedFormat`]. A missing or damaged log is reported when the group is opened.
+pub fn check_log_format(disk: &dyn Disk, storage_dir: &Path, group: Uuid) -> Result<(), RaftError> {
+    let dir = storage_dir.join(group.to_string()).join(super::DIR_NAME);
+    match Meta::load(disk, &dir) {
+        Err(error @ RaftError::UnsupportedFormat { .. }) => Err(error),
+        _ => Ok(()),
     }
 }

@@ -1,11 +1,11 @@
-//! Opening a log after whatever ended the process before.
+//! Crash recovery of a log.
 //!
-//! What a crash explains is repaired: leftovers of files being prepared, purged segments that were
-//! not yet removed, a torn end of the last segment. Everything else is damage and refused, with the
-//! file and the place, because to go on would be to forget entries that were acknowledged.
+//! Recovery repairs the effects of a crash: leftover temporary files, purged segments that were not yet removed, and a
+//! torn write at the end of the last segment. It refuses any other damage and reports the file and offset, because
+//! continuing would lose acknowledged entries.
 //!
-//! What is found counts as durable from then on: it is fsynced first, because a process that was
-//! killed leaves entries and names that only the operating system's memory holds.
+//! Recovered entries count as durable, so recovery fsyncs them: a killed process can leave data and directory entries
+//! in the page cache only.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ozone_common::disk::{OpenMode, TMP_SUFFIX, create_dir_durably};
 
-use super::frame::{self, ALIGN};
+use super::frame::{self, ALIGN, Salt};
 use super::meta::Meta;
-use super::segment::{FILE_HEADER, NEXT_NAME, Segment, SegmentName, file_header};
-use super::writer::Place;
+use super::segment::{FILE_HEADER, NEXT_NAME, Segment, SegmentName, read_salt};
+use super::writer::LogDir;
 use crate::RaftError;
 use crate::error::io_error;
 use crate::types::{LogId, log_id};
@@ -24,66 +24,65 @@ use crate::types::{LogId, log_id};
 #[derive(Debug)]
 pub(super) struct Recovered {
     pub(super) meta: Meta,
-    /// Whether this log was there before.
-    pub(super) begun: bool,
+    /// Whether `raft-meta` existed.
+    pub(super) existed: bool,
     pub(super) segments: Vec<Arc<Segment>>,
-    /// The last entry, or how far the log was purged.
+    /// The last entry, or the purge point if there is none.
     pub(super) last: Option<LogId>,
 }
 
-pub(super) fn recover(place: &Place) -> Result<Recovered, RaftError> {
-    create_dir_durably(&*place.disk, &place.dir).map_err(io_error("create", &place.dir))?;
-    let found = Meta::load(&*place.disk, &place.dir)?;
-    let begun = found.is_some();
+pub(super) fn recover(log_dir: &LogDir) -> Result<Recovered, RaftError> {
+    create_dir_durably(&*log_dir.disk, &log_dir.dir).map_err(io_error("create", &log_dir.dir))?;
+    // Checks the format version, so it must precede any repair.
+    let found = Meta::load(&*log_dir.disk, &log_dir.dir)?;
+    let existed = found.is_some();
     let meta = found.unwrap_or_default();
-    let names = segment_names(place, &meta)?;
+    let names = segment_names(log_dir, &meta)?;
     let mut segments: Vec<Arc<Segment>> = Vec::new();
     let mut last = meta.purged;
     for (at, name) in names.iter().enumerate() {
         let next = names.get(at + 1).map(|following| following.first);
         let expected = name.last.map(|last| last + 1).or(next);
-        let Some((segment, last_entry)) = open(place, *name, expected)? else {
+        let Some((segment, last_entry)) = open(log_dir, *name, expected)? else {
             continue;
         };
         if last_entry.index() < meta.purged.map_or(0, |purged| purged.index()) {
-            // What a purge of everything left behind.
-            remove(place, &name.path(&place.dir))?;
+            // Left over from a purge of the whole log.
+            remove(log_dir, &name.path(&log_dir.dir))?;
             continue;
         }
-        check_follows(place, segments.last(), &segment, &meta)?;
+        check_follows(log_dir, segments.last(), &segment, &meta)?;
         last = last.max(Some(last_entry));
         segments.push(Arc::new(segment));
     }
-    make_durable(place, &segments)?;
+    make_durable(log_dir, &segments)?;
     Ok(Recovered {
         meta,
-        begun,
+        existed,
         segments,
         last,
     })
 }
 
-/// Segments before the last were fsynced before the next was begun.
-fn make_durable(place: &Place, segments: &[Arc<Segment>]) -> Result<(), RaftError> {
+/// Fsyncs the last segment and the directory. Each earlier segment was fsynced before its successor was created.
+fn make_durable(log_dir: &LogDir, segments: &[Arc<Segment>]) -> Result<(), RaftError> {
     if let Some(last) = segments.last() {
-        let path = last.name().path(&place.dir);
-        last.file
-            .sync_data()
-            .map_err(io_error("make durable", &path))?;
+        let path = last.name().path(&log_dir.dir);
+        last.file.sync_data().map_err(io_error("fsync", &path))?;
     }
-    place.sync().map_err(io_error("make durable", &place.dir))
+    log_dir.sync().map_err(io_error("fsync", &log_dir.dir))
 }
 
-/// Segments by first entry, after removing what is not needed.
-fn segment_names(place: &Place, meta: &Meta) -> Result<Vec<SegmentName>, RaftError> {
-    let list = place
+/// Removes temporary files and purged segments, and returns the remaining segments in order.
+fn segment_names(log_dir: &LogDir, meta: &Meta) -> Result<Vec<SegmentName>, RaftError> {
+    let list = log_dir
         .disk
-        .list(&place.dir)
-        .map_err(io_error("list", &place.dir))?;
+        .list(&log_dir.dir)
+        .map_err(io_error("list", &log_dir.dir))?;
     let mut names = Vec::new();
     for entry in list {
         if entry.name == NEXT_NAME || entry.name.ends_with(TMP_SUFFIX) {
-            remove(place, &entry.path)?;
+            remove(log_dir, &entry.path)?;
             continue;
         }
         let Some(name) = SegmentName::parse(&entry.name) else {
@@ -91,30 +90,30 @@ fn segment_names(place: &Place, meta: &Meta) -> Result<Vec<SegmentName>, RaftErr
         };
         let purged = meta.purged.map(|purged| purged.index());
         if name.last.is_some_and(|last| Some(last) <= purged) {
-            remove(place, &entry.path)?;
+            remove(log_dir, &entry.path)?;
             continue;
         }
         names.push(name);
     }
     names.sort_by_key(|name| name.first);
-    // A purge of more than the log had leaves its last segment unfinished, and the next one begins after a gap.
+    // A purge beyond the end of the log leaves the last segment unclosed, and the next segment starts after a gap.
     let next = meta.purged.map_or(0, |purged| purged.index() + 1);
     let needed = names.iter().rposition(|name| name.first <= next);
     for purged in names.drain(..needed.unwrap_or(0)) {
-        remove(place, &purged.path(&place.dir))?;
+        remove(log_dir, &purged.path(&log_dir.dir))?;
     }
     Ok(names)
 }
 
-fn remove(place: &Place, path: &Path) -> Result<(), RaftError> {
-    place
+fn remove(log_dir: &LogDir, path: &Path) -> Result<(), RaftError> {
+    log_dir
         .disk
         .remove_file(path)
         .map_err(io_error("remove", path))
 }
 
 fn check_follows(
-    place: &Place,
+    log_dir: &LogDir,
     before: Option<&Arc<Segment>>,
     segment: &Segment,
     meta: &Meta,
@@ -127,7 +126,7 @@ fn check_follows(
     if gap || before.is_some() && segment.first != expected {
         let reason = format!("starts with entry {}, expected {expected}", segment.first);
         return Err(RaftError::Corrupt {
-            file: segment.name().path(&place.dir),
+            file: segment.name().path(&log_dir.dir),
             offset: 0,
             reason,
         });
@@ -135,21 +134,24 @@ fn check_follows(
     Ok(())
 }
 
-/// Entries found from the start of a file, up to the first that is not valid.
+/// The valid entries at the start of a segment.
 struct Scan {
+    salt: Salt,
     offsets: Vec<u64>,
     last: Option<LogId>,
 }
 
 impl Scan {
-    fn of(buf: &Bytes, first: u64) -> Self {
+    fn of(buf: &Bytes, first: u64, salt: Salt) -> Self {
         let mut scan = Self {
+            salt,
             offsets: vec![FILE_HEADER],
             last: None,
         };
-        let mut at = 16;
+        let mut at = FILE_HEADER as usize;
         for index in first.. {
-            let Some(frame) = frame::parse(buf, at).filter(|frame| frame.index == index) else {
+            let frame = frame::parse(buf, at, salt, at as u64);
+            let Some(frame) = frame.filter(|frame| frame.index == index) else {
                 break;
             };
             at += frame.size();
@@ -164,24 +166,24 @@ impl Scan {
     }
 }
 
-/// Opens one segment; `None` when it turned out to be empty and was removed. `expected` is the index
-/// after its last entry, where known.
+/// Opens a segment, or removes it and returns `None` if it is empty. `expected` is the index after its last entry, if
+/// known.
 fn open(
-    place: &Place,
+    log_dir: &LogDir,
     name: SegmentName,
     expected: Option<u64>,
 ) -> Result<Option<(Segment, LogId)>, RaftError> {
-    let path = name.path(&place.dir);
+    let path = name.path(&log_dir.dir);
     let corrupt = |offset: u64, reason: String| RaftError::Corrupt {
         file: path.clone(),
         offset,
         reason,
     };
-    let buf = Bytes::from(place.disk.read(&path).map_err(io_error("read", &path))?);
-    if buf.get(..16) != Some(file_header(name.first).as_slice()) {
-        return Err(corrupt(0, "no header of a log segment".into()));
-    }
-    let scan = Scan::of(&buf, name.first);
+    let buf = Bytes::from(log_dir.disk.read(&path).map_err(io_error("read", &path))?);
+    let Some(salt) = read_salt(&buf, name.first) else {
+        return Err(corrupt(0, "the segment header is damaged".into()));
+    };
+    let scan = Scan::of(&buf, name.first, salt);
     let next = scan.last.map_or(name.first, |last| last.index() + 1);
     match expected {
         Some(expected) if next != expected => {
@@ -192,24 +194,24 @@ fn open(
             return Err(corrupt(scan.end(), reason));
         }
         Some(_) => {}
-        None => cut_torn_end(place, &path, &buf, &scan)?,
+        None => discard_torn_write(log_dir, &path, &buf, &scan)?,
     }
     let Some(last) = scan.last else {
-        remove(place, &path)?;
+        remove(log_dir, &path)?;
         return Ok(None);
     };
-    let file = place
+    let file = log_dir
         .disk
         .open(&path, OpenMode::Write)
         .map_err(io_error("open", &path))?;
-    let segment = Segment::new(name, file, scan.offsets);
+    let segment = Segment::new(name, salt, file, scan.offsets);
     if let (None, Some(expected)) = (name.last, expected) {
-        // A crash came between closing this segment and opening the next.
+        // A crash lost the rename that closed this segment.
         let closed = SegmentName {
             last: Some(expected - 1),
             ..name
         };
-        place
+        log_dir
             .rename(name, closed)
             .map_err(io_error("rename", &path))?;
         segment.rename(closed);
@@ -217,17 +219,22 @@ fn open(
     Ok(Some((segment, last)))
 }
 
-/// Zeroes what follows the last valid entry, unless a later frame proves that it was fsynced once.
-fn cut_torn_end(place: &Place, path: &Path, buf: &Bytes, scan: &Scan) -> Result<(), RaftError> {
+/// Zeroes the bytes after the last valid entry. Fails instead if a later frame proves that they had been fsynced.
+fn discard_torn_write(
+    log_dir: &LogDir,
+    path: &Path,
+    buf: &Bytes,
+    scan: &Scan,
+) -> Result<(), RaftError> {
     let end = scan.end();
     let at = usize::try_from(end).unwrap_or(usize::MAX).min(buf.len());
     for later in (at..buf.len()).step_by(ALIGN) {
-        let Some(frame) = frame::parse(buf, later) else {
+        let Some(frame) = frame::parse(buf, later, scan.salt, later as u64) else {
             continue;
         };
         if frame.synced > end || later == at {
             let reason = format!(
-                "entry damaged: entry {} at offset {later} was written after it was on disk",
+                "entry is damaged, not torn: valid entry {} follows at offset {later}",
                 frame.index
             );
             return Err(RaftError::Corrupt {
@@ -244,13 +251,13 @@ fn cut_torn_end(place: &Place, path: &Path, buf: &Bytes, scan: &Scan) -> Result<
     let bytes = used as u64 + 1;
     tracing::warn!(
         file = %path.display(), offset = end, bytes,
-        "cut the end of a write that a crash interrupted; it was never acknowledged"
+        "discarding a torn write at the end of the Raft log; it was never acknowledged"
     );
-    let file = place
+    let file = log_dir
         .disk
         .open(path, OpenMode::Write)
         .map_err(io_error("open", path))?;
     file.zero(end, bytes)
         .and_then(|()| file.sync_data())
-        .map_err(io_error("cut torn end", path))
+        .map_err(io_error("discard torn write", path))
 }

@@ -1,35 +1,59 @@
-//! One file of the log.
+//! A segment: one file of the log, with a header followed by frames.
+//!
+//! ```text
+//! magic 7 bytes | version u8 | first index u64 | salt marker u32 | salt seed u32 | zero u32 | crc u32
+//! ```
+//! The header is fsynced before the file gets its segment name and is never rewritten, so a crash cannot tear it.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ozone_common::checksum::crc32c;
 use ozone_common::disk::DiskFile;
 use parking_lot::{Mutex, RwLock};
 
-use super::frame;
+use super::frame::{self, Salt, u32_at};
+use super::meta::FORMAT_VERSION;
 use crate::types::Entry;
 
 /// Name of the segment that is zero-filled in advance.
 pub(super) const NEXT_NAME: &str = "segment.next";
-/// Marks the file as ours: what it is, version 1.
-pub(super) const FILE_MAGIC: &[u8; 8] = b"OZLOG\0\0\x01";
-/// Bytes before the first frame: the magic and the index of the first entry.
-pub(super) const FILE_HEADER: u64 = 16;
+const FILE_MAGIC: &[u8; 7] = b"OZLOG\0\0";
+/// Size of the segment header in bytes.
+pub(super) const FILE_HEADER: u64 = 32;
 
-pub(super) fn file_header(first: u64) -> [u8; 16] {
-    let mut header = [0; 16];
-    header[..8].copy_from_slice(FILE_MAGIC);
-    header[8..].copy_from_slice(&first.to_le_bytes());
+pub(super) fn file_header(first: u64, salt: Salt) -> [u8; FILE_HEADER as usize] {
+    let mut header = [0; FILE_HEADER as usize];
+    header[..7].copy_from_slice(FILE_MAGIC);
+    header[7] = FORMAT_VERSION;
+    header[8..16].copy_from_slice(&first.to_le_bytes());
+    header[16..20].copy_from_slice(&salt.marker.to_le_bytes());
+    header[20..24].copy_from_slice(&salt.seed.to_le_bytes());
+    let crc = crc32c(&header[..28]);
+    header[28..].copy_from_slice(&crc.to_le_bytes());
     header
 }
 
-/// What the name of a segment says.
+/// Returns the salt of the segment that starts at entry `first`, or `None` if its header is damaged.
+///
+/// The header's CRC is essential: with a wrong salt no frame is valid, and the whole segment looks like a torn write.
+pub(super) fn read_salt(content: &[u8], first: u64) -> Option<Salt> {
+    let salt = Salt {
+        marker: u32_at(content, 16)?,
+        seed: u32_at(content, 20)?,
+    };
+    content
+        .starts_with(&file_header(first, salt))
+        .then_some(salt)
+}
+
+/// The index range encoded in a segment's file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentName {
     pub(super) first: u64,
-    /// `None` while in progress.
+    /// `None` for the active segment.
     pub(super) last: Option<u64>,
 }
 
@@ -56,20 +80,32 @@ impl SegmentName {
     }
 }
 
-/// A segment as readers see it. The writer adds to it.
+/// An open segment, shared by the writer and readers.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) first: u64,
+    pub(super) salt: Salt,
     pub(super) file: Arc<dyn DiskFile>,
     name: Mutex<SegmentName>,
-    /// Where each entry starts, and last where the next one will.
+    /// The start offset of each entry, followed by the end offset of the last one.
     offsets: RwLock<Vec<u64>>,
 }
 
 impl Segment {
-    pub(super) fn new(name: SegmentName, file: Arc<dyn DiskFile>, offsets: Vec<u64>) -> Self {
+    pub(super) fn new(
+        name: SegmentName,
+        salt: Salt,
+        file: Arc<dyn DiskFile>,
+        offsets: Vec<u64>,
+    ) -> Self {
+        debug_assert_eq!(
+            offsets.first(),
+            Some(&FILE_HEADER),
+            "the first entry must follow the header"
+        );
         Self {
             first: name.first,
+            salt,
             file,
             name: Mutex::new(name),
             offsets: RwLock::new(offsets),
@@ -84,29 +120,42 @@ impl Segment {
         *self.name.lock() = name;
     }
 
-    /// Index after the last entry.
+    /// Returns the index after the last entry.
     pub(super) fn next(&self) -> u64 {
         self.first + (self.offsets.read().len() as u64 - 1)
     }
 
-    /// Offset after the last entry.
+    /// Returns the offset after the last entry.
     pub(super) fn end(&self) -> u64 {
         self.offsets.read().last().copied().unwrap_or(FILE_HEADER)
     }
 
-    /// Notes where entries that were just written end.
+    /// Records the end offsets of newly written entries.
     pub(super) fn extend(&self, ends: &[u64]) {
-        self.offsets.write().extend_from_slice(ends);
+        let mut offsets = self.offsets.write();
+        debug_assert!(
+            offsets
+                .last()
+                .into_iter()
+                .chain(ends)
+                .is_sorted_by(|a, b| a < b),
+            "entry offsets must increase"
+        );
+        offsets.extend_from_slice(ends);
     }
 
-    /// Where the entries before `index` lie.
+    /// Returns the offset table for the entries before `index`.
     pub(super) fn offsets_before(&self, index: u64) -> Vec<u64> {
         let keep = usize::try_from(index - self.first).unwrap_or(usize::MAX);
         self.offsets.read().iter().take(keep + 1).copied().collect()
     }
 
-    /// Reads entries `[from, to)`, fewer when they pass `limit` bytes but at least one.
+    /// Reads entries `[from, to)`, up to `limit` bytes but at least one entry.
     pub(super) fn read(&self, from: u64, to: u64, limit: u64) -> io::Result<Vec<Entry>> {
+        debug_assert!(
+            self.first <= from && from < to,
+            "invalid range {from}..{to}"
+        );
         let span = {
             let offsets = self.offsets.read();
             let at = |index: u64| usize::try_from(index - self.first).unwrap_or(usize::MAX);
@@ -137,7 +186,7 @@ impl Segment {
             io::Error::new(io::ErrorKind::InvalidData, message)
         };
         let at = usize::try_from(offset - start).map_err(io::Error::other)?;
-        let frame = frame::parse(buf, at)
+        let frame = frame::parse(buf, at, self.salt, offset)
             .filter(|frame| frame.index == index)
             .ok_or_else(|| damaged("damaged"))?;
         frame::decode(buf, at, &frame).map_err(|e| damaged(&e))

@@ -1,4 +1,4 @@
-//! What of a log is in memory: its ends, and its recent entries.
+//! The in-memory state of a log: its bounds and a cache of recent entries.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -7,17 +7,17 @@ use openraft::EntryPayload;
 
 use crate::types::{Entry, LogId, Vote};
 
-/// What an entry takes beside the bytes of its command.
+/// Estimated memory use of a cached entry in bytes, excluding its command.
 const ENTRY_OVERHEAD: usize = 128;
 
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) vote: Option<Vote>,
-    /// Entries up to here are gone, or as good as gone.
+    /// Last purged entry. Its segment may still exist.
     pub(super) purged: Option<LogId>,
     /// The last entry, or `purged` when there is none.
     pub(super) last: Option<LogId>,
-    /// Why the log can no longer be written, once it cannot.
+    /// The error that made the log unwritable.
     pub(super) failed: Option<String>,
     cache: VecDeque<Entry>,
     cache_bytes: usize,
@@ -45,12 +45,12 @@ impl State {
         }
     }
 
-    /// Index after the last entry.
+    /// Returns the index after the last entry.
     pub(super) fn next(&self) -> u64 {
         self.last.map_or(0, |id| id.index() + 1)
     }
 
-    /// First index that may be asked for.
+    /// Returns the first readable index.
     pub(super) fn first(&self) -> u64 {
         self.purged.map_or(0, |id| id.index() + 1)
     }
@@ -63,7 +63,7 @@ impl State {
         }
     }
 
-    /// Forgets entries from `next` on; `last` is the one before.
+    /// Drops the entries from `next` on. `last` is the entry before `next`.
     pub(super) fn truncate(&mut self, next: u64, last: Option<LogId>) {
         while self
             .cache
@@ -101,8 +101,13 @@ impl State {
         }
     }
 
-    /// Makes room in the cache by dropping entries below `written`, which are in the files.
+    /// Shrinks the cache towards `limit` bytes. Evicts only entries below `written`, which can be read from disk.
     pub(super) fn evict(&mut self, written: u64, limit: usize) {
+        debug_assert_eq!(
+            self.cache.is_empty(),
+            self.cache_bytes == 0,
+            "cache size accounting has drifted"
+        );
         while self.cache_bytes > limit
             && self
                 .cache
@@ -113,16 +118,19 @@ impl State {
         }
     }
 
-    /// First index in the cache, or the index after the last entry when it is empty.
+    /// Returns the first cached index, or the index after the last entry if the cache is empty.
     pub(super) fn cached_from(&self) -> u64 {
         self.cache
             .front()
             .map_or(self.next(), |entry| entry.log_id.index())
     }
 
-    /// Entries of `range`, which must lie in the cache, fewer when they pass `limit` bytes but at
-    /// least one.
+    /// Returns the entries of `range`, which must be cached. Stops after the entry that exceeds `limit` bytes.
     pub(super) fn cached(&self, range: Range<u64>, limit: usize) -> Vec<Entry> {
+        debug_assert!(
+            self.cached_from() <= range.start && range.end <= self.next(),
+            "{range:?} is not cached"
+        );
         let at = |index: u64| usize::try_from(index - self.cached_from()).unwrap_or(usize::MAX);
         let mut bytes = 0;
         let within = |entry: &&Entry| {

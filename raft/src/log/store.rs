@@ -1,8 +1,8 @@
-//! The log as openraft sees it.
+//! Implements openraft's log storage traits.
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,15 +19,14 @@ use super::flusher::{Flusher, Flushers, Op, Pending};
 use super::recovery::{Recovered, recover};
 use super::segment::Segment;
 use super::state::State;
-use super::writer::{Place, Segments, Writer};
+use super::writer::{LogDir, Segments, Writer};
 use crate::RaftError;
 use crate::error::io_error;
 use crate::types::{Entry, LogId, Types, Vote};
 
-/// Bytes read at once for a follower or for apply.
+/// Size of one read for replication or apply.
 const READ_BYTES: usize = 1 << 20;
 
-/// How a log is kept.
 #[derive(Debug, Clone)]
 pub(crate) struct LogOptions {
     pub(crate) disk: Arc<dyn Disk>,
@@ -37,10 +36,10 @@ pub(crate) struct LogOptions {
 
 /// One log; shared between openraft's tasks and the fsync threads.
 pub(super) struct Log {
-    place: Place,
+    log_dir: LogDir,
     cache_bytes: usize,
-    /// Whether this log was there when it was opened.
-    begun: bool,
+    /// Whether the log existed before it was opened.
+    existed: bool,
     state: Mutex<State>,
     segments: Segments,
     writer: Mutex<Writer>,
@@ -49,8 +48,8 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Runs a change of the files. The first that fails is the last: what an fsync may have lost
-    /// cannot be told, so nothing after it may be acknowledged.
+    /// Runs `change` on the writer. The first error fails the log permanently: a failed fsync may have lost any
+    /// unsynced data, so no later write may be acknowledged.
     pub(super) fn with_writer<T>(
         &self,
         change: impl FnOnce(&mut Writer) -> io::Result<T>,
@@ -58,7 +57,7 @@ impl Log {
         self.check()?;
         let result = change(&mut self.writer.lock());
         if let Err(cause) = &result {
-            tracing::error!(dir = %self.place.dir.display(), %cause, "the log failed for good");
+            tracing::error!(dir = %self.log_dir.dir.display(), %cause, "Raft log write failed: check the disk and restart");
             self.state.lock().failed = Some(cause.to_string());
         }
         result
@@ -83,18 +82,18 @@ impl Log {
     }
 }
 
-/// Handle of a log.
+/// A cloneable handle to a log.
 #[derive(Clone)]
 pub(crate) struct LogStore(Arc<Log>);
 
-/// Where a stretch of entries is to be had.
-enum Found {
+/// The result of a lookup: cached entries, or a segment and the indexes to read from it.
+enum EntrySource {
     Entries(Vec<Entry>),
-    InFile(Arc<Segment>, u64),
+    InFile(Arc<Segment>, Range<u64>),
 }
 
 impl LogStore {
-    /// Opens the log in `dir`, creating it when there is none. Blocks.
+    /// Opens or creates the log in `dir`. Blocks.
     pub(crate) fn open(
         dir: &Path,
         options: LogOptions,
@@ -105,33 +104,33 @@ impl LogStore {
             segment_bytes,
             cache_bytes,
         } = options;
-        let place = Place {
+        let log_dir = LogDir {
             disk,
             dir: dir.to_path_buf(),
             segment_bytes,
         };
         let Recovered {
             meta,
-            begun,
+            existed,
             segments,
             last,
-        } = recover(&place)?;
-        let info = place.disk.metadata(dir).map_err(io_error("look at", dir))?;
+        } = recover(&log_dir)?;
+        let info = log_dir.disk.metadata(dir).map_err(io_error("stat", dir))?;
         let flusher = flushers
             .of_device(info.device)
-            .map_err(io_error("start threads for", dir))?;
+            .map_err(io_error("start fsync threads", dir))?;
         let state = State::recovered(meta.vote, meta.purged, last);
         let segments = Segments::new(segments.into());
         let writer = Writer::new(
-            place.clone(),
+            log_dir.clone(),
             segments.clone(),
             meta,
             flusher.housekeeper.clone(),
         );
         Ok(Self(Arc::new(Log {
-            place,
+            log_dir,
             cache_bytes,
-            begun,
+            existed,
             state: Mutex::new(state),
             segments,
             writer: Mutex::new(writer),
@@ -140,17 +139,17 @@ impl LogStore {
         })))
     }
 
-    /// The vote found when the log was opened, or saved since.
+    /// Returns the last persisted vote.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.0.state.lock().vote
     }
 
-    /// Whether the log was there before it was opened, if only empty.
-    pub(crate) fn has_begun(&self) -> bool {
-        self.0.begun
+    /// Returns whether the log, even an empty one, existed before it was opened.
+    pub(crate) fn existed(&self) -> bool {
+        self.0.existed
     }
 
-    /// From now on the log is there, durably, if only empty.
+    /// Durably creates the log by writing `raft-meta`.
     pub(crate) async fn begin(&self) -> io::Result<()> {
         let log = self.0.clone();
         let begin = move || log.with_writer(|writer| writer.save_meta());
@@ -159,23 +158,23 @@ impl LogStore {
             .map_err(io::Error::other)?
     }
 
-    /// How far the log was purged.
+    /// Returns the last purged entry.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.0.state.lock().purged
     }
 
-    /// The last entry, or how far the log was purged.
+    /// Returns the last entry, or the purge point if there is none.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.0.state.lock().last
     }
 
-    /// Whether nothing was ever written.
+    /// Returns whether the log has never stored a vote or an entry.
     pub(crate) fn is_pristine(&self) -> bool {
         let state = self.0.state.lock();
         state.vote.is_none() && state.last.is_none()
     }
 
-    /// Returns when everything submitted before is done, and nothing works on the files any more.
+    /// Waits for all submitted operations, including background file operations.
     pub(crate) async fn drain(&self) -> io::Result<()> {
         let written = self.submit(|done| Op::Barrier { done }).await;
         let (done, waiting) = oneshot::channel();
@@ -191,41 +190,39 @@ impl LogStore {
         self.0.flusher.submit(self.0.clone(), op(done));
         waiting
             .await
-            .map_err(|_| io::Error::other("the fsync threads are gone"))?
+            .map_err(|_| io::Error::other("the fsync threads have exited"))?
     }
 
-    /// Looks for entries from `from` on, before `to`.
-    fn find(&self, from: u64, to: u64, limit: usize) -> io::Result<Found> {
+    /// Locates the first entries of `[from, to)`.
+    fn find(&self, from: u64, to: u64, limit: usize) -> io::Result<EntrySource> {
         let state = self.0.state.lock();
         let from = from.max(state.first());
         let to = to.min(state.next());
         if from >= to {
-            return Ok(Found::Entries(Vec::new()));
+            return Ok(EntrySource::Entries(Vec::new()));
         }
         let cached_from = state.cached_from();
         if from >= cached_from {
-            return Ok(Found::Entries(state.cached(from..to, limit)));
+            return Ok(EntrySource::Entries(state.cached(from..to, limit)));
         }
         drop(state);
         let Some(segment) = self.0.segment_of(from) else {
-            // A log may begin later than it is asked for.
+            // The log may start after `from`.
             let begins = self.0.segments.read().first().map(|segment| segment.first);
             let begins = begins.filter(|first| *first > from).unwrap_or(cached_from);
             return self.find(begins, to, limit);
         };
         let end = to.min(cached_from).min(segment.next());
-        Ok(Found::InFile(segment, end))
+        Ok(EntrySource::InFile(segment, from..end))
     }
 
-    /// Reads entries from `from` on, before `to`; fewer when they pass `limit` bytes, but at least
-    /// one when there is one.
+    /// Reads entries `[from, to)`, up to about `limit` bytes but at least one entry if any exists.
     async fn read_some(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<Entry>> {
-        let (segment, end) = match self.find(from, to, limit)? {
-            Found::Entries(entries) => return Ok(entries),
-            Found::InFile(segment, end) => (segment, end),
+        let (segment, range) = match self.find(from, to, limit)? {
+            EntrySource::Entries(entries) => return Ok(entries),
+            EntrySource::InFile(segment, range) => (segment, range),
         };
-        let from = from.max(segment.first).max(self.0.state.lock().first());
-        let read = move || segment.read(from, end, limit as u64);
+        let read = move || segment.read(range.start, range.end, limit as u64);
         tokio::task::spawn_blocking(read)
             .await
             .map_err(io::Error::other)?
@@ -335,9 +332,9 @@ impl RaftLogStorage<Types> for LogStore {
             .flusher
             .submit(self.0.clone(), Op::Append { entries, flushed });
         if let Some((at, membership)) = with_members {
-            let place = self.0.place.clone();
+            let log_dir = self.0.log_dir.clone();
             self.0.flusher.housekeeper.run(move || {
-                conf::save(&*place.disk, &place.dir, &at, &membership);
+                conf::save(&*log_dir.disk, &log_dir.dir, &at, &membership);
             });
         }
         Ok(())

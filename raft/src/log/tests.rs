@@ -2,8 +2,9 @@
 
 mod crash;
 mod damage;
+mod format;
+mod group_commit;
 mod suite;
-mod turns;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,15 +20,15 @@ use super::{Flushers, LogOptions, LogStore};
 use crate::RaftError;
 use crate::types::{CommandData, Entry, Types, log_id};
 
-/// A log in a directory of its own.
-struct Bench {
+/// A log in a temporary directory.
+struct Fixture {
     _guard: tempfile::TempDir,
     dir: PathBuf,
     disk: Arc<dyn Disk>,
     segment_bytes: u64,
 }
 
-impl Bench {
+impl Fixture {
     fn new(disk: Arc<dyn Disk>) -> Self {
         let guard = tempfile::tempdir().unwrap();
         let dir = guard.path().join("group").join("current");
@@ -44,11 +45,11 @@ impl Bench {
     }
 
     fn open(&self) -> Result<LogStore, RaftError> {
-        self.open_beside(&Flushers::default())
+        self.open_with(&Flushers::default())
     }
 
-    /// Opens it in a process that has other logs too.
-    fn open_beside(&self, flushers: &Flushers) -> Result<LogStore, RaftError> {
+    /// Opens the log with fsync threads that other logs share.
+    fn open_with(&self, flushers: &Flushers) -> Result<LogStore, RaftError> {
         let options = LogOptions {
             disk: self.disk.clone(),
             segment_bytes: self.segment_bytes,
@@ -73,7 +74,7 @@ impl Bench {
 }
 
 fn entry(term: u64, index: u64, size: usize) -> Entry {
-    // The content tells which entry it is, and not only in its first bytes.
+    // Every byte depends on the entry's index and term.
     let data: Vec<u8> = (0..size)
         .map(|at| (index + term * 7 + at as u64) as u8)
         .collect();
@@ -83,13 +84,13 @@ fn entry(term: u64, index: u64, size: usize) -> Entry {
     }
 }
 
-type Told = OneshotReceiverOf<Types, std::io::Result<()>>;
+type FlushAck = OneshotReceiverOf<Types, std::io::Result<()>>;
 
-/// Appends and returns a receiver that is told when that is durable.
-async fn submit(log: &mut LogStore, entries: Vec<Entry>) -> std::io::Result<Told> {
-    let (tell, told) = Types::oneshot();
-    log.append(entries, IOFlushed::signal(tell)).await?;
-    Ok(told)
+/// Appends entries and returns a receiver that completes when they are durable.
+async fn submit(log: &mut LogStore, entries: Vec<Entry>) -> std::io::Result<FlushAck> {
+    let (sender, ack) = Types::oneshot();
+    log.append(entries, IOFlushed::signal(sender)).await?;
+    Ok(ack)
 }
 
 async fn append(log: &mut LogStore, entries: Vec<Entry>) -> std::io::Result<()> {
@@ -108,23 +109,23 @@ fn flip_byte(path: &Path, offset: u64) {
 
 #[tokio::test]
 async fn entries_over_many_segments_are_read_back_after_a_restart() {
-    let bench = Bench::real();
+    let fixture = Fixture::real();
     let entries: Vec<Entry> = (0..500)
         .map(|index| entry(1 + index / 100, index, 700))
         .collect();
-    let mut log = bench.open().unwrap();
+    let mut log = fixture.open().unwrap();
     for chunk in entries.chunks(37) {
         append(&mut log, chunk.to_vec()).await.unwrap();
     }
     assert_eq!(read_all(&mut log).await, entries);
     drop(log);
-    let closed = bench
+    let closed = fixture
         .files()
         .iter()
         .filter(|name| name.contains('-') && name.starts_with("log_"))
         .count();
-    assert!(closed >= 4, "{:?}", bench.files());
-    let mut log = bench.open().unwrap();
+    assert!(closed >= 4, "{:?}", fixture.files());
+    let mut log = fixture.open().unwrap();
     assert_eq!(read_all(&mut log).await, entries);
     let some = log.limited_get_log_entries(123, 400).await.unwrap();
     assert_eq!(some[0], entries[123]);
@@ -132,23 +133,23 @@ async fn entries_over_many_segments_are_read_back_after_a_restart() {
 
 #[tokio::test]
 async fn an_entry_larger_than_a_segment_is_kept() {
-    let bench = Bench::real();
+    let fixture = Fixture::real();
     let entries = vec![entry(1, 0, 10), entry(1, 1, 200_000), entry(1, 2, 10)];
-    let mut log = bench.open().unwrap();
+    let mut log = fixture.open().unwrap();
     append(&mut log, entries.clone()).await.unwrap();
     drop(log);
-    assert_eq!(read_all(&mut bench.open().unwrap()).await, entries);
+    assert_eq!(read_all(&mut fixture.open().unwrap()).await, entries);
 }
 
 #[tokio::test]
 async fn truncation_across_segments_is_durable_and_new_entries_follow() {
-    let bench = Bench::real();
-    let mut log = bench.open().unwrap();
+    let fixture = Fixture::real();
+    let mut log = fixture.open().unwrap();
     let entries: Vec<Entry> = (0..300).map(|index| entry(1, index, 700)).collect();
     append(&mut log, entries.clone()).await.unwrap();
     log.truncate_after(Some(log_id(1, 100))).await.unwrap();
     drop(log);
-    let mut log = bench.open().unwrap();
+    let mut log = fixture.open().unwrap();
     assert_eq!(read_all(&mut log).await, entries[..=100]);
     let newer: Vec<Entry> = (101..250).map(|index| entry(2, index, 500)).collect();
     append(&mut log, newer.clone()).await.unwrap();
@@ -160,70 +161,76 @@ async fn truncation_across_segments_is_durable_and_new_entries_follow() {
         .collect();
     assert_eq!(read_all(&mut log).await, expected);
     drop(log);
-    assert_eq!(read_all(&mut bench.open().unwrap()).await, expected);
-    let mut log = bench.open().unwrap();
+    assert_eq!(read_all(&mut fixture.open().unwrap()).await, expected);
+    let mut log = fixture.open().unwrap();
     log.truncate_after(None).await.unwrap();
     append(&mut log, vec![entry(3, 0, 5)]).await.unwrap();
     drop(log);
-    assert_eq!(read_all(&mut bench.open().unwrap()).await, [entry(3, 0, 5)]);
+    assert_eq!(
+        read_all(&mut fixture.open().unwrap()).await,
+        [entry(3, 0, 5)]
+    );
 }
 
 #[tokio::test]
 async fn purge_removes_whole_segments_and_nothing_else() {
-    let bench = Bench::real();
-    let mut log = bench.open().unwrap();
+    let fixture = Fixture::real();
+    let mut log = fixture.open().unwrap();
     let entries: Vec<Entry> = (0..500).map(|index| entry(1, index, 700)).collect();
     append(&mut log, entries.clone()).await.unwrap();
     log.purge(log_id(1, 250)).await.unwrap();
     assert_eq!(read_all(&mut log).await, entries[251..]);
     log.drain().await.unwrap();
     drop(log);
-    let mut log = bench.open().unwrap();
+    let mut log = fixture.open().unwrap();
     assert_eq!(read_all(&mut log).await, entries[251..]);
     assert!(
-        !bench.files().iter().any(|name| name.starts_with("log_0-")),
+        !fixture
+            .files()
+            .iter()
+            .any(|name| name.starts_with("log_0-")),
         "{:?}",
-        bench.files()
+        fixture.files()
     );
-    // A copy of the state was installed that is far ahead of this log.
+    // Simulates installing a snapshot that is far ahead of this log.
     log.purge(log_id(3, 900)).await.unwrap();
     append(&mut log, vec![entry(3, 901, 20)]).await.unwrap();
     drop(log);
-    let mut log = bench.open().unwrap();
+    let mut log = fixture.open().unwrap();
     assert_eq!(read_all(&mut log).await, [entry(3, 901, 20)]);
     let state = log.get_log_state().await.unwrap();
     assert_eq!(state.last_purged_log_id, Some(log_id(3, 900)));
 }
 
 #[tokio::test]
-async fn a_segment_that_a_purge_of_everything_did_not_get_to_remove_is_no_damage() {
-    let bench = Bench::real();
-    let mut log = bench.open().unwrap();
+async fn recovery_removes_a_segment_left_by_a_full_purge() {
+    let fixture = Fixture::real();
+    let mut log = fixture.open().unwrap();
     let entries = (0..60).map(|index| entry(1, index, 700)).collect();
     append(&mut log, entries).await.unwrap();
-    let path = bench.path("log_inprogress_0");
+    let path = fixture.path("log_inprogress_0");
     let content = std::fs::read(&path).unwrap();
     log.purge(log_id(3, 900)).await.unwrap();
     append(&mut log, vec![entry(3, 901, 20)]).await.unwrap();
     log.drain().await.unwrap();
     drop(log);
     std::fs::write(&path, content).unwrap();
-    let mut log = bench.open().unwrap();
+    let mut log = fixture.open().unwrap();
     assert_eq!(read_all(&mut log).await, [entry(3, 901, 20)]);
     assert!(!path.exists());
 }
 
 #[tokio::test]
 async fn the_vote_survives_a_restart() {
-    let bench = Bench::real();
-    let mut log = bench.open().unwrap();
+    let fixture = Fixture::real();
+    let mut log = fixture.open().unwrap();
     assert!(log.is_pristine());
     let vote = crate::types::Vote::new_committed(7, 42.into());
     log.save_vote(&vote).await.unwrap();
     drop(log);
-    let log = bench.open().unwrap();
+    let log = fixture.open().unwrap();
     assert_eq!(log.vote(), Some(vote));
     assert!(!log.is_pristine());
-    let meta = std::fs::read_to_string(bench.path("raft-meta")).unwrap();
+    let meta = std::fs::read_to_string(fixture.path("raft-meta")).unwrap();
     assert!(meta.contains("term=7\n"), "{meta}");
 }

@@ -1,16 +1,17 @@
-//! The files of one log, as the fsync threads change them, one at a time.
+//! Writes the files of one log. Only one fsync thread uses a writer at a time.
 //!
-//! Every method leaves the directory in a state that recovery understands, wherever a crash cuts it
-//! short. An error leaves the writer unusable; its log fails for good.
+//! A crash at any point of any method leaves a state that recovery can handle. After an error the writer is unusable,
+//! and its log fails permanently.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ozone_common::disk::{Disk, DiskFile, OpenMode, TMP_SUFFIX};
+use ozone_common::metric;
 use parking_lot::{Condvar, Mutex, RwLock};
 
-use super::frame;
+use super::frame::{self, Salt};
 use super::housekeeper::Housekeeper;
 use super::meta::Meta;
 use super::segment::{FILE_HEADER, NEXT_NAME, Segment, SegmentName, file_header};
@@ -19,15 +20,15 @@ use crate::types::{Entry, LogId, Vote};
 /// Segments in order, shared with readers.
 pub(super) type Segments = Arc<RwLock<Vec<Arc<Segment>>>>;
 
-/// Where the files are.
+/// The directory of a log.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct LogDir {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
     pub(super) segment_bytes: u64,
 }
 
-impl Place {
+impl LogDir {
     /// Creates the zero-filled file that becomes the next segment.
     fn allocate(&self) -> io::Result<Arc<dyn DiskFile>> {
         let file = self
@@ -47,9 +48,9 @@ impl Place {
     }
 }
 
-/// The segment that is prepared in the background.
+/// The next segment, which is preallocated in the background.
 #[derive(Debug, Default)]
-struct Next {
+struct NextSegment {
     slot: Mutex<Slot>,
     changed: Condvar,
 }
@@ -63,7 +64,7 @@ enum Slot {
 }
 
 #[derive(Debug)]
-struct Active {
+struct ActiveSegment {
     segment: Arc<Segment>,
     end: u64,
     synced: u64,
@@ -71,20 +72,20 @@ struct Active {
 
 #[derive(Debug)]
 pub(super) struct Writer {
-    place: Place,
+    log_dir: LogDir,
     segments: Segments,
     housekeeper: Arc<Housekeeper>,
     meta: Meta,
-    active: Option<Active>,
-    next: Arc<Next>,
-    /// Encoded entries that follow `active.end`, and where each ends.
+    active: Option<ActiveSegment>,
+    next: Arc<NextSegment>,
+    /// Encoded entries to be written at `active.end`. `ends` holds their end offsets in the file.
     buf: Vec<u8>,
     ends: Vec<u64>,
 }
 
 impl Writer {
     pub(super) fn new(
-        place: Place,
+        log_dir: LogDir,
         segments: Segments,
         meta: Meta,
         housekeeper: Arc<Housekeeper>,
@@ -94,14 +95,14 @@ impl Writer {
             .filter(|segment| segment.name().last.is_none())
             .map(|segment| {
                 let end = segment.end();
-                Active {
+                ActiveSegment {
                     segment,
                     end,
                     synced: end,
                 }
             });
         let writer = Self {
-            place,
+            log_dir,
             segments,
             housekeeper,
             meta,
@@ -116,37 +117,33 @@ impl Writer {
         writer
     }
 
-    /// Hands entries to the operating system.
+    /// Writes entries. They are durable after the next [`sync`](Self::sync).
     pub(super) fn write(&mut self, entries: &[Entry]) -> io::Result<()> {
         for entry in entries {
-            let start = self.buf.len();
-            let synced = self
-                .active
-                .as_ref()
-                .map_or(FILE_HEADER, |active| active.synced);
-            frame::encode(entry, synced, &mut self.buf);
-            if !self.fits() {
-                self.buf.truncate(start);
+            while !self.try_buffer(entry) {
                 self.write_buf()?;
                 self.roll(entry.log_id.index())?;
-                frame::encode(entry, FILE_HEADER, &mut self.buf);
             }
-            let base = self
-                .active
-                .as_ref()
-                .map_or(FILE_HEADER, |active| active.end);
-            self.ends.push(base + self.buf.len() as u64);
         }
         self.write_buf()
     }
 
-    /// Whether what is encoded belongs into the active segment. An entry that is larger than a
-    /// segment gets one of its own, which grows.
-    fn fits(&self) -> bool {
-        self.active.as_ref().is_some_and(|active| {
-            let empty = active.end == FILE_HEADER && self.ends.is_empty();
-            empty || active.end + self.buf.len() as u64 <= self.place.segment_bytes
-        })
+    /// Encodes `entry` for the active segment. Returns false if there is no active segment or the entry does not fit.
+    /// An empty segment accepts an entry of any size, and grows if necessary.
+    fn try_buffer(&mut self, entry: &Entry) -> bool {
+        let Some(active) = &self.active else {
+            return false;
+        };
+        let buffered = self.buf.len();
+        let (salt, offset) = (active.segment.salt, active.end + buffered as u64);
+        frame::encode(entry, salt, offset, active.synced, &mut self.buf);
+        let end = active.end + self.buf.len() as u64;
+        if offset > FILE_HEADER && end > self.log_dir.segment_bytes {
+            self.buf.truncate(buffered);
+            return false;
+        }
+        self.ends.push(end);
+        true
     }
 
     fn write_buf(&mut self) -> io::Result<()> {
@@ -158,29 +155,36 @@ impl Writer {
         }
         active.segment.file.write_at(&self.buf, active.end)?;
         active.end += self.buf.len() as u64;
+        debug_assert_eq!(
+            self.ends.last(),
+            Some(&active.end),
+            "the last entry must end where the write ends"
+        );
         active.segment.extend(&self.ends);
         self.buf.clear();
         self.ends.clear();
-        if active.end > self.place.segment_bytes / 2 {
+        if active.end > self.log_dir.segment_bytes / 2 {
             self.prepare_next();
         }
         Ok(())
     }
 
-    /// Makes what was written durable.
+    /// Makes all written entries durable.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         let Some(active) = &mut self.active else {
             return Ok(());
         };
+        debug_assert!(active.synced <= active.end, "synced beyond the written end");
+        debug_assert!(self.buf.is_empty(), "fsync would miss buffered entries");
         if active.synced < active.end {
             active.segment.file.sync_data()?;
             active.synced = active.end;
-            metrics::counter!("raft_log_fsyncs").increment(1);
+            metrics::counter!(metric::RAFT_LOG_FSYNCS).increment(1);
         }
         Ok(())
     }
 
-    /// Index after the last entry in the files.
+    /// Returns the index after the last written entry.
     pub(super) fn written(&self) -> u64 {
         self.segments
             .read()
@@ -191,25 +195,30 @@ impl Writer {
     fn roll(&mut self, first: u64) -> io::Result<()> {
         self.sync()?;
         if let Some(active) = self.active.take() {
+            debug_assert_eq!(active.synced, active.end, "closing an unsynced segment");
+            debug_assert!(active.end > FILE_HEADER, "closing an empty segment");
             let open = active.segment.name();
             let closed = SegmentName {
                 last: Some(active.segment.next() - 1),
                 ..open
             };
             active.segment.file.set_len(active.end)?;
-            self.place.rename(open, closed)?;
+            self.log_dir.rename(open, closed)?;
             active.segment.rename(closed);
         }
         let file = self.take_next()?;
-        file.write_at(&file_header(first), 0)?;
+        let salt = Salt::random();
+        file.write_at(&file_header(first, salt), 0)?;
         file.sync_data()?;
         let name = SegmentName { first, last: None };
-        let next = self.place.dir.join(NEXT_NAME);
-        self.place.disk.rename(&next, &name.path(&self.place.dir))?;
-        self.place.sync()?;
-        let segment = Arc::new(Segment::new(name, file, vec![FILE_HEADER]));
+        let next = self.log_dir.dir.join(NEXT_NAME);
+        self.log_dir
+            .disk
+            .rename(&next, &name.path(&self.log_dir.dir))?;
+        self.log_dir.sync()?;
+        let segment = Arc::new(Segment::new(name, salt, file, vec![FILE_HEADER]));
         self.segments.write().push(segment.clone());
-        self.active = Some(Active {
+        self.active = Some(ActiveSegment {
             segment,
             end: FILE_HEADER,
             synced: FILE_HEADER,
@@ -223,13 +232,13 @@ impl Writer {
             return;
         }
         *slot = Slot::Preparing;
-        let (next, place) = (self.next.clone(), self.place.clone());
+        let (next, log_dir) = (self.next.clone(), self.log_dir.clone());
         self.housekeeper.run(move || {
-            let made = place.allocate();
-            if let Err(cause) = &made {
-                tracing::warn!(dir = %place.dir.display(), %cause, "log segment not prepared");
+            let allocated = log_dir.allocate();
+            if let Err(cause) = &allocated {
+                tracing::warn!(dir = %log_dir.dir.display(), %cause, "cannot preallocate the next log segment");
             }
-            *next.slot.lock() = made.map_or(Slot::Empty, Slot::Ready);
+            *next.slot.lock() = allocated.map_or(Slot::Empty, Slot::Ready);
             next.changed.notify_all();
         });
     }
@@ -241,7 +250,7 @@ impl Writer {
         }
         match std::mem::take(&mut *slot) {
             Slot::Ready(file) => Ok(file),
-            _ => self.place.allocate(),
+            _ => self.log_dir.allocate(),
         }
     }
 
@@ -251,11 +260,11 @@ impl Writer {
     }
 
     pub(super) fn save_meta(&self) -> io::Result<()> {
-        self.meta.save(&*self.place.disk, &self.place.dir)
+        self.meta.save(&*self.log_dir.disk, &self.log_dir.dir)
     }
 
-    /// Removes entries from `next` on, durably. From the end backwards, so that a crash leaves a
-    /// longer log but never a hole.
+    /// Durably removes the entries from `next` on. Works backwards, so that a crash can leave a longer log but never a
+    /// gap.
     pub(super) fn truncate(&mut self, next: u64) -> io::Result<()> {
         self.sync()?;
         loop {
@@ -265,44 +274,46 @@ impl Writer {
             };
             self.active = None;
             if segment.first < next {
-                return self.cut(&segment, next);
+                return self.truncate_segment(&segment, next);
             }
             self.segments.write().pop();
-            self.place
+            self.log_dir
                 .disk
-                .remove_file(&segment.name().path(&self.place.dir))?;
-            self.place.sync()?;
+                .remove_file(&segment.name().path(&self.log_dir.dir))?;
+            self.log_dir.sync()?;
         }
     }
 
-    /// Replaces a segment by a copy that ends before `next`.
-    fn cut(&mut self, segment: &Segment, next: u64) -> io::Result<()> {
+    /// Atomically replaces a segment with a copy that ends before `next`. The copy can keep the salt, because it
+    /// contains none of the removed frames.
+    fn truncate_segment(&mut self, segment: &Segment, next: u64) -> io::Result<()> {
+        debug_assert!(segment.first < next, "truncation would empty the segment");
         let open = SegmentName {
             first: segment.first,
             last: None,
         };
         if segment.name() != open {
-            self.place.rename(segment.name(), open)?;
+            self.log_dir.rename(segment.name(), open)?;
             segment.rename(open);
-            self.place.sync()?;
+            self.log_dir.sync()?;
         }
         let offsets = segment.offsets_before(next);
         let end = offsets.last().copied().unwrap_or(FILE_HEADER);
         let mut keep = vec![0; usize::try_from(end).map_err(io::Error::other)?];
         segment.file.read_exact_at(&mut keep, 0)?;
-        let path = open.path(&self.place.dir);
+        let path = open.path(&self.log_dir.dir);
         let tmp = with_tmp_suffix(&path);
-        let file = self.place.disk.open(&tmp, OpenMode::Truncate)?;
+        let file = self.log_dir.disk.open(&tmp, OpenMode::Truncate)?;
         file.write_at(&keep, 0)?;
-        file.zero(end, self.place.segment_bytes.saturating_sub(end))?;
+        file.zero(end, self.log_dir.segment_bytes.saturating_sub(end))?;
         file.sync_data()?;
-        self.place.disk.rename(&tmp, &path)?;
-        self.place.sync()?;
-        let copy = Arc::new(Segment::new(open, file, offsets));
+        self.log_dir.disk.rename(&tmp, &path)?;
+        self.log_dir.sync()?;
+        let copy = Arc::new(Segment::new(open, segment.salt, file, offsets));
         if let Some(last) = self.segments.write().last_mut() {
             *last = copy.clone();
         }
-        self.active = Some(Active {
+        self.active = Some(ActiveSegment {
             segment: copy,
             end,
             synced: end,
@@ -310,40 +321,40 @@ impl Writer {
         Ok(())
     }
 
-    /// Lets go of whole segments that hold nothing past `upto`. When the log ends before `upto`
-    /// (a copy of the state was installed), all of it goes.
+    /// Removes the closed segments that end at or before `upto`. If the log ends before `upto` (a snapshot was
+    /// installed), removes all segments.
     pub(super) fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let index = upto.index();
-        let leap = self.written() <= index;
-        let gone: Vec<Arc<Segment>> = {
+        let purge_all = self.written() <= index;
+        let obsolete: Vec<Arc<Segment>> = {
             let segments = self.segments.read();
             let closed = segments
                 .iter()
                 .filter(|s| s.name().last.is_some_and(|l| l <= index));
-            if leap {
+            if purge_all {
                 segments.clone()
             } else {
                 closed.cloned().collect()
             }
         };
-        if gone.is_empty() && !leap {
+        if obsolete.is_empty() && !purge_all {
             return Ok(());
         }
         self.sync()?;
         self.meta.purged = self.meta.purged.max(Some(upto));
-        self.meta.save(&*self.place.disk, &self.place.dir)?;
+        self.meta.save(&*self.log_dir.disk, &self.log_dir.dir)?;
         self.segments
             .write()
-            .retain(|s| !gone.iter().any(|g| g.first == s.first));
-        if leap {
+            .retain(|s| !obsolete.iter().any(|g| g.first == s.first));
+        if purge_all {
             self.active = None;
         }
-        let place = self.place.clone();
+        let log_dir = self.log_dir.clone();
         self.housekeeper.run(move || {
-            for segment in gone {
-                let path = segment.name().path(&place.dir);
-                if let Err(cause) = place.disk.remove_file(&path) {
-                    tracing::warn!(path = %path.display(), %cause, "purged log segment stays");
+            for segment in obsolete {
+                let path = segment.name().path(&log_dir.dir);
+                if let Err(cause) = log_dir.disk.remove_file(&path) {
+                    tracing::warn!(path = %path.display(), %cause, "cannot remove purged log segment");
                 }
             }
         });

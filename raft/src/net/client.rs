@@ -32,16 +32,16 @@ use crate::wire::{self, WireError, append_reply::Outcome, raft_service_client::R
 type Client = RaftServiceClient<Channel>;
 type RpcError = RPCError<Types>;
 
-/// Messages may hold the largest entry and some more.
+/// Maximum message size in bytes; well above the largest entry.
 pub(super) const MAX_MESSAGE: usize = 64 << 20;
-/// Least time that a call may take; openraft allows no more than a heartbeat for some.
-const LEAST_LIMIT: Duration = Duration::from_secs(1);
+/// Lower bound for RPC timeouts. For some calls openraft allows only one heartbeat interval.
+const MIN_RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Channels by address.
 pub(crate) struct Connections {
     connect: Arc<dyn Connect>,
     channels: Mutex<HashMap<String, Channel>>,
-    /// Where members are that have moved since the log was told.
+    /// Addresses that override the ones in the log.
     moved: Mutex<HashMap<Uuid, String>>,
 }
 
@@ -54,12 +54,12 @@ impl Connections {
         }
     }
 
-    /// From now on the member is reached there, whatever a log says.
+    /// Overrides the address that logs record for this member.
     pub(crate) fn relocate(&self, peer: Peer) {
         self.moved.lock().insert(peer.id, peer.address);
     }
 
-    /// The member where it is by now.
+    /// Returns `peer` with its latest known address.
     pub(crate) fn locate(&self, peer: &Peer) -> Peer {
         let moved = self.moved.lock();
         let address = moved.get(&peer.id).unwrap_or(&peer.address).clone();
@@ -89,14 +89,14 @@ pub(crate) struct Network {
     pub(crate) group: Uuid,
     pub(crate) me: MemberId,
     pub(crate) connections: Arc<Connections>,
-    pub(crate) copies: SnapshotDir,
+    pub(crate) snapshot_dir: SnapshotDir,
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Link;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: MemberId, node: &BasicNode) -> Link {
-        Link {
+    async fn new_client(&mut self, target: MemberId, node: &BasicNode) -> PeerClient {
+        PeerClient {
             group: wire::write_id(self.group),
             to: wire::write_id(target.0),
             me: self.me,
@@ -106,41 +106,41 @@ impl RaftNetworkFactory<Types> for Network {
                 address: node.addr.clone(),
             },
             connections: self.connections.clone(),
-            copies: self.copies.clone(),
+            snapshot_dir: self.snapshot_dir.clone(),
         }
     }
 }
 
-/// The way from one group to one other member.
-pub(crate) struct Link {
+/// One group's client for one other member.
+pub(crate) struct PeerClient {
     group: Bytes,
     to: Bytes,
     me: MemberId,
     target: MemberId,
     peer: Peer,
     connections: Arc<Connections>,
-    copies: SnapshotDir,
+    snapshot_dir: SnapshotDir,
 }
 
 fn unreachable(cause: &(impl std::error::Error + 'static)) -> RpcError {
     RPCError::Unreachable(Unreachable::new(cause))
 }
 
-impl Link {
+impl PeerClient {
     fn client(&self) -> Result<Client, RpcError> {
         self.connections
             .client(&self.peer)
             .map_err(|e| unreachable(&e))
     }
 
-    /// One call with its time limit.
+    /// Runs an RPC with a timeout.
     async fn call<T>(
         &self,
         action: RPCTypes,
         option: &RPCOption,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, RpcError> {
-        let limit = option.hard_ttl().max(LEAST_LIMIT);
+        let limit = option.hard_ttl().max(MIN_RPC_TIMEOUT);
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
             Ok(Err(status)) => Err(unreachable(&status)),
@@ -174,8 +174,8 @@ impl Link {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        // openraft waits between attempts inside of the stream of requests. A call to a member that
-        // is down fails before it asks for any, so the first one is taken before the call.
+        // openraft implements its backoff inside the request stream. A call to an unreachable member fails without
+        // polling the stream, so take the first request before calling.
         let Some(first) = input.next().await else {
             return Ok(futures::stream::empty().boxed());
         };
@@ -233,7 +233,7 @@ fn read_vote_reply(reply: wire::VoteReply) -> Result<VoteResponse<Types>, WireEr
     ))
 }
 
-impl RaftNetworkV2<Types> for Link {
+impl RaftNetworkV2<Types> for PeerClient {
     type SnapshotData = Option<crate::snapshot::SnapshotFiles>;
 
     async fn append_entries(
@@ -304,7 +304,7 @@ impl RaftNetworkV2<Types> for Link {
             return Err(unreachable(&cause).into());
         };
         let mut client = self.client().map_err(StreamingError::from)?;
-        let sending = send_files(&mut client, header, self.copies.disk.clone(), files);
+        let sending = send_files(&mut client, header, self.snapshot_dir.disk.clone(), files);
         tokio::select! {
             closed = cancel => Err(closed.into()),
             sent = sending => {

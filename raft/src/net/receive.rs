@@ -1,4 +1,4 @@
-//! Receiving the files of a copy of the state.
+//! Receives the files of a snapshot.
 
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -11,12 +11,12 @@ use tonic::{Status, Streaming};
 use crate::snapshot::{SnapshotDir, SnapshotFiles};
 use crate::wire::{FileChunk, FileStart, SnapshotHeader, SnapshotPart, snapshot_part::Part};
 
-/// The header that a transfer begins with.
+/// Reads the header, which must be the first message.
 pub(super) async fn header(parts: &mut Streaming<SnapshotPart>) -> Result<SnapshotHeader, Status> {
     match parts.message().await?.and_then(|part| part.part) {
         Some(Part::Header(header)) => Ok(header),
         _ => Err(Status::invalid_argument(
-            "a snapshot begins with its header",
+            "snapshot stream does not start with a header",
         )),
     }
 }
@@ -25,13 +25,13 @@ pub(super) async fn header(parts: &mut Streaming<SnapshotPart>) -> Result<Snapsh
 pub(super) async fn files(
     header: &SnapshotHeader,
     mut parts: Streaming<SnapshotPart>,
-    copies: &SnapshotDir,
+    snapshot_dir: &SnapshotDir,
 ) -> Result<SnapshotFiles, Status> {
-    let copies = copies.clone();
+    let snapshot_dir = snapshot_dir.clone();
     let mut receiver = blocking(move || {
-        let files = copies.create("in")?;
+        let files = snapshot_dir.create("in")?;
         Ok(Receiver {
-            disk: copies.disk.clone(),
+            disk: snapshot_dir.disk.clone(),
             files,
             current: None,
             complete: 0,
@@ -44,7 +44,9 @@ pub(super) async fn files(
             match message.part {
                 Some(Part::File(start)) => receiver.start(start)?,
                 Some(Part::Chunk(chunk)) => receiver.chunk(&chunk)?,
-                Some(Part::Header(_)) | None => return Err(refused("an unexpected part")),
+                Some(Part::Header(_)) | None => {
+                    return Err(invalid_data("unexpected message in snapshot stream"));
+                }
             }
             Ok(receiver)
         })
@@ -54,7 +56,9 @@ pub(super) async fn files(
     blocking(move || {
         receiver.finish_file()?;
         if (receiver.complete, receiver.bytes) != (count, bytes) {
-            return Err(refused("fewer files than announced"));
+            return Err(invalid_data(
+                "snapshot files do not match the header's count or size",
+            ));
         }
         Ok(receiver.files)
     })
@@ -73,11 +77,11 @@ async fn blocking<T: Send + 'static>(
     })
 }
 
-fn refused(why: &str) -> io::Error {
+fn invalid_data(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-struct Current {
+struct IncomingFile {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     length: u64,
@@ -87,7 +91,7 @@ struct Current {
 struct Receiver {
     disk: Arc<dyn Disk>,
     files: SnapshotFiles,
-    current: Option<Current>,
+    current: Option<IncomingFile>,
     complete: u64,
     bytes: u64,
 }
@@ -98,14 +102,16 @@ impl Receiver {
         let name = Path::new(&start.name);
         let plain = |part| matches!(part, Component::Normal(_));
         if start.name.is_empty() || !name.components().all(plain) {
-            return Err(refused("the name of a file leads elsewhere"));
+            return Err(invalid_data(
+                "snapshot file name is not a plain relative path",
+            ));
         }
         let path = self.files.dir().join(name);
         if let Some(dir) = path.parent() {
             self.disk.create_dir_all(dir)?;
         }
         let file = self.disk.open(&path, OpenMode::CreateNew)?;
-        self.current = Some(Current {
+        self.current = Some(IncomingFile {
             file,
             path,
             length: start.length,
@@ -118,12 +124,12 @@ impl Receiver {
         let current = self
             .current
             .as_mut()
-            .ok_or_else(|| refused("a chunk without a file"))?;
+            .ok_or_else(|| invalid_data("snapshot chunk precedes its file"))?;
         if chunk.offset != current.written {
-            return Err(refused("a chunk out of order"));
+            return Err(invalid_data("snapshot chunk is out of order"));
         }
         if crc32c(&chunk.data) != chunk.crc {
-            return Err(refused("a chunk with a wrong checksum"));
+            return Err(invalid_data("checksum mismatch in snapshot chunk"));
         }
         current.file.write_at(&chunk.data, chunk.offset)?;
         current.written += chunk.data.len() as u64;
@@ -135,7 +141,7 @@ impl Receiver {
             return Ok(());
         };
         if current.written != current.length {
-            return Err(refused("a file that is cut short"));
+            return Err(invalid_data("snapshot file has the wrong length"));
         }
         current.file.sync_data()?;
         if let Some(dir) = current.path.parent() {

@@ -21,7 +21,7 @@ use crate::wire::{self, WireError, append_reply::Outcome, transfer_reply::Refusa
 /// The service of a host, to be added to a tonic router.
 pub type RaftServiceServer = wire::raft_service_server::RaftServiceServer<RaftService>;
 
-/// Answers other members for all groups of a host.
+/// Serves Raft RPCs for all groups of a host.
 pub struct RaftService {
     registry: Arc<Registry>,
 }
@@ -35,7 +35,7 @@ impl RaftService {
         self.registry.route(group, to)
     }
 
-    /// The group that is asked for a vote, and what it is asked.
+    /// Routes and decodes a vote request, and checks that this member may vote.
     fn voter(
         &self,
         message: &wire::VoteRequest,
@@ -95,7 +95,7 @@ fn write_vote_reply(reply: &VoteResponse<Types>) -> Response<wire::VoteReply> {
     })
 }
 
-/// Feeds a stream of appends to its group. A malformed message ends it.
+/// Feeds a stream of appends to its group. A malformed message ends the stream.
 async fn append_stream(
     registry: Arc<Registry>,
     mut incoming: Streaming<wire::AppendRequest>,
@@ -119,7 +119,8 @@ async fn append_stream(
 impl wire::raft_service_server::RaftService for RaftService {
     type AppendStream = BoxStream<'static, Result<wire::AppendReply, Status>>;
 
-    /// Answers at once, before there is anything to append: the leader opens the stream ahead.
+    /// Returns the reply stream without waiting for the first request, because the leader may open the stream in
+    /// advance.
     async fn append(
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
@@ -158,8 +159,8 @@ impl wire::raft_service_server::RaftService for RaftService {
             last_log_id: header.last.map(wire::read_log_id),
             last_membership: wire::read_stored(header.membership.clone())?,
         };
-        tracing::info!(group = %group.id(), files = header.files, bytes = header.bytes, "receiving a copy of the state");
-        let files = receive::files(&header, parts, group.copies()).await?;
+        tracing::info!(group = %group.id(), files = header.files, bytes = header.bytes, "receiving a Raft snapshot");
+        let files = receive::files(&header, parts, group.snapshot_dir()).await?;
         let snapshot = Snapshot {
             meta,
             snapshot: Some(files),

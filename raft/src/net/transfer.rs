@@ -1,4 +1,4 @@
-//! Sending the files of a copy of the state.
+//! Sends the files of a snapshot.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,12 +18,12 @@ use crate::wire::{
     FileChunk, FileStart, SnapshotHeader, SnapshotPart, SnapshotReply, snapshot_part::Part,
 };
 
-/// Bytes of a chunk.
+/// Chunk size in bytes.
 const CHUNK: usize = 1 << 20;
-/// Chunks read ahead of the network.
+/// Number of chunks to prefetch. The bounded channel applies backpressure to the reader.
 const READ_AHEAD: usize = 8;
 
-/// Sends all files; returns the answer of the member that installed them.
+/// Sends all files and returns the reply of the member that installed them.
 pub(super) async fn send_files(
     client: &mut RaftServiceClient<Channel>,
     header: SnapshotHeader,
@@ -39,7 +39,7 @@ pub(super) async fn send_files(
     match (reply, reader.await) {
         (Ok(reply), _) => Ok(reply.into_inner()),
         (Err(_), Ok(Err(cause))) if cause.kind() != io::ErrorKind::BrokenPipe => Err(
-            Status::internal(format!("reading the copy of the state: {cause}")),
+            Status::internal(format!("cannot read the Raft snapshot: {cause}")),
         ),
         (Err(status), _) => Err(status),
     }
@@ -50,8 +50,8 @@ struct Sender {
     disk: Arc<dyn Disk>,
 }
 
-/// A file to send: its path, its name for the receiver, its length.
-struct Found {
+/// A file to send. `name` is relative to the snapshot directory.
+struct OutgoingFile {
     path: PathBuf,
     name: String,
     length: u64,
@@ -74,13 +74,13 @@ impl Sender {
         files.into_iter().try_for_each(|file| self.send_file(file))
     }
 
-    fn find(&self, dir: &Path, prefix: &str, files: &mut Vec<Found>) -> io::Result<()> {
+    fn find(&self, dir: &Path, prefix: &str, files: &mut Vec<OutgoingFile>) -> io::Result<()> {
         for entry in self.disk.list(dir)? {
             let name = format!("{prefix}{}", entry.name);
             if entry.info.is_dir {
                 self.find(&entry.path, &format!("{name}/"), files)?;
             } else {
-                files.push(Found {
+                files.push(OutgoingFile {
                     path: entry.path,
                     name,
                     length: entry.info.len,
@@ -90,8 +90,8 @@ impl Sender {
         Ok(())
     }
 
-    fn send_file(&self, file: Found) -> io::Result<()> {
-        let Found { path, name, length } = file;
+    fn send_file(&self, file: OutgoingFile) -> io::Result<()> {
+        let OutgoingFile { path, name, length } = file;
         self.send(Part::File(FileStart { name, length }))?;
         let file = self.disk.open(&path, OpenMode::Read)?;
         let mut offset = 0;

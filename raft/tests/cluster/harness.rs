@@ -1,5 +1,5 @@
-//! Members in one process that talk over loopback. Each has a runtime, a disk and a directory of
-//! its own, so that one can be killed: its tasks vanish, and its disk loses what was not fsynced.
+//! An in-process cluster on loopback. Each member has its own runtime, disk and directory, so a test can kill it: its
+//! tasks stop, and its disk loses unsynced data.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_common::disk::{Cut, Disk, FaultyDisk, RealDisk};
+use ozone_common::disk::{Disk, FaultyDisk, PowerCut, RealDisk};
 use ozone_raft::{
     Group, GroupConfig, HostConfig, Peer, RaftError, RaftHost, RaftOptions, StateMachine,
 };
@@ -22,8 +22,8 @@ use uuid::Uuid;
 
 use crate::machine::MapMachine;
 
-/// Longest that anything may take that has to happen.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for events that must happen.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn group_id(n: u64) -> Uuid {
     Uuid::from_u64_pair(0xc0de, n)
@@ -53,7 +53,7 @@ impl Running {
             .unwrap()
     }
 
-    /// Ends all tasks; returns when they are gone.
+    /// Stops all tasks and waits for them.
     async fn end(mut self) {
         let runtime = self.runtime.take().expect("running");
         let end = move || runtime.shutdown_timeout(Duration::from_secs(10));
@@ -74,7 +74,7 @@ pub(crate) struct Cluster {
     pub(crate) options: RaftOptions,
 }
 
-/// Listens there, once that is free.
+/// Binds `address` as soon as it is free.
 pub(crate) async fn listen(address: &str) -> TcpListener {
     // The port of a killed member is free only once its connections are gone.
     eventually("a free port", || async {
@@ -83,7 +83,7 @@ pub(crate) async fn listen(address: &str) -> TcpListener {
     .await
 }
 
-/// Waits until `probe` gives something.
+/// Polls `probe` until it returns a value.
 pub(crate) async fn eventually<T, F>(what: &str, mut probe: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
@@ -96,9 +96,9 @@ where
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, found)
+    tokio::time::timeout(TIMEOUT, found)
         .await
-        .unwrap_or_else(|_| panic!("never came: {what}"))
+        .unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }
 
 impl Member {
@@ -168,12 +168,11 @@ impl Member {
         Ok(opened)
     }
 
-    /// Leaves so much room on the disk.
-    pub(crate) fn limit_room(&self, bytes: u64) {
-        self.disk.limit_room(Some(bytes));
+    /// Limits the free space of the disk.
+    pub(crate) fn limit_free_space(&self, bytes: u64) {
+        self.disk.limit_free_space(Some(bytes));
     }
 
-    /// Where the log of a group is.
     pub(crate) fn log_dir(&self, group: Uuid) -> PathBuf {
         self.dir.join("raft").join(group.to_string())
     }
@@ -186,7 +185,7 @@ impl Member {
         &self.running.as_ref().expect("running").groups[&id].1
     }
 
-    /// Power off, mid-flight.
+    /// Simulates a power failure.
     pub(crate) async fn kill(&mut self) {
         let running = self.running.take().expect("running");
         self.disk.power_off();
@@ -197,7 +196,7 @@ impl Member {
         running.end().await;
         let seed = rand::rng().random();
         println!("member {} killed, seed {seed}", self.peer.id);
-        self.disk.crash(Cut::Random(seed)).unwrap();
+        self.disk.crash(PowerCut::Random(seed)).unwrap();
     }
 
     pub(crate) async fn stop(&mut self) {
@@ -209,7 +208,7 @@ impl Member {
 }
 
 impl Cluster {
-    /// `size` members, listening, without groups.
+    /// Starts `size` hosts without groups.
     pub(crate) async fn new(size: u64, options: RaftOptions) -> Self {
         let guard = tempfile::tempdir().unwrap();
         let mut members = Vec::new();
@@ -252,7 +251,7 @@ impl Cluster {
             .unwrap();
     }
 
-    /// The member that leads and gets through to a majority.
+    /// Waits for a leader that can reach a quorum, and returns its index.
     pub(crate) async fn leader(&self, group: Uuid) -> usize {
         eventually("a leader", || async {
             for (at, member) in self.members.iter().enumerate() {
@@ -271,10 +270,10 @@ impl Cluster {
         .await
     }
 
-    /// Sets a value through whoever leads, again and again until that is answered.
+    /// Sets a value through the current leader, retrying until the write is acknowledged.
     pub(crate) async fn put(&self, group: Uuid, key: &str, value: &str) {
         let command = Bytes::from(format!("{key}={value}"));
-        eventually("an answer", || async {
+        eventually("an acknowledged write", || async {
             let leader = self.leader(group).await;
             self.members[leader]
                 .group(group)

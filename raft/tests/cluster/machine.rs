@@ -1,5 +1,5 @@
-//! A state machine for tests: a map in memory that reaches its file only by a flush, so that a kill
-//! takes it back to the last flush and the log has to bring the rest again.
+//! A test state machine: an in-memory map that only a flush saves. A kill reverts it to the last flush, and the log
+//! must replay the rest.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -68,7 +68,7 @@ impl MapMachine {
         self.state.lock().unwrap().values.len()
     }
 
-    /// Nothing reaches the file any more.
+    /// Makes all further saves fail.
     pub(crate) fn kill(&self) {
         self.dead.store(true, Ordering::SeqCst);
     }
@@ -89,7 +89,7 @@ impl StateMachine for MapMachine {
         Ok(Some(position).filter(|position| !position.is_empty()))
     }
 
-    /// A command `key=value` sets and answers with the value before.
+    /// The command `key=value` sets a key and returns its previous value.
     fn apply(&self, batch: ApplyBatch<'_>) -> Result<Vec<Bytes>, StateMachineError> {
         let mut state = self.state.lock().unwrap();
         let replies = batch.commands.iter().map(|command| {

@@ -1,20 +1,21 @@
-//! Groups of members that are killed, restarted, added and left behind.
+//! Cluster tests in which members are killed, restarted, added or lag behind.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod harness;
-mod lost;
 mod machine;
+mod missing_data;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use harness::{Cluster, PATIENCE, eventually, group_id, listen};
+use harness::{Cluster, TIMEOUT, eventually, group_id, listen};
 use ozone_common::disk::{FaultyDisk, RealDisk};
 use ozone_raft::{
-    End, Group, GroupConfig, HostConfig, MAX_COMMAND_BYTES, Peer, RaftError, RaftHost, RaftOptions,
+    CloseMode, Group, GroupConfig, HostConfig, MAX_COMMAND_BYTES, Peer, RaftError, RaftHost,
+    RaftOptions,
 };
 use uuid::Uuid;
 
@@ -51,7 +52,7 @@ async fn acknowledged_writes_survive_the_kill_of_the_leader_and_its_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_of_which_all_members_lost_power_has_everything_acknowledged() {
+async fn acknowledged_writes_survive_a_power_cut_of_all_members() {
     let group = group_id(1);
     let mut cluster = Cluster::new(3, options()).await;
     cluster.open_everywhere(group).await;
@@ -74,7 +75,7 @@ async fn a_group_of_which_all_members_lost_power_has_everything_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_too_far_behind_gets_a_copy_of_the_state() {
+async fn a_lagging_member_receives_a_snapshot() {
     let group = group_id(1);
     let options = RaftOptions {
         flush_after_entries: Some(50),
@@ -89,7 +90,7 @@ async fn a_member_too_far_behind_gets_a_copy_of_the_state() {
     cluster.members[behind].kill().await;
     let value = "x".repeat(1000);
     let mut n = 0;
-    // Until the leader's log no longer reaches back to where the other was killed.
+    // Write until the leader has purged entries that the killed member needs.
     while cluster.members[leader]
         .group(group)
         .status()
@@ -108,7 +109,7 @@ async fn a_member_too_far_behind_gets_a_copy_of_the_state() {
         "it caught up without a copy"
     );
     assert_eq!(machine.len(), n + 2);
-    // What was installed is as durable as what was applied.
+    // An installed snapshot must survive a power cut too.
     cluster.members[behind].kill().await;
     cluster.start(behind, group).await;
     cluster.put(group, "after", "3").await;
@@ -117,7 +118,7 @@ async fn a_member_too_far_behind_gets_a_copy_of_the_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_behind_a_barrier_on_any_member_sees_what_was_acknowledged() {
+async fn reads_after_a_barrier_see_acknowledged_writes_on_any_member() {
     let group = group_id(1);
     let mut cluster = Cluster::new(3, options()).await;
     cluster.open_everywhere(group).await;
@@ -133,7 +134,7 @@ async fn a_read_behind_a_barrier_on_any_member_sees_what_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_nothing_is_answered() {
+async fn reads_and_writes_fail_without_a_quorum() {
     let group = group_id(1);
     let mut cluster = Cluster::new(3, options()).await;
     cluster.open_everywhere(group).await;
@@ -143,7 +144,7 @@ async fn without_a_majority_nothing_is_answered() {
         cluster.members[at].kill().await;
     }
     let group = cluster.members[leader].group(group).clone();
-    // The lease may still run for a while; it must end.
+    // The leader's lease may still be valid, but must expire.
     eventually("the end of the lease", || async {
         group.read_barrier().await.err()
     })
@@ -153,7 +154,7 @@ async fn without_a_majority_nothing_is_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_reaches_nobody_leaves_the_term_as_it_is() {
+async fn an_isolated_member_does_not_increase_its_term() {
     let group = group_id(1);
     let mut cluster = Cluster::new(3, options()).await;
     cluster.open_everywhere(group).await;
@@ -164,17 +165,17 @@ async fn a_member_that_reaches_nobody_leaves_the_term_as_it_is() {
     cluster.members[other].kill().await;
     cluster.members[leader].kill().await;
     let term = cluster.members[alone].group(group).term();
-    // Whenever it asks for votes it knocks at the doors of the dead.
-    let door = listen(&cluster.members[leader].peer.address).await;
+    // Each election attempt connects to the dead leader's address.
+    let listener = listen(&cluster.members[leader].peer.address).await;
     for _ in 0..10 {
-        let knock = tokio::time::timeout(PATIENCE, door.accept()).await;
-        knock.expect("it asks again").unwrap();
+        let attempt = tokio::time::timeout(TIMEOUT, listener.accept()).await;
+        attempt.expect("another election attempt").unwrap();
     }
     assert_eq!(cluster.members[alone].group(group).term(), term);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_is_down_is_tried_again_only_after_a_pause() {
+async fn retries_to_a_dead_member_back_off() {
     const ATTEMPTS: usize = 25;
     let group = group_id(1);
     let mut cluster = Cluster::new(3, options()).await;
@@ -182,10 +183,8 @@ async fn a_member_that_is_down_is_tried_again_only_after_a_pause() {
     let down = (cluster.leader(group).await + 1) % 3;
     cluster.members[down].kill().await;
     let start = Instant::now();
-    // Hangs up on whoever calls.
-    let listener = tokio::net::TcpListener::bind(&cluster.members[down].peer.address)
-        .await
-        .unwrap();
+    // Closes every connection at once.
+    let listener = listen(&cluster.members[down].peer.address).await;
     cluster.put(group, "k", "1").await;
     let attempts = async {
         for _ in 0..ATTEMPTS {
@@ -194,7 +193,7 @@ async fn a_member_that_is_down_is_tried_again_only_after_a_pause() {
     };
     let tried = tokio::time::timeout(Duration::from_secs(60), attempts).await;
     tried.expect("attempts to reach the member");
-    // Heartbeats and entries, with pauses.
+    // Both heartbeats and appends must back off.
     let took = start.elapsed();
     assert!(took > Duration::from_secs(1), "{ATTEMPTS} in {took:?}");
 }
@@ -204,35 +203,39 @@ async fn leadership_is_handed_over_on_demand() {
     let group = group_id(1);
     let mut cluster = Cluster::new(3, options()).await;
     cluster.open_everywhere(group).await;
-    let before = cluster.leader(group).await;
-    let to = (before + 1) % 3;
-    let next = cluster.members[to].peer.id;
-    // Whoever is to lead has to have flushed all entries, which a majority has.
-    let leading = cluster.members[before].group(group);
-    eventually("the other leads", async || {
-        match leading.transfer_leadership(next).await {
-            Ok(()) => Some(()),
-            Err(RaftError::NotLeader { leader }) if leader.as_ref().map(|l| l.id) == Some(next) => {
-                Some(())
-            }
-            Err(_) => None,
+    // An election can intervene at any point. A round counts if the handover was the only change of term.
+    eventually("an undisturbed handover", async || {
+        let before = cluster.leader(group).await;
+        let to = (before + 1) % 3;
+        let next = cluster.members[to].peer.id;
+        let old = cluster.members[before].group(group);
+        let term = old.term();
+        old.transfer_leadership(next).await.ok()?;
+        cluster.put(group, "k", &term.to_string()).await;
+        cluster
+            .wait_for(before, group, "k", &term.to_string())
+            .await;
+        let leader = cluster.leader(group).await;
+        let refused = old.propose("other=2".into()).await;
+        if cluster
+            .members
+            .iter()
+            .any(|m| m.group(group).term() > term + 1)
+        {
+            return None;
         }
+        assert_eq!(leader, to);
+        match refused {
+            Err(RaftError::NotLeader { leader }) => assert_eq!(leader?.id, next),
+            other => panic!("{other:?}"),
+        }
+        Some(())
     })
     .await;
-    cluster.put(group, "k", "1").await;
-    assert_eq!(cluster.leader(group).await, to);
-    let refused = cluster.members[before]
-        .group(group)
-        .propose("k=2".into())
-        .await;
-    match refused {
-        Err(RaftError::NotLeader { leader }) => assert_eq!(leader.map(|l| l.id), Some(next)),
-        other => panic!("{other:?}"),
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_are_exchanged_while_the_group_works() {
+async fn members_are_replaced_online() {
     let group = group_id(1);
     let mut cluster = Cluster::new(4, options()).await;
     let peers = cluster.peers();
@@ -255,15 +258,18 @@ async fn members_are_exchanged_while_the_group_works() {
         .filter(|at| *at != leaving)
         .map(|at| peers[at].clone())
         .collect();
-    cluster.members[leader]
-        .group(group)
-        .change_members(wanted.clone())
-        .await
-        .unwrap();
+    eventually("the change of members", async || {
+        let leading = cluster.members[cluster.leader(group).await].group(group);
+        leading.change_members(wanted.clone()).await.ok()
+    })
+    .await;
     cluster.wait_for(3, group, "k", "1").await;
-    let mut members = cluster.members[leader].group(group).status().members;
-    members.sort_by_key(|peer| peer.id);
-    assert_eq!(members, wanted);
+    eventually("exactly the new members", async || {
+        let mut members = cluster.members[leader].group(group).status().members;
+        members.sort_by_key(|peer| peer.id);
+        (members == wanted).then_some(())
+    })
+    .await;
     cluster.members[leaving].kill().await;
     cluster.put(group, "k", "2").await;
     cluster.wait_for(3, group, "k", "2").await;
@@ -346,19 +352,19 @@ impl Single {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proposals_that_come_together_share_fsyncs() {
+async fn concurrent_proposals_share_fsyncs() {
     let single = Single::new();
     let group = single.open().await;
     group.propose("k=0".into()).await.unwrap();
     let before = single.disk.syncs();
     for _ in 0..10 {
         let together = (0..64).map(|n| group.propose(Bytes::from(format!("k{n}=v"))));
-        for answer in futures::future::join_all(together).await {
-            answer.unwrap();
+        for reply in futures::future::join_all(together).await {
+            reply.unwrap();
         }
     }
     let syncs = single.disk.syncs() - before;
-    assert!(syncs >= 10, "answers without an fsync: {syncs}");
+    assert!(syncs >= 10, "replies without an fsync: {syncs}");
     assert!(
         syncs < 160,
         "{syncs} fsyncs for 640 proposals, 64 at a time"
@@ -366,9 +372,9 @@ async fn proposals_that_come_together_share_fsyncs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_of_one_leads_at_once() {
+async fn a_single_member_leads_without_an_election_timeout() {
     let mut single = Single::new();
-    // Far above what a slow disk takes.
+    // Far longer than even a slow disk needs.
     let election = Duration::from_secs(60);
     single.config.options.election_min = election;
     single.config.options.election_max = election * 2;
@@ -381,7 +387,7 @@ async fn a_group_of_one_leads_at_once() {
         assert!(took < election / 2, "{took:?}, reopened: {reopened}");
         single
             .host
-            .close_group(group.id(), End::Pause)
+            .close_group(group.id(), CloseMode::Pause)
             .await
             .unwrap();
     }
@@ -404,7 +410,7 @@ async fn a_failed_fsync_stops_the_group_and_is_never_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_closed_group_is_gone_and_its_log_stays() {
+async fn a_closed_group_rejects_proposals_and_keeps_its_log() {
     let single = Single::new();
     let group = single.open().await;
     let again = single
@@ -419,7 +425,7 @@ async fn a_closed_group_is_gone_and_its_log_stays() {
     assert!(matches!(too_large, Err(RaftError::TooLarge { .. })));
     single
         .host
-        .close_group(group.id(), End::Pause)
+        .close_group(group.id(), CloseMode::Pause)
         .await
         .unwrap();
     assert!(matches!(
@@ -439,7 +445,7 @@ async fn a_closed_group_is_gone_and_its_log_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_is_with_a_majority_of_those_who_abandon_a_group_each_for_itself() {
+async fn a_quorum_keeps_acknowledged_writes_when_members_leave_separately() {
     let id = group_id(1);
     let mut cluster = Cluster::new(3, options()).await;
     cluster.open_everywhere(id).await;
@@ -454,7 +460,7 @@ async fn what_was_acknowledged_is_with_a_majority_of_those_who_abandon_a_group_e
         cluster.start(at, id).await;
         let member = &mut cluster.members[at];
         let host = member.running.as_ref().unwrap().host.clone();
-        host.close_group(id, End::Abandon).await.unwrap();
+        host.close_group(id, CloseMode::Abandon).await.unwrap();
         whole += usize::from(member.machine(id).len() == 20);
         assert!(member.log_dir(id).exists());
         member.stop().await;
@@ -469,12 +475,12 @@ async fn a_member_that_is_starting_has_not_left_its_groups() {
     let (peers, options) = (cluster.peers(), cluster.options.clone());
     let opened = cluster.members[0].open_group(id, peers, options);
     let alone = opened.await.unwrap();
-    assert!(!alone.is_left_by_others().await);
+    assert!(!alone.all_peers_have_left().await);
     for member in &cluster.members[1..] {
-        member.running.as_ref().unwrap().host.note_complete();
+        member.running.as_ref().unwrap().host.mark_all_groups_open();
     }
-    eventually("their answers", async || {
-        alone.is_left_by_others().await.then_some(())
+    eventually("peers to report that they left", async || {
+        alone.all_peers_have_left().await.then_some(())
     })
     .await;
 }

@@ -1,4 +1,4 @@
-//! `AllocateScmBlock`: a pipeline, a container in it, and a new local id, for each block.
+//! `AllocateScmBlock`: picks a pipeline, a container and a new local id for each block.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ozone_common::ids::{BlockId, ContainerId, LocalId, PipelineId};
 
-use super::choose::{self, Excluded};
+use super::choose::{self, ExcludeList};
 use crate::container::Container;
 use crate::error::ScmError;
 use crate::lock::Mutex;
@@ -16,62 +16,55 @@ use crate::pipeline::{Pipeline, Replication};
 use crate::rows::uuid_bytes;
 use crate::scm::Scm;
 
-/// Most blocks of one request.
-pub(crate) const MOST_BLOCKS: u64 = 10_000;
-/// Longest wait for a pipeline that is about to open: longer than one waits for its third member.
-const PIPELINE_LIMIT: Duration = Duration::from_secs(10);
-/// Open containers per pipeline, as a multiple of the usual number, from which a client's wish to
-/// avoid containers no longer makes new ones.
+/// Maximum number of blocks per request.
+pub(crate) const MAX_BLOCKS_PER_REQUEST: u64 = 10_000;
+/// How long a request waits for a pipeline to open. Exceeds the time that a new pipeline waits for its third member.
+const PIPELINE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Once a pipeline has this multiple of the configured number of open containers, exclude lists no longer cause new
+/// containers to be created.
 const EXCLUSION_BOUND: usize = 4;
 
-/// What a client asks for.
 #[derive(Debug, Clone)]
 pub(crate) struct BlockRequest {
-    /// Bytes of each block.
+    /// Size of each block in bytes.
     pub(crate) size: u64,
-    /// Blocks.
     pub(crate) count: u64,
-    /// Replicas of each.
     pub(crate) replication: Replication,
-    /// The service that asks.
+    /// The requesting service.
     pub(crate) owner: String,
-    /// What the client had trouble with.
-    pub(crate) excluded: Excluded,
+    pub(crate) excluded: ExcludeList,
 }
 
-/// One block.
 #[derive(Debug, Clone)]
 pub(crate) struct AllocatedBlock {
-    /// Its id.
     pub(crate) id: BlockId,
-    /// Who stores it.
     pub(crate) pipeline: Arc<Pipeline>,
 }
 
-/// What allocation remembers between requests.
+/// Allocation state shared by all requests.
 #[derive(Debug, Default)]
 pub(crate) struct Allocator {
-    /// Turns taken; decides which pipeline and container are next.
+    /// Round-robin counter over pipelines and containers.
     turn: AtomicUsize,
-    /// Held while a container is made for a pipeline, so that one at a time is.
-    making: Mutex<HashMap<PipelineId, Weak<tokio::sync::Mutex<()>>>>,
+    /// Serializes container creation per pipeline.
+    creation_locks: Mutex<HashMap<PipelineId, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl Allocator {
-    fn maker(&self, pipeline: PipelineId) -> Arc<tokio::sync::Mutex<()>> {
-        let mut making = self.making.lock();
-        if let Some(maker) = making.get(&pipeline).and_then(Weak::upgrade) {
-            return maker;
+    fn creation_lock(&self, pipeline: PipelineId) -> Arc<tokio::sync::Mutex<()>> {
+        let mut creation_locks = self.creation_locks.lock();
+        if let Some(creation_lock) = creation_locks.get(&pipeline).and_then(Weak::upgrade) {
+            return creation_lock;
         }
-        making.retain(|_, maker| maker.strong_count() > 0);
-        let maker = Arc::default();
-        making.insert(pipeline, Arc::downgrade(&maker));
-        maker
+        creation_locks.retain(|_, creation_lock| creation_lock.strong_count() > 0);
+        let creation_lock = Arc::default();
+        creation_locks.insert(pipeline, Arc::downgrade(&creation_lock));
+        creation_lock
     }
 }
 
 impl Scm {
-    /// Hands out blocks.
+    /// Allocates `request.count` blocks. Fails on a follower, in safe mode, or if no suitable pipeline opens.
     pub(crate) async fn allocate(
         self: &Arc<Self>,
         request: &BlockRequest,
@@ -83,14 +76,16 @@ impl Scm {
             });
         }
         let limit = self.settings.container_size;
-        if request.size == 0 || request.size > limit || !(1..=MOST_BLOCKS).contains(&request.count)
+        if request.size == 0
+            || request.size > limit
+            || !(1..=MAX_BLOCKS_PER_REQUEST).contains(&request.count)
         {
             let (count, size) = (request.count, request.size);
             return Err(ScmError::BadSize {
                 count,
                 size,
                 limit,
-                most: MOST_BLOCKS,
+                max_count: MAX_BLOCKS_PER_REQUEST,
             });
         }
         let candidates = self.candidates(request).await?;
@@ -114,12 +109,12 @@ impl Scm {
         Ok(blocks)
     }
 
-    /// The pipelines that may take a block, at least one; waits for one that is about to open.
+    /// Returns at least one writable pipeline. Waits for a pipeline to open if enough datanodes are healthy.
     async fn candidates(&self, request: &BlockRequest) -> Result<Vec<Arc<Pipeline>>, ScmError> {
-        let mut looks = self.attention.watch();
-        let deadline = self.clock.monotonic() + PIPELINE_LIMIT;
+        let mut passes = self.work_queue.watch();
+        let deadline = self.clock.monotonic() + PIPELINE_WAIT_TIMEOUT;
         loop {
-            looks.borrow_and_update();
+            passes.borrow_and_update();
             let open = self.open_pipelines(request.replication);
             if !open.is_empty() {
                 return Ok(choose::candidates(open, &request.excluded));
@@ -139,7 +134,7 @@ impl Scm {
                 });
             }
             tokio::select! {
-                changed = looks.changed() => changed.map_err(|_| ScmError::ShuttingDown)?,
+                changed = passes.changed() => changed.map_err(|_| ScmError::ShuttingDown)?,
                 () = self.clock.sleep(left) => {}
             }
         }
@@ -158,7 +153,7 @@ impl Scm {
                     let scm = self.clone();
                     tokio::spawn(async move {
                         if let Err(error) = scm.refill_ids().await {
-                            tracing::debug!(%error, "no further local ids yet");
+                            tracing::debug!(%error, "cannot prefetch local ids");
                         }
                     });
                 }
@@ -168,7 +163,7 @@ impl Scm {
         }
     }
 
-    /// Reserves local ids if few are left.
+    /// Reserves another range of local ids if few are left.
     pub(crate) async fn refill_ids(&self) -> Result<(), ScmError> {
         let reserve = |count| {
             self.log.propose(Command::SequenceRange(SequenceRange {
@@ -179,8 +174,8 @@ impl Scm {
         self.ids.refill(reserve).await
     }
 
-    /// The container of a pipeline that takes the next block. Makes one if none has room, and asks
-    /// for another while there are fewer than usual.
+    /// Picks the container for the next block, and creates one if all are full. Creates another in the background while
+    /// the pipeline has fewer than configured.
     async fn container(
         self: &Arc<Self>,
         pipeline: &Pipeline,
@@ -188,23 +183,23 @@ impl Scm {
         request: &BlockRequest,
     ) -> Result<ContainerId, ScmError> {
         let (count, found) = self.choose_container(pipeline.id, turn, request);
-        let usual = self.settings.containers_per_pipeline;
+        let target_count = self.settings.containers_per_pipeline;
         if let Some(found) = found {
-            if count < usual {
-                self.make_container_soon(pipeline.id, &request.owner);
+            if count < target_count {
+                self.create_container_in_background(pipeline.id, &request.owner);
             }
             return Ok(found);
         }
-        let maker = self.allocator.maker(pipeline.id);
-        let _one = maker.lock().await;
-        // Whoever had the lock before may have made one.
+        let creation_lock = self.allocator.creation_lock(pipeline.id);
+        let _guard = creation_lock.lock().await;
+        // The previous lock holder may have created a container.
         match self.choose_container(pipeline.id, turn, request).1 {
             Some(found) => Ok(found),
-            None => self.make_container(pipeline.id, &request.owner).await,
+            None => self.create_container(pipeline.id, &request.owner).await,
         }
     }
 
-    /// How many containers a pipeline has open, and the one that takes the next block.
+    /// Returns the number of open containers of a pipeline, and the container for the next block.
     fn choose_container(
         &self,
         pipeline: PipelineId,
@@ -228,26 +223,26 @@ impl Scm {
             .containers_per_pipeline
             .saturating_mul(EXCLUSION_BOUND);
         if found.is_none() && open.len() >= bound {
-            found = choose::container(&open, &Excluded::default(), size, limit, turn, used);
+            found = choose::container(&open, &ExcludeList::default(), size, limit, turn, used);
         }
         (open.len(), found)
     }
 
-    fn make_container_soon(self: &Arc<Self>, pipeline: PipelineId, owner: &str) {
-        let maker = self.allocator.maker(pipeline);
-        let Ok(one) = maker.try_lock_owned() else {
+    fn create_container_in_background(self: &Arc<Self>, pipeline: PipelineId, owner: &str) {
+        let creation_lock = self.allocator.creation_lock(pipeline);
+        let Ok(guard) = creation_lock.try_lock_owned() else {
             return;
         };
         let (scm, owner) = (self.clone(), owner.to_owned());
         tokio::spawn(async move {
-            if let Err(error) = scm.make_container(pipeline, &owner).await {
-                tracing::debug!(%error, "no further container yet");
+            if let Err(error) = scm.create_container(pipeline, &owner).await {
+                tracing::debug!(%error, "cannot create an additional container");
             }
-            drop(one);
+            drop(guard);
         });
     }
 
-    async fn make_container(
+    async fn create_container(
         &self,
         pipeline: PipelineId,
         owner: &str,

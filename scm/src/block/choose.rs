@@ -1,4 +1,4 @@
-//! Which pipeline and which container take the next block: pure choices.
+//! Pure functions that choose the pipeline and the container for a block.
 
 use std::collections::HashSet;
 
@@ -9,16 +9,16 @@ use crate::container::id_from_wire;
 use crate::pipeline::Pipeline;
 use crate::pipeline::wire::parse_pipeline_id;
 
-/// What a client had trouble with, and wants no block on.
+/// Datanodes, containers and pipelines on which a client has seen failures.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Excluded {
+pub(crate) struct ExcludeList {
     pub(crate) nodes: HashSet<DatanodeId>,
     pub(crate) containers: HashSet<ContainerId>,
     pub(crate) pipelines: HashSet<PipelineId>,
 }
 
-impl Excluded {
-    /// From a request; what is no id is passed over.
+impl ExcludeList {
+    /// Parses the list of a request, skipping invalid ids.
     pub(crate) fn from_proto(list: &ExcludeListProto) -> Self {
         let nodes = list.datanodes.iter().filter_map(|id| id.parse().ok());
         let containers = list.container_ids.iter().filter_map(|id| id_from_wire(*id));
@@ -39,8 +39,8 @@ impl Excluded {
     }
 }
 
-/// The pipelines that may take a block: those not excluded, or all when that leaves none.
-pub(crate) fn candidates<P: AsRef<Pipeline>>(open: Vec<P>, excluded: &Excluded) -> Vec<P> {
+/// Returns the pipelines that are not excluded, or all of them if every one is excluded.
+pub(crate) fn candidates<P: AsRef<Pipeline>>(open: Vec<P>, excluded: &ExcludeList) -> Vec<P> {
     if open
         .iter()
         .any(|pipeline| excluded.allows(pipeline.as_ref()))
@@ -53,17 +53,17 @@ pub(crate) fn candidates<P: AsRef<Pipeline>>(open: Vec<P>, excluded: &Excluded) 
     open
 }
 
-/// The container that takes a block of `size` bytes: the `turn`th of those with room, rather one
-/// that is not excluded. `used` tells how full a container is.
+/// Returns the first container, round-robin from position `turn`, that is not excluded and has space for `size` bytes.
+/// `used` returns the used bytes of a container.
 pub(crate) fn container(
     open: &[ContainerId],
-    excluded: &Excluded,
+    excluded: &ExcludeList,
     size: u64,
     limit: u64,
     turn: usize,
     used: impl Fn(ContainerId) -> u64,
 ) -> Option<ContainerId> {
-    let roomy = |id: &ContainerId| used(*id).saturating_add(size) <= limit;
+    let has_space = |id: &ContainerId| used(*id).saturating_add(size) <= limit;
     let wanted = |id: &ContainerId| !excluded.containers.contains(id);
     let rotated = || {
         open.iter()
@@ -71,7 +71,7 @@ pub(crate) fn container(
             .skip(turn % open.len().max(1))
             .take(open.len())
     };
-    rotated().copied().find(|id| wanted(id) && roomy(id))
+    rotated().copied().find(|id| wanted(id) && has_space(id))
 }
 
 #[cfg(test)]
@@ -101,14 +101,14 @@ mod tests {
     }
 
     #[test]
-    fn exclusions_count_until_they_leave_nothing() {
+    fn exclude_list_applies_unless_it_excludes_all_pipelines() {
         let open = vec![pipeline(1, &[1, 2, 3]), pipeline(2, &[4, 5, 6])];
         let list = ExcludeListProto {
             datanodes: vec![node_id(2).to_string(), "nonsense".to_owned()],
             container_ids: vec![],
             pipeline_ids: vec![],
         };
-        let mut excluded = Excluded::from_proto(&list);
+        let mut excluded = ExcludeList::from_proto(&list);
         assert_eq!(ids(&candidates(open.clone(), &excluded)), [pipeline_id(2)]);
         excluded.pipelines.insert(pipeline_id(2));
         assert_eq!(candidates(open, &excluded).len(), 2);
@@ -117,16 +117,16 @@ mod tests {
             ..ExcludeListProto::default()
         };
         assert!(
-            Excluded::from_proto(&by_id)
+            ExcludeList::from_proto(&by_id)
                 .pipelines
                 .contains(&pipeline_id(7))
         );
     }
 
     #[test]
-    fn containers_take_turns_and_full_ones_are_passed_over() {
+    fn round_robin_skips_full_containers() {
         let open = [ContainerId(1), ContainerId(2), ContainerId(3)];
-        let none = Excluded::default();
+        let none = ExcludeList::default();
         let pick = |turn| {
             container(&open, &none, 10, 100, turn, |id| match id.get() {
                 2 => 95,
@@ -145,9 +145,9 @@ mod tests {
     #[test]
     fn excluded_containers_are_not_chosen() {
         let open = [ContainerId(1), ContainerId(2)];
-        let excluded = Excluded {
+        let excluded = ExcludeList {
             containers: HashSet::from([ContainerId(1)]),
-            ..Excluded::default()
+            ..ExcludeList::default()
         };
         let pick = container(&open, &excluded, 1, 100, 0, |_| 0);
         assert_eq!(pick, Some(ContainerId(2)));

@@ -1,9 +1,8 @@
-//! Local ids of blocks, from ranges that this process reserved for itself.
+//! Allocation of local block ids from reserved ranges.
 //!
-//! A range is reserved through Raft and then belongs to this process alone: no id is ever handed
-//! out twice, not even by a leader that does not know yet that it was replaced. What is left of a
-//! range when the process ends is lost. The next range is asked for while half of one is left, so
-//! that nobody waits for it.
+//! A range is reserved through Raft and belongs to this process alone, so even a deposed leader never allocates a
+//! duplicate id. Ids that are unused at exit are lost. The next range is prefetched when half a range is left, so that
+//! requests do not wait for Raft.
 
 use std::future::Future;
 use std::ops::Range;
@@ -11,16 +10,16 @@ use std::ops::Range;
 use crate::error::ScmError;
 use crate::lock::Mutex;
 
-/// Ids reserved at a time.
-pub(crate) const RANGE: u64 = 1 << 16;
-/// Ids left at which the next range is asked for.
-const LOW: u64 = RANGE / 2;
+/// Number of ids per reservation.
+pub(crate) const RANGE_SIZE: u64 = 1 << 16;
+/// The next range is reserved when fewer ids than this are left.
+const LOW_WATER_MARK: u64 = RANGE_SIZE / 2;
 
-/// Ids in hand.
+/// Reserved ids that are not allocated yet.
 #[derive(Debug, Default)]
 pub(crate) struct LocalIds {
     ranges: Mutex<Ranges>,
-    /// One at a time asks for more.
+    /// Serializes reservations.
     refill: tokio::sync::Mutex<()>,
 }
 
@@ -52,6 +51,12 @@ impl Ranges {
     }
 
     fn add(&mut self, range: Range<u64>) {
+        debug_assert!(self.next.is_empty(), "a prefetched range would be lost");
+        debug_assert!(
+            range.start >= self.current.end,
+            "id ranges must ascend: {range:?} after {:?}",
+            self.current
+        );
         match self.current.is_empty() {
             true => self.current = range,
             false => self.next = range,
@@ -60,28 +65,27 @@ impl Ranges {
 }
 
 impl LocalIds {
-    /// Takes `count` ids in a row from what is in hand; none if there are too few.
+    /// Takes `count` consecutive ids. Returns `None` if too few are reserved.
     pub(crate) fn take(&self, count: u64) -> Option<Range<u64>> {
         self.ranges.lock().take(count)
     }
 
-    /// Whether it is time to ask for more.
+    /// Whether the next range should be reserved.
     pub(crate) fn is_low(&self) -> bool {
-        self.ranges.lock().left() < LOW
+        self.ranges.lock().left() < LOW_WATER_MARK
     }
 
-    /// Asks for another range if few ids are left. `reserve` gives the first id of a range of the
-    /// given length.
+    /// Reserves another range if few ids are left. `reserve` takes a length and returns the first id of the range.
     pub(crate) async fn refill<F>(&self, reserve: impl FnOnce(u64) -> F) -> Result<(), ScmError>
     where
         F: Future<Output = Result<u64, ScmError>>,
     {
-        let _one = self.refill.lock().await;
+        let _guard = self.refill.lock().await;
         if !self.is_low() {
             return Ok(());
         }
-        let start = reserve(RANGE).await?;
-        self.ranges.lock().add(start..start + RANGE);
+        let start = reserve(RANGE_SIZE).await?;
+        self.ranges.lock().add(start..start + RANGE_SIZE);
         Ok(())
     }
 }
@@ -95,7 +99,7 @@ mod tests {
 
     use super::*;
 
-    /// Hands out ranges as the replicated counter does.
+    /// Stands in for the replicated counter.
     #[derive(Default)]
     struct Counter(AtomicU64);
 
@@ -110,7 +114,7 @@ mod tests {
         let counter = Arc::new(Counter::default());
         let holders = [LocalIds::default(), LocalIds::default()];
         let mut seen = HashSet::new();
-        for turn in 0..(RANGE / 50 * 3) {
+        for turn in 0..(RANGE_SIZE / 50 * 3) {
             let ids = &holders[usize::from(turn % 3 == 0)];
             if ids.is_low() {
                 ids.refill(|count| counter.reserve(count)).await.unwrap();
@@ -123,17 +127,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_range_is_asked_for_before_the_last_one_ends() {
+    async fn next_range_is_prefetched() {
         let counter = Counter::default();
         let ids = LocalIds::default();
         assert!(ids.take(1).is_none());
         ids.refill(|count| counter.reserve(count)).await.unwrap();
         assert!(!ids.is_low());
-        ids.take(LOW + 1).unwrap();
+        ids.take(LOW_WATER_MARK + 1).unwrap();
         assert!(ids.is_low());
         ids.refill(|count| counter.reserve(count)).await.unwrap();
         assert!(!ids.is_low());
-        ids.refill(|_| async { panic!("asked though there are enough") })
+        ids.refill(|_| async { panic!("refilled although enough ids are left") })
             .await
             .unwrap();
     }

@@ -1,4 +1,4 @@
-//! Handing out blocks: from memory alone, unless a container or a range of ids has to be made.
+//! Block allocation. It needs Raft only to create a container or to reserve a range of ids.
 
 pub(crate) mod allocate;
 pub(crate) mod choose;

@@ -1,24 +1,23 @@
-//! Which states a container may go through.
+//! Legal state transitions of a container.
 //!
-//! OPEN → CLOSING → (QUASI_CLOSED →) CLOSED → DELETING → DELETED. A container that was never
-//! written ends from CLOSING. Nothing goes back.
+//! OPEN → CLOSING → (QUASI_CLOSED →) CLOSED → DELETING → DELETED. A container that was never written goes from CLOSING
+//! to DELETING. No transition goes backwards.
 
 use ozone_proto::hdds::LifeCycleState::{
     self, Closed, Closing, Deleted, Deleting, Open, QuasiClosed,
 };
 
-/// What asking for a new state means.
+/// The effect of a requested transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The state changes.
     Move,
-    /// It is there already, or past it.
-    Nothing,
-    /// There is no such way.
+    /// The container is already in or past the requested state, which makes retries idempotent.
+    NoOp,
+    /// The transition is illegal.
     Refused,
 }
 
-/// How far a state is along the way.
+/// Position of a state in the lifecycle.
 fn rank(state: LifeCycleState) -> u8 {
     match state {
         Open => 0,
@@ -31,9 +30,9 @@ fn rank(state: LifeCycleState) -> u8 {
     }
 }
 
-/// What becomes of a container in `from` when `to` is asked for.
+/// Classifies the transition from `from` to `to`.
 pub(crate) fn step(from: LifeCycleState, to: LifeCycleState) -> Step {
-    let ways = [
+    let transitions = [
         (Open, Closing),
         (Closing, QuasiClosed),
         (Closing, Closed),
@@ -42,12 +41,12 @@ pub(crate) fn step(from: LifeCycleState, to: LifeCycleState) -> Step {
         (Closed, Deleting),
         (Deleting, Deleted),
     ];
-    if ways.contains(&(from, to)) {
+    if transitions.contains(&(from, to)) {
         return Step::Move;
     }
     let known = rank(from) != u8::MAX && rank(to) != u8::MAX;
     match known && rank(to) <= rank(from) {
-        true => Step::Nothing,
+        true => Step::NoOp,
         false => Step::Refused,
     }
 }
@@ -58,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_whole_life_is_allowed_in_order() {
+    fn forward_transitions_are_allowed() {
         for pair in [Open, Closing, QuasiClosed, Closed, Deleting, Deleted].windows(2) {
             assert_eq!(step(pair[0], pair[1]), Step::Move, "{pair:?}");
         }
@@ -67,8 +66,8 @@ mod tests {
 
     #[test]
     fn late_requests_change_nothing_and_jumps_are_refused() {
-        assert_eq!(step(Closed, Closing), Step::Nothing);
-        assert_eq!(step(Deleted, Deleted), Step::Nothing);
+        assert_eq!(step(Closed, Closing), Step::NoOp);
+        assert_eq!(step(Deleted, Deleted), Step::NoOp);
         assert_eq!(step(Open, Closed), Step::Refused);
         assert_eq!(step(Open, Deleted), Step::Refused);
         assert_eq!(step(QuasiClosed, Deleting), Step::Refused);

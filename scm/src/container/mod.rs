@@ -1,7 +1,7 @@
-//! Containers: super blocks that are replicated as one.
+//! Containers: sets of blocks, and the unit of replication.
 //!
-//! Their life is replicated ([`lifecycle`]); who holds which replica is soft state from reports
-//! ([`replicas`]); what follows from a report is a pure decision ([`transition`]).
+//! The container state is replicated through Raft ([`lifecycle`]). Replica locations are soft state from reports
+//! ([`replicas`]). A pure function derives the next action from both ([`transition`]).
 
 pub(crate) mod lifecycle;
 pub(crate) mod replicas;
@@ -13,42 +13,38 @@ use ozone_proto::hdds::{self, ReplicationType};
 
 use crate::pipeline::Replication;
 
-/// A container, as it is replicated. Sizes and counts are as of the last change of state; fresher
-/// ones come from reports.
+/// The replicated record of a container. Sizes and counts date from the last state change; reports have current values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Container {
-    /// Its id; from 1, never reused.
+    /// Starts at 1 and is never reused.
     pub(crate) id: ContainerId,
-    /// Where it is in its life.
     pub(crate) state: LifeCycleState,
-    /// The pipeline that writes it while it is open.
+    /// The pipeline that writes the container while it is open.
     pub(crate) pipeline: PipelineId,
-    /// Replicas that it has when healthy.
     pub(crate) replication: Replication,
-    /// The service that it was made for.
+    /// The service that the container was created for.
     pub(crate) owner: String,
     /// Bytes of block data.
     pub(crate) used_bytes: u64,
-    /// Blocks.
     pub(crate) blocks: u64,
-    /// The last commit that its replicas agree on; 0 until closed.
+    /// Highest block commit sequence id reported at a state change; 0 while open.
     pub(crate) sequence_id: u64,
-    /// When its state last changed; ms since 1970.
+    /// Time of the last state change, in ms since the epoch.
     pub(crate) changed_ms: u64,
-    /// The members of its pipeline, which wrote it. Empty in rows from before this was on record.
+    /// The pipeline members that wrote the container. Empty in rows that predate this field.
     pub(crate) members: Vec<DatanodeId>,
-    /// Datanodes that were given a copy since.
+    /// Datanodes that were later chosen as replication targets.
     pub(crate) copies: Vec<DatanodeId>,
 }
 
 impl Container {
-    /// Whether a datanode may have a replica. What others say of the container counts for nothing.
+    /// Whether `node` may hold a replica. Reports from other datanodes are ignored.
     pub(crate) fn may_be_on(&self, node: DatanodeId) -> bool {
         let known = self.members.iter().chain(&self.copies);
         self.members.is_empty() || known.into_iter().any(|holder| *holder == node)
     }
 
-    /// As Ozone shows it.
+    /// Converts to Apache Ozone's message.
     pub(crate) fn to_proto(&self) -> hdds::ContainerInfoProto {
         hdds::ContainerInfoProto {
             container_id: id_to_wire(self.id),
@@ -66,12 +62,12 @@ impl Container {
     }
 }
 
-/// A container id as messages carry it.
+/// Converts a container id to its signed protobuf form.
 pub(crate) fn id_to_wire(id: ContainerId) -> i64 {
     i64::try_from(id.get()).unwrap_or(i64::MAX)
 }
 
-/// A container id from a message; none if it cannot be one.
+/// Parses a container id from a message. Returns `None` unless it is positive.
 pub(crate) fn id_from_wire(id: i64) -> Option<ContainerId> {
     u64::try_from(id).ok().filter(|id| *id > 0).map(ContainerId)
 }

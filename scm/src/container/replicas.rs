@@ -1,4 +1,4 @@
-//! Who holds which replica of a container: soft state from reports.
+//! Replica locations: soft state from container reports.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,20 +8,19 @@ use ozone_proto::scm::{ContainerReplica, ReplicaState};
 use super::{Container, id_from_wire};
 use crate::lock::RwLock;
 
-/// One replica as its datanode reports it.
+/// A replica as reported by its datanode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Replica {
-    /// The datanode that holds it.
     pub(crate) node: DatanodeId,
-    /// Where it is in its life.
     pub(crate) state: ReplicaState,
     /// Bytes of block data.
     pub(crate) used_bytes: u64,
-    /// Blocks.
     pub(crate) blocks: u64,
-    /// Its last commit.
+    /// Sequence id of the last block commit.
     pub(crate) sequence_id: u64,
-    /// Whether it holds no data at all.
+    /// Id of the newest block deletion transaction that the replica has applied.
+    pub(crate) delete_transaction: u64,
+    /// Whether the replica holds no data.
     pub(crate) empty: bool,
 }
 
@@ -31,16 +30,15 @@ struct Maps {
     by_node: HashMap<DatanodeId, BTreeSet<ContainerId>>,
 }
 
-/// All replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
     maps: RwLock<Maps>,
 }
 
 impl Replicas {
-    /// Takes a datanode's report; `complete`: it names everything that the datanode has. Gives the
-    /// containers for which anything is new.
-    pub(crate) fn take(
+    /// Applies a container report and returns the containers that changed. A `complete` report lists all replicas of
+    /// the datanode, so unlisted ones are removed.
+    pub(crate) fn apply_report(
         &self,
         node: DatanodeId,
         report: &[ContainerReplica],
@@ -48,17 +46,17 @@ impl Replicas {
     ) -> Vec<ContainerId> {
         let mut maps = self.maps.write();
         let mut changed = Vec::new();
-        let mut named = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         for entry in report {
             let (Some(id), Some(replica)) = (id_from_wire(entry.container_id), parse(node, entry))
             else {
-                tracing::warn!(%node, ?entry, "report of a replica that cannot be");
+                tracing::warn!(%node, ?entry, "ignoring a replica report with an invalid id or state");
                 continue;
             };
             let differs = match replica.state {
                 ReplicaState::ReplicaDeleted => maps.remove(id, node),
                 _ => {
-                    named.insert(id);
+                    reported.insert(id);
                     maps.set(id, replica)
                 }
             };
@@ -68,7 +66,7 @@ impl Replicas {
         }
         if complete {
             let held = maps.by_node.get(&node).cloned().unwrap_or_default();
-            for id in held.difference(&named) {
+            for id in held.difference(&reported) {
                 maps.remove(*id, node);
                 changed.push(*id);
             }
@@ -76,7 +74,7 @@ impl Replicas {
         changed
     }
 
-    /// Everything that a datanode held is lost. Gives the containers.
+    /// Removes all replicas of a datanode and returns the affected containers.
     pub(crate) fn drop_node(&self, node: DatanodeId) -> Vec<ContainerId> {
         let mut maps = self.maps.write();
         let held = maps.by_node.remove(&node).unwrap_or_default();
@@ -88,19 +86,19 @@ impl Replicas {
         held.into_iter().collect()
     }
 
-    /// The replicas of a container, on datanodes that may have one.
+    /// Returns the replicas of a container, except on datanodes that were never assigned one.
     pub(crate) fn of(&self, container: &Container) -> Vec<Replica> {
         self.maps.read().of(container).copied().collect()
     }
 
-    /// Bytes of block data in the fullest replica of a container.
+    /// Returns the bytes of block data in the largest replica.
     pub(crate) fn used_bytes(&self, container: &Container) -> u64 {
         let maps = self.maps.read();
         let used = maps.of(container).map(|replica| replica.used_bytes);
         used.max().unwrap_or(0)
     }
 
-    /// Replicas that a datanode holds.
+    /// Returns the number of replicas on a datanode.
     pub(crate) fn count_of(&self, node: DatanodeId) -> usize {
         let maps = self.maps.read();
         maps.by_node.get(&node).map_or(0, BTreeSet::len)
@@ -115,8 +113,13 @@ impl Maps {
     }
 
     fn set(&mut self, id: ContainerId, replica: Replica) -> bool {
-        self.by_node.entry(replica.node).or_default().insert(id);
+        let is_new = self.by_node.entry(replica.node).or_default().insert(id);
         let replicas = self.by_container.entry(id).or_default();
+        debug_assert_eq!(
+            is_new,
+            replicas.iter().all(|old| old.node != replica.node),
+            "the replica indexes disagree on container {id}"
+        );
         match replicas.iter_mut().find(|old| old.node == replica.node) {
             Some(old) if *old == replica => false,
             Some(old) => {
@@ -151,6 +154,7 @@ fn parse(node: DatanodeId, entry: &ContainerReplica) -> Option<Replica> {
         used_bytes: entry.used_bytes,
         blocks: entry.block_count,
         sequence_id: entry.bcsid,
+        delete_transaction: entry.delete_transaction_id,
         empty: entry.empty,
     })
 }
@@ -163,7 +167,6 @@ mod tests {
     use crate::ops::testing::{node_id, pipeline_id};
     use crate::pipeline::Replication;
 
-    /// A container that these datanodes may have.
     fn container(id: u64, members: &[u128]) -> Container {
         Container {
             id: ContainerId(id),
@@ -190,28 +193,39 @@ mod tests {
     }
 
     #[test]
-    fn only_news_are_news() {
+    fn only_changed_replicas_are_returned() {
         let replicas = Replicas::default();
         let report = [entry(1, ReplicaState::ReplicaOpen, 5)];
-        assert_eq!(replicas.take(node_id(1), &report, false), [ContainerId(1)]);
-        assert!(replicas.take(node_id(1), &report, false).is_empty());
-        replicas.take(node_id(2), &[entry(1, ReplicaState::ReplicaOpen, 9)], false);
+        assert_eq!(
+            replicas.apply_report(node_id(1), &report, false),
+            [ContainerId(1)]
+        );
+        assert!(replicas.apply_report(node_id(1), &report, false).is_empty());
+        replicas.apply_report(node_id(2), &[entry(1, ReplicaState::ReplicaOpen, 9)], false);
         assert_eq!(replicas.of(&container(1, &[1, 2])).len(), 2);
         assert_eq!(replicas.used_bytes(&container(1, &[1, 2])), 9);
-        assert_eq!(replicas.of(&container(1, &[])).len(), 2, "not on record");
-        // What a datanode says of the container of others counts for nothing.
+        assert_eq!(
+            replicas.of(&container(1, &[])).len(),
+            2,
+            "no members recorded"
+        );
+        // Reports from a datanode that was never assigned the container are ignored.
         assert_eq!(replicas.of(&container(1, &[1])).len(), 1);
         assert_eq!(replicas.used_bytes(&container(1, &[1])), 5);
     }
 
     #[test]
-    fn a_complete_report_takes_back_what_it_does_not_name() {
+    fn full_report_removes_unlisted_replicas() {
         let replicas = Replicas::default();
         let open = |id| entry(id, ReplicaState::ReplicaOpen, 0);
-        replicas.take(node_id(1), &[open(1), open(2)], true);
-        assert!(replicas.take(node_id(1), &[open(1)], false).is_empty());
+        replicas.apply_report(node_id(1), &[open(1), open(2)], true);
+        assert!(
+            replicas
+                .apply_report(node_id(1), &[open(1)], false)
+                .is_empty()
+        );
         assert_eq!(
-            replicas.take(node_id(1), &[open(1)], true),
+            replicas.apply_report(node_id(1), &[open(1)], true),
             [ContainerId(2)]
         );
         assert_eq!(replicas.count_of(node_id(1)), 1);
@@ -219,26 +233,29 @@ mod tests {
     }
 
     #[test]
-    fn deleted_replicas_and_lost_datanodes_hold_nothing() {
+    fn deleted_replicas_and_replicas_of_dead_datanodes_are_removed() {
         let replicas = Replicas::default();
-        replicas.take(
+        replicas.apply_report(
             node_id(1),
             &[entry(1, ReplicaState::ReplicaClosed, 0)],
             true,
         );
-        replicas.take(
+        replicas.apply_report(
             node_id(2),
             &[entry(1, ReplicaState::ReplicaClosed, 0)],
             true,
         );
         let deleted = [entry(1, ReplicaState::ReplicaDeleted, 0)];
-        assert_eq!(replicas.take(node_id(1), &deleted, false), [ContainerId(1)]);
+        assert_eq!(
+            replicas.apply_report(node_id(1), &deleted, false),
+            [ContainerId(1)]
+        );
         assert_eq!(replicas.drop_node(node_id(2)), [ContainerId(1)]);
         assert!(replicas.of(&container(1, &[])).is_empty());
     }
 
     #[test]
-    fn nonsense_in_a_report_is_passed_over() {
+    fn invalid_report_entries_are_skipped() {
         let replicas = Replicas::default();
         let mut bad = entry(2, ReplicaState::ReplicaOpen, 0);
         bad.state = 99;
@@ -247,6 +264,9 @@ mod tests {
             bad,
             entry(3, ReplicaState::ReplicaOpen, 0),
         ];
-        assert_eq!(replicas.take(node_id(1), &report, true), [ContainerId(3)]);
+        assert_eq!(
+            replicas.apply_report(node_id(1), &report, true),
+            [ContainerId(3)]
+        );
     }
 }

@@ -1,9 +1,9 @@
-//! What follows for a container from what is reported of it: a pure decision.
+//! Pure function from a container's state and reported replicas to the next actions.
 //!
-//! A container closes when it is full, when a datanode asks for it, or when its pipeline is gone.
-//! Its replicas agree on a length by closing through the pipeline; replicas whose pipeline is gone
-//! are quasi-closed, and the longest of a majority wins, because a majority holds everything that
-//! was ever acknowledged. A container that nobody ever wrote, or that is empty wherever it was written, is deleted.
+//! A container closes when it is full, on request, or when its pipeline closes. Replicas agree on their content by
+//! closing through the pipeline. Without the pipeline they become quasi-closed, and the highest sequence id in a quorum
+//! wins, because every quorum contains all acknowledged writes. A container is deleted if it was never written, or if
+//! it closed without blocks and all its replicas are empty.
 
 use ozone_common::ids::DatanodeId;
 use ozone_proto::hdds::LifeCycleState;
@@ -12,71 +12,64 @@ use ozone_proto::scm::ReplicaState;
 use super::Container;
 use super::replicas::Replica;
 
-/// Share of its size at which a container is closed, in hundredths.
+/// Fill level at which a container is closed.
 const FULL_PERCENT: u64 = 90;
 
-/// How the pipeline of a container stands.
+/// The status of a container's pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PipelineStanding {
-    /// It takes blocks.
+pub(crate) enum PipelineStatus {
     Open,
-    /// It takes none any more.
+    /// The pipeline accepts no more blocks.
     Closed {
-        /// All members are alive and have left it: no write is under way.
+        /// All members are alive and have left the pipeline, so no write is in flight.
         cleared: bool,
         /// A member is dead.
         member_lost: bool,
     },
 }
 
-/// What a decision sees.
+/// Input of [`decide`].
 #[derive(Debug, Clone)]
-pub(crate) struct Situation<'a> {
-    /// The container.
+pub(crate) struct ContainerView<'a> {
     pub(crate) container: &'a Container,
-    /// Its replicas on datanodes that are not dead.
+    /// Replicas on datanodes that are not dead.
     pub(crate) replicas: &'a [Replica],
-    /// Its pipeline.
-    pub(crate) pipeline: PipelineStanding,
-    /// The members of its pipeline; none once that is forgotten.
+    pub(crate) pipeline: PipelineStatus,
+    /// The pipeline's members, or `None` if the pipeline has been removed.
     pub(crate) members: Option<&'a [DatanodeId]>,
-    /// Bytes that a container may have.
+    /// Maximum container size in bytes.
     pub(crate) size_limit: u64,
-    /// Whether a datanode or an operator wants it closed.
-    pub(crate) close_asked: bool,
+    /// Whether a datanode or an operator has requested the close.
+    pub(crate) close_requested: bool,
 }
 
-/// What is to be done.
+/// Output of [`decide`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// The container changes state, with these sums over its replicas.
+    /// Change the container's state. The numbers are maxima over its replicas.
     Move {
-        /// The new state.
         to: LifeCycleState,
         /// Bytes of block data.
         used_bytes: u64,
-        /// Blocks.
         blocks: u64,
-        /// The last commit.
+        /// Sequence id of the last block commit.
         sequence_id: u64,
     },
-    /// A datanode is to close its replica; by force, at the length that it has.
+    /// Command a datanode to close its replica.
     Close {
-        /// The datanode.
         node: DatanodeId,
-        /// Without its pipeline.
+        /// Close at the current sequence id, without the pipeline.
         force: bool,
     },
-    /// A datanode is to delete its replica; by force, though it holds data.
+    /// Command a datanode to delete its replica.
     Delete {
-        /// The datanode.
         node: DatanodeId,
-        /// Though it holds data.
+        /// Delete even if the replica holds data.
         force: bool,
     },
 }
 
-impl Situation<'_> {
+impl ContainerView<'_> {
     fn in_state(&self, state: ReplicaState) -> impl Iterator<Item = &Replica> {
         self.replicas
             .iter()
@@ -87,7 +80,7 @@ impl Situation<'_> {
         self.in_state(state).next().is_some()
     }
 
-    /// A move, with the greatest sums among replicas in `state`.
+    /// Builds a state change with the maximum size, block count and sequence id of the given replicas.
     fn to<'r>(to: LifeCycleState, of: impl Iterator<Item = &'r Replica>) -> Action {
         let (mut used_bytes, mut blocks, mut sequence_id) = (0, 0, 0);
         for replica in of {
@@ -113,7 +106,7 @@ impl Situation<'_> {
         used >= self.size_limit / 100 * FULL_PERCENT
     }
 
-    /// Commands to close the replicas that still take writes.
+    /// Returns close commands for the replicas that still accept writes.
     fn close_open(&self) -> Vec<Action> {
         let writable = |replica: &&Replica| {
             matches!(
@@ -131,11 +124,11 @@ impl Situation<'_> {
 
     fn decide_open(&self) -> Vec<Action> {
         let ended = |replica: &Replica| replica.state != ReplicaState::ReplicaOpen;
-        let over = self.close_asked
-            || self.pipeline != PipelineStanding::Open
+        let must_close = self.close_requested
+            || self.pipeline != PipelineStatus::Open
             || self.is_full()
             || self.replicas.iter().any(ended);
-        match over {
+        match must_close {
             true => vec![Self::to(LifeCycleState::Closing, self.replicas.iter())],
             false => Vec::new(),
         }
@@ -150,14 +143,25 @@ impl Situation<'_> {
             let closed = self.in_state(ReplicaState::ReplicaQuasiClosed);
             return vec![Self::to(LifeCycleState::QuasiClosed, closed)];
         }
-        let cleared = matches!(
-            self.pipeline,
-            PipelineStanding::Closed { cleared: true, .. }
-        );
+        let cleared = matches!(self.pipeline, PipelineStatus::Closed { cleared: true, .. });
         if self.replicas.is_empty() && cleared {
             return vec![Self::to(LifeCycleState::Deleting, [].iter())];
         }
         self.close_open()
+    }
+
+    /// Whether it is futile to wait for all members: one is dead, or its replica is damaged or gone with its volume.
+    fn no_more_will_close(&self) -> bool {
+        let PipelineStatus::Closed {
+            cleared,
+            member_lost,
+        } = self.pipeline
+        else {
+            return false;
+        };
+        // A member that has left the pipeline without a replica will not create one.
+        let failed = cleared || self.has(ReplicaState::ReplicaUnhealthy);
+        member_lost || (failed && self.close_open().is_empty())
     }
 
     fn decide_quasi_closed(&self) -> Vec<Action> {
@@ -166,18 +170,11 @@ impl Situation<'_> {
             return vec![Self::to(LifeCycleState::Closed, closed)];
         }
         let replication = self.container.replication;
-        let lost = matches!(
-            self.pipeline,
-            PipelineStanding::Closed {
-                member_lost: true,
-                ..
-            }
-        );
-        let needed = match lost {
-            true => replication.majority(),
+        let needed = match self.no_more_will_close() {
+            true => replication.quorum(),
             false => replication.replicas(),
         };
-        // A copy knows no more than its source.
+        // Copies do not count toward the quorum: they only repeat their source.
         let wrote = |replica: &&Replica| !self.container.copies.contains(&replica.node);
         let quasi = self.in_state(ReplicaState::ReplicaQuasiClosed);
         if quasi.filter(wrote).count() < needed {
@@ -201,7 +198,7 @@ impl Situation<'_> {
         }
         let mut actions = self.close_open();
         let agreed = closed().map(|replica| replica.sequence_id).max();
-        // A shorter one is replaced: that takes care of how many there are, and is not decided here.
+        // Replicas with a lower sequence id are left to the replication worker, which replaces them.
         let whole = self
             .in_state(ReplicaState::ReplicaQuasiClosed)
             .filter(|replica| Some(replica.sequence_id) >= agreed);
@@ -212,12 +209,12 @@ impl Situation<'_> {
         actions
     }
 
-    /// Whether it holds nothing. Its data may be where it was written, and only there: as long as a member of its
-    /// pipeline has not reported its replica, an empty one elsewhere proves nothing.
+    /// Whether the container holds no data. Every pipeline member must have reported, because a member may hold the
+    /// only replica with data.
     fn is_empty(&self) -> bool {
         let has = |member: &DatanodeId| self.replicas.iter().any(|r| r.node == *member);
         let all_reported = self.members.is_none_or(|members| members.iter().all(has));
-        // One that has forgotten commits is not what it was.
+        // A replica that has lost commits does not prove that the container is empty.
         let is_empty = |r: &Replica| r.empty && r.sequence_id >= self.container.sequence_id;
         self.container.blocks == 0 && all_reported && self.replicas.iter().all(is_empty)
     }
@@ -232,17 +229,17 @@ impl Situation<'_> {
     }
 }
 
-/// What follows for a container.
-pub(crate) fn decide(situation: &Situation<'_>) -> Vec<Action> {
-    match situation.container.state {
-        LifeCycleState::Open => situation.decide_open(),
-        LifeCycleState::Closing => situation.decide_closing(),
-        LifeCycleState::QuasiClosed => situation.decide_quasi_closed(),
-        LifeCycleState::Closed => situation.decide_closed(),
-        LifeCycleState::Deleting if situation.replicas.is_empty() => {
-            vec![Situation::to(LifeCycleState::Deleted, [].iter())]
+/// Returns the next actions for a container.
+pub(crate) fn decide(view: &ContainerView<'_>) -> Vec<Action> {
+    match view.container.state {
+        LifeCycleState::Open => view.decide_open(),
+        LifeCycleState::Closing => view.decide_closing(),
+        LifeCycleState::QuasiClosed => view.decide_quasi_closed(),
+        LifeCycleState::Closed => view.decide_closed(),
+        LifeCycleState::Deleting if view.replicas.is_empty() => {
+            vec![ContainerView::to(LifeCycleState::Deleted, [].iter())]
         }
-        LifeCycleState::Deleting | LifeCycleState::Deleted => situation.delete_all(),
+        LifeCycleState::Deleting | LifeCycleState::Deleted => view.delete_all(),
         LifeCycleState::Recovering => Vec::new(),
     }
 }

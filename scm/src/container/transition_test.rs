@@ -1,4 +1,4 @@
-//! Every decision about a container.
+//! Tests of container transitions.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use ozone_common::ids::ContainerId;
@@ -12,16 +12,16 @@ use crate::ops::testing::{node_id, pipeline_id};
 use crate::pipeline::Replication;
 
 const LIMIT: u64 = 1000;
-const OPEN: PipelineStanding = PipelineStanding::Open;
-const LEFT: PipelineStanding = PipelineStanding::Closed {
+const OPEN: PipelineStatus = PipelineStatus::Open;
+const LEFT: PipelineStatus = PipelineStatus::Closed {
     cleared: true,
     member_lost: false,
 };
-const SERVING: PipelineStanding = PipelineStanding::Closed {
+const SERVING: PipelineStatus = PipelineStatus::Closed {
     cleared: false,
     member_lost: false,
 };
-const LOST: PipelineStanding = PipelineStanding::Closed {
+const LOST: PipelineStatus = PipelineStatus::Closed {
     cleared: false,
     member_lost: true,
 };
@@ -44,6 +44,7 @@ fn container(state: LifeCycleState, replication: Replication) -> Container {
 
 fn replica(node: u128, state: ReplicaState, sequence_id: u64) -> Replica {
     Replica {
+        delete_transaction: 0,
         node: node_id(node),
         state,
         used_bytes: 10,
@@ -56,15 +57,15 @@ fn replica(node: u128, state: ReplicaState, sequence_id: u64) -> Replica {
 fn decide_three(
     state: LifeCycleState,
     replicas: &[Replica],
-    pipeline: PipelineStanding,
+    pipeline: PipelineStatus,
 ) -> Vec<Action> {
-    decide(&Situation {
+    decide(&ContainerView {
         container: &container(state, Replication::Three),
         replicas,
         pipeline,
         members: Some(&[node_id(1), node_id(2), node_id(3)]),
         size_limit: LIMIT,
-        close_asked: false,
+        close_requested: false,
     })
 }
 
@@ -83,14 +84,14 @@ fn close(node: u128, force: bool) -> Action {
 }
 
 #[test]
-fn an_open_container_stays_open_while_all_is_well() {
+fn healthy_container_stays_open() {
     let replicas = [replica(1, Open, 3), replica(2, Open, 2)];
     assert!(decide_three(LifeCycleState::Open, &replicas, OPEN).is_empty());
     assert!(decide_three(LifeCycleState::Open, &[], OPEN).is_empty());
 }
 
 #[test]
-fn full_asked_ended_and_orphaned_containers_close() {
+fn container_closes_when_full_unhealthy_requested_or_without_pipeline() {
     let closing = Some(LifeCycleState::Closing);
     let full = Replica {
         used_bytes: LIMIT * 9 / 10,
@@ -120,19 +121,19 @@ fn full_asked_ended_and_orphaned_containers_close() {
         moves_to(&decide_three(LifeCycleState::Open, &[], SERVING)),
         closing
     );
-    let asked = decide(&Situation {
+    let requested = decide(&ContainerView {
         container: &container(LifeCycleState::Open, Replication::One),
         replicas: &[],
         pipeline: OPEN,
         members: Some(&[node_id(1)]),
         size_limit: LIMIT,
-        close_asked: true,
+        close_requested: true,
     });
-    assert_eq!(moves_to(&asked), closing);
+    assert_eq!(moves_to(&requested), closing);
 }
 
 #[test]
-fn closing_asks_each_replica_and_follows_the_first_that_closed() {
+fn closing_container_commands_all_replicas_and_follows_the_first_to_close() {
     let open = [replica(1, Open, 3), replica(2, Closing, 3)];
     let actions = decide_three(LifeCycleState::Closing, &open, OPEN);
     assert_eq!(actions, [close(1, false), close(2, false)]);
@@ -153,7 +154,7 @@ fn closing_asks_each_replica_and_follows_the_first_that_closed() {
 }
 
 #[test]
-fn a_container_that_nobody_wrote_is_deleted_once_nobody_can() {
+fn unwritten_container_is_deleted_after_all_members_leave() {
     let decide = |pipeline| decide_three(LifeCycleState::Closing, &[], pipeline);
     assert!(decide(OPEN).is_empty());
     assert!(decide(SERVING).is_empty());
@@ -164,7 +165,7 @@ fn a_container_that_nobody_wrote_is_deleted_once_nobody_can() {
 #[test]
 fn quasi_closed_replicas_wait_for_all_members_or_for_a_majority_of_survivors() {
     let two = [replica(1, Quasi, 5), replica(2, Quasi, 7)];
-    assert!(decide_three(LifeCycleState::QuasiClosed, &two, LEFT).is_empty());
+    assert!(decide_three(LifeCycleState::QuasiClosed, &two, SERVING).is_empty());
     let longest = decide_three(LifeCycleState::QuasiClosed, &two, LOST);
     assert_eq!(longest, [close(2, true)]);
     let three = [two[0], two[1], replica(3, Quasi, 7)];
@@ -178,19 +179,33 @@ fn quasi_closed_replicas_wait_for_all_members_or_for_a_majority_of_survivors() {
 }
 
 #[test]
-fn copies_of_a_quasi_closed_replica_make_no_majority() {
+fn a_majority_closes_when_a_live_member_has_lost_its_replica() {
+    let decide = |replicas: &[Replica], pipeline| {
+        decide_three(LifeCycleState::QuasiClosed, replicas, pipeline)
+    };
+    let damaged = replica(3, ReplicaState::ReplicaUnhealthy, 2);
+    let mut replicas = [replica(1, Quasi, 5), replica(2, Quasi, 7), damaged];
+    assert_eq!(decide(&replicas, SERVING), [close(2, true)]);
+    assert_eq!(decide(&replicas[..2], LEFT), [close(2, true)]);
+    assert!(decide(&replicas[1..], LEFT).is_empty(), "no majority");
+    replicas[2] = replica(3, Open, 9);
+    assert_eq!(decide(&replicas, LEFT), [close(3, false)]);
+}
+
+#[test]
+fn copies_do_not_count_toward_the_quorum() {
     let copied = Container {
         copies: vec![node_id(4)],
         ..container(LifeCycleState::QuasiClosed, Replication::Three)
     };
     let decide = |replicas: &[Replica]| {
-        decide(&Situation {
+        decide(&ContainerView {
             container: &copied,
             replicas,
             pipeline: LOST,
             members: None,
             size_limit: LIMIT,
-            close_asked: false,
+            close_requested: false,
         })
     };
     let with_copy = [replica(1, Quasi, 5), replica(4, Quasi, 5)];
@@ -200,7 +215,7 @@ fn copies_of_a_quasi_closed_replica_make_no_majority() {
 }
 
 #[test]
-fn replicas_as_long_as_the_closed_container_are_closed_and_shorter_ones_left() {
+fn only_up_to_date_replicas_are_force_closed() {
     let replicas = [
         replica(1, Closed, 7),
         replica(2, Quasi, 5),
@@ -208,7 +223,7 @@ fn replicas_as_long_as_the_closed_container_are_closed_and_shorter_ones_left() {
     ];
     let actions = decide_three(LifeCycleState::Closed, &replicas, LEFT);
     assert_eq!(actions, [close(3, true)]);
-    // One that still closes through the pipeline only lags behind.
+    // A replica that can still close through the pipeline is only lagging.
     let lagging = [
         replica(1, Closed, 7),
         replica(2, Open, 5),
@@ -234,7 +249,7 @@ fn only_a_container_whose_every_replica_is_empty_is_deleted() {
 }
 
 #[test]
-fn a_deleted_container_loses_every_replica_that_shows_up() {
+fn replicas_of_a_deleted_container_are_deleted() {
     let replicas = [replica(1, Closed, 7)];
     let delete = Action::Delete {
         node: node_id(1),
@@ -253,20 +268,20 @@ fn a_deleted_container_loses_every_replica_that_shows_up() {
 }
 
 #[test]
-fn a_container_is_never_empty_before_each_member_that_wrote_it_has_said_so() {
+fn container_is_empty_only_after_all_members_report() {
     let empty = |node| Replica {
         empty: true,
         blocks: 0,
         ..replica(node, Closed, 0)
     };
     let decide = |replication, replicas: &[Replica], members: Option<&[DatanodeId]>| {
-        let actions = decide(&Situation {
+        let actions = decide(&ContainerView {
             container: &container(LifeCycleState::Closed, replication),
             replicas,
             pipeline: LOST,
             members,
             size_limit: LIMIT,
-            close_asked: false,
+            close_requested: false,
         });
         moves_to(&actions)
     };
@@ -274,15 +289,15 @@ fn a_container_is_never_empty_before_each_member_that_wrote_it_has_said_so() {
     let one = |replicas: &[Replica], members| decide(Replication::One, replicas, members);
     let member: Option<&[DatanodeId]> = Some(&[node_id(1)]);
     assert_eq!(one(&[empty(1)], member), deleting);
-    assert_eq!(one(&[empty(2)], member), None, "the member is not back");
     assert_eq!(
-        one(&[empty(2)], None),
-        deleting,
-        "its pipeline ended long ago"
+        one(&[empty(2)], member),
+        None,
+        "the member has not reported"
     );
+    assert_eq!(one(&[empty(2)], None), deleting, "the pipeline was removed");
     assert_eq!(one(&[empty(2), empty(1)], member), deleting);
     let back = [empty(2), replica(1, Closed, 7)];
-    assert_eq!(one(&back, member), None, "it is back, and has the data");
+    assert_eq!(one(&back, member), None, "the member has data");
     let members = [node_id(1), node_id(2), node_id(3)];
     let copied = [empty(1), empty(2), empty(4)];
     let three = |replicas: &[Replica]| decide(Replication::Three, replicas, Some(&members));

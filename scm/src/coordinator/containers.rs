@@ -1,4 +1,4 @@
-//! Containers: moved on in their life as the decisions say; datanodes told.
+//! Executes container decisions: proposes state changes and queues datanode commands.
 
 use std::time::Duration;
 
@@ -6,29 +6,28 @@ use ozone_common::ids::ContainerId;
 use ozone_proto::scm::{self as wire, command::Body};
 
 use super::Coordinator;
-use crate::container::transition::{Action, PipelineStanding, Situation, decide};
+use crate::container::lifecycle::{Step, step};
+use crate::container::transition::{Action, ContainerView, PipelineStatus, decide};
 use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::error::ScmError;
 use crate::node::{CommandKey, NodeCommand};
 use crate::ops::{Command, MoveContainer};
-use crate::pipeline::transition::Standing;
+use crate::pipeline::transition::MemberStatus;
 
-/// How long a datanode has to close a replica before it is told again.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a datanode has to delete a replica before it is told again.
-const DELETE_PATIENCE: Duration = Duration::from_secs(60);
+const CLOSE_RESEND_INTERVAL: Duration = Duration::from_secs(10);
+const DELETE_RESEND_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Coordinator {
-    /// Decides on every container that changed, and again on those that moved.
-    pub(super) async fn look_at_containers(&self, now: Duration) -> Result<(), ScmError> {
+    /// Reconciles all dirty containers, and repeats until no container changes state.
+    pub(super) async fn reconcile_containers(&self, now: Duration) -> Result<(), ScmError> {
         loop {
-            let changed = self.scm.attention.take();
+            let changed = self.scm.work_queue.take();
             if changed.is_empty() {
                 return Ok(());
             }
             let mut moves = Vec::new();
             for id in changed {
-                moves.extend(self.look_at_container(id, now));
+                moves.extend(self.reconcile_container(id, now));
             }
             if moves.is_empty() {
                 return Ok(());
@@ -40,26 +39,26 @@ impl Coordinator {
         }
     }
 
-    /// Tells datanodes what follows, and gives the move that does.
-    fn look_at_container(&self, id: ContainerId, now: Duration) -> Option<MoveContainer> {
+    /// Queues the datanode commands for a container and returns the state change to propose, if any.
+    fn reconcile_container(&self, id: ContainerId, now: Duration) -> Option<MoveContainer> {
         let found = self.scm.store.model().container(id).cloned();
         let Some(container) = found else {
-            tracing::warn!(container = %id, "datanodes report a container that SCM does not know");
-            self.scm.attention.settle_close(id);
+            tracing::warn!(container = %id, "a datanode reported an unknown container");
+            self.scm.work_queue.clear_close_request(id);
             return None;
         };
         if container.state != LifeCycleState::Open {
-            self.scm.attention.settle_close(id);
+            self.scm.work_queue.clear_close_request(id);
         }
         let pipeline = self.scm.store.model().pipeline(container.pipeline).cloned();
         let members = pipeline.map(|pipeline| pipeline.members.clone());
-        let actions = decide(&Situation {
+        let actions = decide(&ContainerView {
             container: &container,
             replicas: &self.scm.replicas.of(&container),
             members: members.as_deref(),
-            pipeline: self.pipeline_standing(&container, now),
+            pipeline: self.pipeline_status(&container, now),
             size_limit: self.scm.settings.container_size,
-            close_asked: self.scm.attention.is_close_asked(id),
+            close_requested: self.scm.work_queue.is_close_requested(id),
         });
         let mut moved = None;
         for action in actions {
@@ -70,7 +69,12 @@ impl Coordinator {
                     blocks,
                     sequence_id,
                 } => {
-                    tracing::info!(container = %id, to = to.as_str_name(), "container moves on");
+                    debug_assert_eq!(
+                        step(container.state, to),
+                        Step::Move,
+                        "illegal transition of container {id} to {to:?}"
+                    );
+                    tracing::info!(container = %id, to = to.as_str_name(), "changing container state");
                     moved = Some(MoveContainer {
                         id: id.get(),
                         to: to as i32,
@@ -82,32 +86,36 @@ impl Coordinator {
                 }
                 Action::Close { node, force } => {
                     let command = close_command(&container, force);
-                    self.scm.nodes.tell(node, command, now);
+                    self.scm.nodes.queue_command(node, command, now);
                 }
                 Action::Delete { node, force } => {
-                    self.scm.nodes.tell(node, delete_command(id, force), now);
+                    self.scm
+                        .nodes
+                        .queue_command(node, delete_command(id, force), now);
                 }
             }
         }
         moved
     }
 
-    fn pipeline_standing(&self, container: &Container, now: Duration) -> PipelineStanding {
+    fn pipeline_status(&self, container: &Container, now: Duration) -> PipelineStatus {
         let pipeline = self.scm.store.model().pipeline(container.pipeline).cloned();
-        // A pipeline with containers that still close is only forgotten when a member is lost.
+        // A pipeline that still has closing containers is removed only when a member is dead.
         let Some(pipeline) = pipeline else {
-            return PipelineStanding::Closed {
+            return PipelineStatus::Closed {
                 cleared: false,
                 member_lost: true,
             };
         };
         if pipeline.is_alive() {
-            return PipelineStanding::Open;
+            return PipelineStatus::Open;
         }
-        let members = self.standings(&pipeline, now);
-        PipelineStanding::Closed {
-            cleared: members.iter().all(|member| *member == Standing::Missing),
-            member_lost: members.contains(&Standing::Lost),
+        let members = self.member_statuses(&pipeline, now);
+        PipelineStatus::Closed {
+            cleared: members
+                .iter()
+                .all(|member| *member == MemberStatus::Missing),
+            member_lost: members.contains(&MemberStatus::Lost),
         }
     }
 }
@@ -120,7 +128,7 @@ fn close_command(container: &Container, force: bool) -> NodeCommand {
             pipeline_id: container.pipeline.to_string(),
             force,
         }),
-        patience: CLOSE_PATIENCE,
+        resend_interval: CLOSE_RESEND_INTERVAL,
     }
 }
 
@@ -131,6 +139,6 @@ fn delete_command(id: ContainerId, force: bool) -> NodeCommand {
             container_id: id_to_wire(id),
             force,
         }),
-        patience: DELETE_PATIENCE,
+        resend_interval: DELETE_RESEND_INTERVAL,
     }
 }

@@ -1,4 +1,4 @@
-//! Pipelines: opened, closed, forgotten and made as the decisions say; members told.
+//! Executes pipeline decisions: creates, opens, closes and removes pipelines, and queues commands for their members.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,46 +16,50 @@ use crate::ops::{AddPipeline, ClosePipeline, Command, OpenPipeline, RemovePipeli
 use crate::pipeline::Pipeline;
 use crate::pipeline::create::{NewPipeline, plan};
 use crate::pipeline::reports::MemberReport;
-use crate::pipeline::transition::{Situation, Standing, Verdict, judge};
+use crate::pipeline::transition::{Decision, MemberStatus, PipelineView, decide};
 use crate::rows::uuid_bytes;
 
-/// How long after its registration a datanode's silence about a pipeline means nothing: it may be
+/// For this long after registration, an unreported pipeline does not count as missing: the datanode may still be
 /// opening it.
-const SETTLING: Duration = Duration::from_secs(60);
-/// How long a datanode has to act before it is told again.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REGISTRATION_GRACE: Duration = Duration::from_secs(60);
+/// Minimum interval between repeats of a command.
+const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Coordinator {
-    /// True if any pipeline changed.
-    pub(super) async fn look_at_pipelines(&self, now: Duration) -> Result<bool, ScmError> {
-        let judged = self.judge_pipelines(now);
-        let mut changed = self.propose_all(judged).await?;
+    /// Returns whether any pipeline changed.
+    pub(super) async fn reconcile_pipelines(&self, now: Duration) -> Result<bool, ScmError> {
+        let transitions = self.pipeline_transitions(now);
+        let mut changed = self.propose_all(transitions).await?;
         let planned = self.plan_pipelines();
         changed += self.propose_all(planned).await?;
         Ok(changed > 0)
     }
 
-    /// How a member stands to a pipeline.
-    pub(super) fn standing(&self, id: PipelineId, member: DatanodeId, now: Duration) -> Standing {
+    pub(super) fn member_status(
+        &self,
+        id: PipelineId,
+        member: DatanodeId,
+        now: Duration,
+    ) -> MemberStatus {
         let view = self.scm.nodes.view(member);
         if view.as_ref().is_none_or(|view| view.health == Health::Dead) {
-            return Standing::Lost;
+            return MemberStatus::Lost;
         }
         if let Some(report) = self.scm.reports.report(id, member) {
-            return Standing::Serving {
+            return MemberStatus::Serving {
                 leader: report.leader.is_some(),
             };
         }
         match self.scm.nodes.age(member, now) {
-            Some(age) if age >= SETTLING => Standing::Missing,
-            _ => Standing::Silent,
+            Some(age) if age >= REGISTRATION_GRACE => MemberStatus::Missing,
+            _ => MemberStatus::Unreported,
         }
     }
 
-    pub(super) fn standings(&self, pipeline: &Pipeline, now: Duration) -> Vec<Standing> {
+    pub(super) fn member_statuses(&self, pipeline: &Pipeline, now: Duration) -> Vec<MemberStatus> {
         let members = pipeline.members.iter();
         members
-            .map(|member| self.standing(pipeline.id, *member, now))
+            .map(|member| self.member_status(pipeline.id, *member, now))
             .collect()
     }
 
@@ -63,7 +67,7 @@ impl Coordinator {
         self.scm.store.model().pipelines().cloned().collect()
     }
 
-    fn judge_pipelines(&self, now: Duration) -> Vec<Command> {
+    fn pipeline_transitions(&self, now: Duration) -> Vec<Command> {
         let (at_ms, busy) = (self.scm.clock.wall_ms(), self.busy_pipelines());
         let usable = self
             .scm
@@ -74,28 +78,28 @@ impl Coordinator {
             .count();
         let mut commands = Vec::new();
         for pipeline in self.pipelines() {
-            let complaint = self.scm.reports.complaint(&pipeline);
-            let verdict = judge(&Situation {
+            let close_request = self.scm.reports.close_request(&pipeline);
+            let decision = decide(&PipelineView {
                 pipeline: &pipeline,
-                members: &self.standings(&pipeline, now),
-                complaint: complaint.as_ref(),
+                members: &self.member_statuses(&pipeline, now),
+                close_request: close_request.as_ref(),
                 replaceable: usable >= pipeline.replication.replicas(),
                 busy: busy.contains(&pipeline.id),
                 now_ms: at_ms,
             });
             let id = uuid_bytes(pipeline.id);
-            match verdict {
-                Verdict::Keep => {}
-                Verdict::Open => {
-                    tracing::info!(pipeline = %pipeline.id, kind = %pipeline.replication, "pipeline opens");
+            match decision {
+                Decision::Keep => {}
+                Decision::Open => {
+                    tracing::info!(pipeline = %pipeline.id, kind = %pipeline.replication, "opening pipeline");
                     commands.push(Command::OpenPipeline(OpenPipeline { id }));
                 }
-                Verdict::Close(reason) => {
-                    tracing::info!(pipeline = %pipeline.id, reason, "pipeline closes");
+                Decision::Close(reason) => {
+                    tracing::info!(pipeline = %pipeline.id, reason, "closing pipeline");
                     commands.push(Command::ClosePipeline(ClosePipeline { id, at_ms }));
                 }
-                Verdict::Remove => {
-                    self.scm.reports.forget(pipeline.id);
+                Decision::Remove => {
+                    self.scm.reports.remove(pipeline.id);
                     commands.push(Command::RemovePipeline(RemovePipeline { id }));
                 }
             }
@@ -103,18 +107,18 @@ impl Coordinator {
         commands
     }
 
-    /// Pipelines with containers that still close.
+    /// Returns the pipelines that have closing or quasi-closed containers.
     fn busy_pipelines(&self) -> HashSet<PipelineId> {
         let model = self.scm.store.model();
-        let unsettled = model.unsettled().filter_map(|id| model.container(id));
-        let closing = unsettled.filter(|container| container.state != LifeCycleState::Deleting);
+        let in_transition = model.in_transition().filter_map(|id| model.container(id));
+        let closing = in_transition.filter(|container| container.state != LifeCycleState::Deleting);
         closing.map(|container| container.pipeline).collect()
     }
 
     fn plan_pipelines(&self) -> Vec<Command> {
         let views = self.scm.nodes.views();
         let model = self.scm.store.model();
-        // A pipeline can only be made of datanodes that are on record.
+        // `AddPipeline` accepts only datanodes whose registration is persisted.
         let usable = views
             .iter()
             .filter(|v| v.is_usable() && model.datanode(v.id).is_some());
@@ -136,27 +140,29 @@ impl Coordinator {
         planned.into_iter().map(command).collect()
     }
 
-    /// Tells members to make what they lack and to leave what is closed or unknown.
-    pub(super) fn tell_members(&self, now: Duration) {
+    /// Commands datanodes to create missing pipelines and to leave closed or unknown ones.
+    pub(super) fn queue_pipeline_commands(&self, now: Duration) {
         let pipelines = self.pipelines();
         for pipeline in &pipelines {
             for member in &pipeline.members {
                 let report = self.scm.reports.report(pipeline.id, *member);
                 match (pipeline.is_alive(), report) {
-                    (true, None) => self.tell_to_create(pipeline, *member, now),
-                    (true, Some(report)) => self.tell_places(pipeline, *member, &report, now),
-                    (false, Some(_)) => self.tell_to_leave(pipeline.id, *member, now),
+                    (true, None) => self.queue_create(pipeline, *member, now),
+                    (true, Some(report)) => {
+                        self.queue_address_update(pipeline, *member, &report, now)
+                    }
+                    (false, Some(_)) => self.queue_close(pipeline.id, *member, now),
                     (false, None) => {}
                 }
             }
         }
-        for (id, reporter) in self.scm.reports.strangers(&pipelines) {
-            self.tell_to_leave(id, reporter, now);
+        for (id, reporter) in self.scm.reports.non_member_reports(&pipelines) {
+            self.queue_close(id, reporter, now);
         }
     }
 
-    /// Tells a member where the others are, when it believes them elsewhere.
-    fn tell_places(
+    /// Sends the current member addresses to a member that reports outdated ones.
+    fn queue_address_update(
         &self,
         pipeline: &Pipeline,
         member: DatanodeId,
@@ -164,23 +170,23 @@ impl Coordinator {
         now: Duration,
     ) {
         let info = self.scm.pipeline_to_wire(pipeline);
-        let places = info.places();
-        if report.places == places {
+        let addresses = info.member_addresses();
+        if report.addresses == addresses {
             return;
         }
         let command = NodeCommand {
-            key: CommandKey::PipelineMoved(pipeline.id, fingerprint(&places)),
+            key: CommandKey::PipelineMoved(pipeline.id, fingerprint(&addresses)),
             body: Body::CreatePipeline(wire::CreatePipeline {
                 pipeline: Some(info),
             }),
-            patience: PATIENCE,
+            resend_interval: RESEND_INTERVAL,
         };
-        self.scm.nodes.tell(member, command, now);
+        self.scm.nodes.queue_command(member, command, now);
     }
 
-    fn tell_to_create(&self, pipeline: &Pipeline, member: DatanodeId, now: Duration) {
+    fn queue_create(&self, pipeline: &Pipeline, member: DatanodeId, now: Duration) {
         let young = self.scm.clock.wall_ms().saturating_sub(pipeline.changed_ms)
-            < crate::pipeline::transition::CREATION_LIMIT_MS;
+            < crate::pipeline::transition::CREATION_TIMEOUT_MS;
         if !young || self.scm.nodes.age(member, now).is_none() {
             return;
         }
@@ -190,26 +196,26 @@ impl Coordinator {
         let command = NodeCommand {
             key: CommandKey::CreatePipeline(pipeline.id),
             body: Body::CreatePipeline(create),
-            patience: PATIENCE,
+            resend_interval: RESEND_INTERVAL,
         };
-        self.scm.nodes.tell(member, command, now);
+        self.scm.nodes.queue_command(member, command, now);
     }
 
-    fn tell_to_leave(&self, id: PipelineId, member: DatanodeId, now: Duration) {
+    fn queue_close(&self, id: PipelineId, member: DatanodeId, now: Duration) {
         let command = NodeCommand {
             key: CommandKey::ClosePipeline(id),
             body: Body::ClosePipeline(wire::ClosePipeline {
                 pipeline_id: id.to_string(),
             }),
-            patience: PATIENCE,
+            resend_interval: RESEND_INTERVAL,
         };
-        self.scm.nodes.tell(member, command, now);
+        self.scm.nodes.queue_command(member, command, now);
     }
 }
 
-/// Tells one list of places from another, within this process.
-fn fingerprint(places: &[String]) -> u64 {
+/// Hashes an address list. The value is stable only within this process.
+fn fingerprint(addresses: &[String]) -> u64 {
     let mut hasher = DefaultHasher::new();
-    places.hash(&mut hasher);
+    addresses.hash(&mut hasher);
     hasher.finish()
 }

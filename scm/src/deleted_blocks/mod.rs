@@ -1,9 +1,8 @@
-//! Deleting the blocks that nothing refers to any more.
+//! Deletion of unreferenced blocks.
 //!
-//! OM names them; a transaction per container is put on record through the log; the worker sends
-//! it to every datanode that holds a replica, again and again, until each has acknowledged it.
-//! Only what is on record counts: what was sent and acknowledged is soft state of the leader, and
-//! datanodes do not mind to be told twice.
+//! The OM sends the block ids, and SCM persists them through Raft as per-container transactions. A worker resends each
+//! transaction to every datanode with a replica until all have acknowledged it. Delivery progress is soft state of the
+//! leader, which is safe because deletion is idempotent on datanodes.
 
 pub(crate) mod progress;
 mod worker;
@@ -22,19 +21,19 @@ use crate::ops::{AddDeletedBlocks, Command, ContainerBlocks};
 use crate::scm::Scm;
 use progress::Progress;
 
-/// Most blocks of one log entry.
+/// A log entry is proposed once it holds this many blocks.
 const BLOCKS_PER_ENTRY: usize = 100_000;
-/// Most blocks of one transaction: what a datanode deletes in one go.
+/// Maximum number of blocks per transaction, the unit of work on a datanode.
 const BLOCKS_PER_TRANSACTION: usize = 5_000;
 
-/// What was sent and acknowledged so far.
+/// Delivery progress, shared by the worker and the heartbeat handlers.
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
     progress: Mutex<Progress>,
 }
 
 impl Deletions {
-    /// A datanode has deleted the blocks of these transactions.
+    /// Records that `node` has executed `transactions`.
     pub(crate) fn acknowledge(&self, node: DatanodeId, transactions: impl Iterator<Item = u64>) {
         let mut progress = self.progress.lock();
         for id in transactions {
@@ -42,21 +41,21 @@ impl Deletions {
         }
     }
 
-    /// A datanode started anew, and may not know what it was told.
-    pub(crate) fn forget_sent(&self, node: DatanodeId) {
-        self.progress.lock().forget_sent(node);
+    /// Schedules a resend to a datanode that has registered again and may have lost its commands.
+    pub(crate) fn schedule_resend(&self, node: DatanodeId) {
+        self.progress.lock().schedule_resend(node);
     }
 
-    /// Another SCM led in the meantime: everything starts anew.
+    /// Discards all progress. Called when this SCM becomes the leader.
     pub(crate) fn reset(&self) {
         let mut progress = self.progress.lock();
         *progress = Progress::default();
-        progress.start_over();
+        progress.request_rescan();
     }
 }
 
 impl Scm {
-    /// Puts blocks on record for deletion. They are deleted even if the leader dies at once.
+    /// Durably queues blocks for deletion. After success they are deleted even if the leader fails.
     pub(crate) async fn delete_blocks<'a>(
         &self,
         blocks: impl Iterator<Item = &'a BlockId>,
@@ -82,7 +81,7 @@ impl Scm {
     }
 }
 
-/// Transactions of bounded size, one or more for each container.
+/// Groups blocks into per-container transactions of bounded size.
 fn group<'a>(blocks: impl Iterator<Item = &'a BlockId>) -> Vec<ContainerBlocks> {
     let mut by_container: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     for block in blocks.map(|block| &block.container_block_id) {
@@ -125,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_grouped_by_container_without_doubles_and_nonsense() {
+    fn grouping_drops_duplicate_and_invalid_ids() {
         let blocks = [
             block(2, 9),
             block(1, 5),
@@ -143,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn large_containers_make_several_transactions() {
+    fn large_deletion_is_split_into_transactions() {
         let count = i64::try_from(BLOCKS_PER_TRANSACTION).unwrap() + 1;
         let blocks: Vec<_> = (1..=count).map(|local| block(1, local)).collect();
         let grouped = group(blocks.iter());

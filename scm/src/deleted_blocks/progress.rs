@@ -1,92 +1,90 @@
-//! What was sent and acknowledged of each transaction, and what that means: pure decisions.
+//! Tracks the delivery of deletion transactions and decides the next step for each. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use ozone_common::ids::{ContainerId, DatanodeId};
 
-/// How long a datanode has to acknowledge before it is told again.
-const PATIENCE: Duration = Duration::from_secs(300);
-/// Transactions under way at a time; the others wait on record.
-const UNDER_WAY: usize = 100_000;
+/// How long a datanode has to acknowledge a transaction before it is resent.
+const RESEND_INTERVAL: Duration = Duration::from_secs(300);
+/// Maximum number of transactions in flight. The rest wait in the table.
+const MAX_IN_FLIGHT: usize = 100_000;
 
-/// Who has to delete the blocks of a container.
+/// The datanodes that must execute a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Holders {
     /// Datanodes that report a replica.
     pub(crate) nodes: BTreeSet<DatanodeId>,
-    /// Replicas of a healthy container: with fewer, some datanode has not reported yet.
+    /// The replication factor. With fewer `nodes`, a replica is still unreported.
     pub(crate) needed: usize,
 }
 
-/// What is to be done for a transaction.
+/// The next step for a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// It is done: nobody holds its blocks any more.
+    /// All replicas have deleted the blocks.
     Done,
-    /// These datanodes are to be told.
+    /// Send the transaction to these datanodes.
     Send(Vec<DatanodeId>),
-    /// Nothing, now.
     Wait,
 }
 
 #[derive(Debug, Default)]
-struct Sent {
+struct Delivery {
     container: ContainerId,
     at: HashMap<DatanodeId, Duration>,
     acknowledged: BTreeSet<DatanodeId>,
 }
 
-/// Transactions under way.
+/// Delivery state of the transactions in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    under_way: BTreeMap<u64, Sent>,
-    /// Those acknowledged by someone since they were last looked at.
-    news: BTreeSet<u64>,
-    /// Whether something happened that concerns transactions already looked at.
-    restart: bool,
+    in_flight: BTreeMap<u64, Delivery>,
+    /// Transactions with acknowledgements that the worker has not processed yet.
+    newly_acked: BTreeSet<u64>,
+    /// Whether the worker must rescan the table from the start.
+    rescan: bool,
 }
 
 impl Progress {
-    /// A datanode has deleted the blocks of a transaction.
+    /// Records that `node` has executed transaction `id`.
     pub(crate) fn acknowledge(&mut self, id: u64, node: DatanodeId) {
-        if let Some(sent) = self.under_way.get_mut(&id) {
+        if let Some(sent) = self.in_flight.get_mut(&id) {
             sent.acknowledged.insert(node);
-            self.news.insert(id);
+            self.newly_acked.insert(id);
         }
     }
 
-    /// A datanode may not know what it was told.
-    pub(crate) fn forget_sent(&mut self, node: DatanodeId) {
-        for sent in self.under_way.values_mut() {
+    /// Makes all unacknowledged transactions of `node` due for a resend.
+    pub(crate) fn schedule_resend(&mut self, node: DatanodeId) {
+        for sent in self.in_flight.values_mut() {
             sent.at.remove(&node);
         }
-        self.restart = true;
+        self.rescan = true;
     }
 
-    /// All transactions are to be looked at again.
-    pub(crate) fn start_over(&mut self) {
-        self.restart = true;
+    pub(crate) fn request_rescan(&mut self) {
+        self.rescan = true;
     }
 
-    /// Whether all transactions are to be looked at again since this was last asked.
-    pub(crate) fn take_restart(&mut self) -> bool {
-        std::mem::take(&mut self.restart)
+    /// Returns and clears the rescan request.
+    pub(crate) fn take_rescan(&mut self) -> bool {
+        std::mem::take(&mut self.rescan)
     }
 
-    /// Transactions that were acknowledged since this was last asked, with their containers.
-    pub(crate) fn take_news(&mut self) -> Vec<(u64, ContainerId)> {
-        let news = std::mem::take(&mut self.news);
-        let known = news
+    /// Returns the transactions acknowledged since the last call, with their containers.
+    pub(crate) fn take_newly_acked(&mut self) -> Vec<(u64, ContainerId)> {
+        let newly_acked = std::mem::take(&mut self.newly_acked);
+        let known = newly_acked
             .into_iter()
-            .filter_map(|id| Some((id, self.under_way.get(&id)?.container)));
+            .filter_map(|id| Some((id, self.in_flight.get(&id)?.container)));
         known.collect()
     }
 
-    /// What is to be done for a transaction.
+    /// Returns the next step for transaction `id`.
     pub(crate) fn step(&self, id: u64, holders: &Holders, now: Duration) -> Step {
-        let sent = self.under_way.get(&id);
-        if sent.is_none() && self.under_way.len() >= UNDER_WAY {
+        let sent = self.in_flight.get(&id);
+        if sent.is_none() && self.in_flight.len() >= MAX_IN_FLIGHT {
             return Step::Wait;
         }
         let acknowledged = |node: &DatanodeId| sent.is_some_and(|s| s.acknowledged.contains(node));
@@ -99,22 +97,22 @@ impl Progress {
         if missing.is_empty() && complete && !holders.nodes.is_empty() {
             return Step::Done;
         }
-        let told = |node: &DatanodeId| {
+        let sent_recently = |node: &DatanodeId| {
             let at = sent.and_then(|sent| sent.at.get(node));
-            at.is_some_and(|at| now.saturating_sub(*at) < PATIENCE)
+            at.is_some_and(|at| now.saturating_sub(*at) < RESEND_INTERVAL)
         };
-        let tell: Vec<_> = missing
+        let targets: Vec<_> = missing
             .into_iter()
-            .filter(|node| !told(node))
+            .filter(|node| !sent_recently(node))
             .copied()
             .collect();
-        match tell.is_empty() {
+        match targets.is_empty() {
             true => Step::Wait,
-            false => Step::Send(tell),
+            false => Step::Send(targets),
         }
     }
 
-    /// A datanode was told.
+    /// Records that transaction `id` was sent to `node`.
     pub(crate) fn sent(
         &mut self,
         id: u64,
@@ -122,15 +120,19 @@ impl Progress {
         node: DatanodeId,
         now: Duration,
     ) {
-        let sent = self.under_way.entry(id).or_default();
+        let sent = self.in_flight.entry(id).or_default();
         sent.container = container;
         sent.at.insert(node, now);
+        debug_assert!(
+            self.in_flight.len() <= MAX_IN_FLIGHT,
+            "too many deletion transactions in flight"
+        );
     }
 
-    /// A transaction is no longer on record.
-    pub(crate) fn forget(&mut self, id: u64) {
-        self.under_way.remove(&id);
-        self.news.remove(&id);
+    /// Stops tracking a transaction that was removed from the table.
+    pub(crate) fn remove(&mut self, id: u64) {
+        self.in_flight.remove(&id);
+        self.newly_acked.remove(&id);
     }
 }
 
@@ -153,36 +155,36 @@ mod tests {
         Step::Send(nodes.iter().map(|n| node_id(*n)).collect())
     }
 
-    fn told(progress: &mut Progress, id: u64, nodes: &[u128], now: Duration) {
+    fn mark_sent(progress: &mut Progress, id: u64, nodes: &[u128], now: Duration) {
         for node in nodes {
             progress.sent(id, ContainerId(1), node_id(*node), now);
         }
     }
 
     #[test]
-    fn each_holder_is_told_once_until_patience_ends() {
+    fn transaction_is_resent_only_after_the_interval() {
         let mut progress = Progress::default();
         let three = holders(&[1, 2, 3], 3);
         assert_eq!(progress.step(1, &three, START), send(&[1, 2, 3]));
-        told(&mut progress, 1, &[1, 2, 3], START);
+        mark_sent(&mut progress, 1, &[1, 2, 3], START);
         assert_eq!(progress.step(1, &three, START), Step::Wait);
         progress.acknowledge(1, node_id(2));
-        assert_eq!(progress.take_news(), [(1, ContainerId(1))]);
-        assert!(progress.take_news().is_empty());
-        assert_eq!(progress.step(1, &three, PATIENCE), send(&[1, 3]));
+        assert_eq!(progress.take_newly_acked(), [(1, ContainerId(1))]);
+        assert!(progress.take_newly_acked().is_empty());
+        assert_eq!(progress.step(1, &three, RESEND_INTERVAL), send(&[1, 3]));
     }
 
     #[test]
-    fn it_is_done_when_every_holder_has_acknowledged() {
+    fn transaction_completes_when_all_replicas_acknowledge() {
         let mut progress = Progress::default();
-        told(&mut progress, 1, &[1, 2, 3], START);
+        mark_sent(&mut progress, 1, &[1, 2, 3], START);
         progress.acknowledge(1, node_id(1));
         progress.acknowledge(1, node_id(2));
-        // The third has not reported its replica yet: two are not all.
+        // The third replica is not reported yet, so two acknowledgements are not enough.
         assert_eq!(progress.step(1, &holders(&[1, 2], 3), START), Step::Wait);
         progress.acknowledge(1, node_id(3));
         assert_eq!(progress.step(1, &holders(&[1, 2, 3], 3), START), Step::Done);
-        // A copy made meanwhile has the blocks still.
+        // A replica created in the meantime still has the blocks.
         assert_eq!(
             progress.step(1, &holders(&[1, 2, 3, 4], 3), START),
             send(&[4])
@@ -190,24 +192,24 @@ mod tests {
     }
 
     #[test]
-    fn without_any_replica_it_waits() {
+    fn transaction_waits_for_a_reported_replica() {
         let progress = Progress::default();
         assert_eq!(progress.step(1, &holders(&[], 1), START), Step::Wait);
     }
 
     #[test]
-    fn a_datanode_that_started_anew_is_told_again() {
+    fn transaction_is_resent_to_a_restarted_datanode() {
         let mut progress = Progress::default();
-        told(&mut progress, 1, &[1], START);
-        progress.forget_sent(node_id(1));
+        mark_sent(&mut progress, 1, &[1], START);
+        progress.schedule_resend(node_id(1));
         assert_eq!(progress.step(1, &holders(&[1], 1), START), send(&[1]));
     }
 
     #[test]
-    fn acknowledgements_of_what_was_not_sent_mean_nothing() {
+    fn acknowledgement_of_an_unsent_transaction_is_ignored() {
         let mut progress = Progress::default();
         progress.acknowledge(7, node_id(1));
-        assert!(progress.take_news().is_empty());
+        assert!(progress.take_newly_acked().is_empty());
         assert_eq!(progress.step(7, &holders(&[1], 1), START), send(&[1]));
     }
 }

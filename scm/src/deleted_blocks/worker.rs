@@ -1,4 +1,4 @@
-//! The worker that carries transactions to the datanodes and off the record.
+//! The worker that sends deletion transactions to datanodes and removes completed ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,29 +20,28 @@ use crate::ops::{Command, RemoveDeletedBlocks};
 use crate::rows::DeletedBlocksRow;
 use crate::scm::Scm;
 
-/// Name of the worker.
 pub(crate) const NAME: &str = "scm-block-deletion";
-/// Transactions read at a time.
-const PAGE: usize = 1000;
-/// Commands that may wait for a datanode before it is sent no more blocks to delete.
+/// Number of transactions read per round.
+const PAGE_SIZE: usize = 1000;
+/// Backpressure: a datanode with this many queued commands gets no further deletions.
 const QUEUE_LIMIT: usize = 20;
 
-/// Goes through the transactions on record.
+/// Scans the table of deletion transactions.
 pub(crate) struct BlockDeletion {
     scm: Arc<Scm>,
-    /// The last transaction looked at in this sweep.
+    /// The last transaction processed in this sweep.
     cursor: u64,
-    /// When the next sweep over all of them begins; until then only new ones are looked at.
+    /// Monotonic time of the next full sweep. Until then only new transactions are processed.
     next_sweep: Duration,
-    /// Numbers commands, so that each has a purpose of its own.
+    /// Counter that gives each command a unique key, so that the queue does not deduplicate them.
     batch: u64,
 }
 
-/// What one round found.
+/// The results of one round.
 #[derive(Default)]
 struct Round {
     done: BTreeSet<u64>,
-    tell: BTreeMap<DatanodeId, Vec<DeletedBlocksTransaction>>,
+    to_send: BTreeMap<DatanodeId, Vec<DeletedBlocksTransaction>>,
 }
 
 #[async_trait]
@@ -76,19 +75,19 @@ impl BlockDeletion {
 
     async fn round(&mut self) -> Result<Next, ScmError> {
         let now = self.scm.clock.monotonic();
-        if self.scm.deletions.progress.lock().take_restart() || now >= self.next_sweep {
+        if self.scm.deletions.progress.lock().take_rescan() || now >= self.next_sweep {
             self.cursor = 0;
             self.next_sweep = now + self.scm.settings.deletion_interval;
         }
         let page = self.read_page().await?;
-        let is_last = page.len() < PAGE;
+        let is_last = page.len() < PAGE_SIZE;
         let mut round = Round::default();
-        self.look_at_news(&mut round, now);
+        self.process_acks(&mut round, now);
         for (id, row) in page {
             self.cursor = id;
-            self.look_at(id, &row, &mut round, now);
+            self.process_transaction(id, &row, &mut round, now);
         }
-        self.tell(round.tell, now);
+        self.send(round.to_send, now);
         self.remove(round.done).await?;
         Ok(match is_last {
             true => Next::After(self.next_sweep.saturating_sub(now)),
@@ -98,14 +97,14 @@ impl BlockDeletion {
 
     async fn read_page(&self) -> Result<Vec<(u64, DeletedBlocksRow)>, ScmError> {
         let (store, after) = (self.scm.store.clone(), self.cursor);
-        let read = blocking(move || store.deleted_blocks(after, PAGE)).await;
+        let read = blocking(move || store.deleted_blocks(after, PAGE_SIZE)).await;
         Ok(read.map_err(|_| ScmError::ShuttingDown)??)
     }
 
-    /// Those that somebody acknowledged may be done.
-    fn look_at_news(&self, round: &mut Round, now: Duration) {
-        let news = self.scm.deletions.progress.lock().take_news();
-        for (id, container) in news {
+    /// Checks whether newly acknowledged transactions are complete.
+    fn process_acks(&self, round: &mut Round, now: Duration) {
+        let newly_acked = self.scm.deletions.progress.lock().take_newly_acked();
+        for (id, container) in newly_acked {
             let done = match self.holders(container) {
                 Some(holders) => self.step(id, &holders, now) == Step::Done,
                 None => true,
@@ -116,7 +115,13 @@ impl BlockDeletion {
         }
     }
 
-    fn look_at(&self, id: u64, row: &DeletedBlocksRow, round: &mut Round, now: Duration) {
+    fn process_transaction(
+        &self,
+        id: u64,
+        row: &DeletedBlocksRow,
+        round: &mut Round,
+        now: Duration,
+    ) {
         let container = ContainerId(row.container);
         let Some(holders) = self.holders(container) else {
             round.done.insert(id);
@@ -143,7 +148,7 @@ impl BlockDeletion {
                             .map(|local| local.cast_signed())
                             .collect(),
                     };
-                    round.tell.entry(node).or_default().push(transaction);
+                    round.to_send.entry(node).or_default().push(transaction);
                 }
             }
         }
@@ -154,7 +159,7 @@ impl BlockDeletion {
         progress.step(id, holders, now)
     }
 
-    /// Who has to delete blocks of a container; none if nobody has to, because it is gone.
+    /// Returns the datanodes with a replica, or `None` if the container is unknown or deleted.
     fn holders(&self, id: ContainerId) -> Option<Holders> {
         let container = self.scm.store.model().container(id).cloned()?;
         if container.state == LifeCycleState::Deleted {
@@ -167,15 +172,19 @@ impl BlockDeletion {
         })
     }
 
-    fn tell(&mut self, tell: BTreeMap<DatanodeId, Vec<DeletedBlocksTransaction>>, now: Duration) {
-        for (node, transactions) in tell {
+    fn send(
+        &mut self,
+        to_send: BTreeMap<DatanodeId, Vec<DeletedBlocksTransaction>>,
+        now: Duration,
+    ) {
+        for (node, transactions) in to_send {
             self.batch += 1;
             let command = NodeCommand {
                 key: CommandKey::DeleteBlocks(self.batch),
                 body: Body::DeleteBlocks(DeleteBlocks { transactions }),
-                patience: Duration::ZERO,
+                resend_interval: Duration::ZERO,
             };
-            self.scm.nodes.tell(node, command, now);
+            self.scm.nodes.queue_command(node, command, now);
         }
     }
 
@@ -187,7 +196,7 @@ impl BlockDeletion {
         let remove = Command::RemoveDeletedBlocks(RemoveDeletedBlocks { transactions });
         self.scm.log.propose(remove).await?;
         let mut progress = self.scm.deletions.progress.lock();
-        done.into_iter().for_each(|id| progress.forget(id));
+        done.into_iter().for_each(|id| progress.remove(id));
         Ok(())
     }
 }

@@ -1,8 +1,7 @@
-//! What a datanode is told with its next heartbeat.
+//! The per-datanode queue of commands, delivered in heartbeat responses.
 //!
-//! Commands are hints: the decisions behind them are made again from the next report, so a lost
-//! command costs time and nothing else. The queue keeps one command per purpose, and does not
-//! repeat one before the datanode had time to act on it.
+//! Delivery is best effort: decisions are recomputed from later reports, so a lost command only causes a delay. The
+//! queue deduplicates commands by key, and suppresses repeats until the datanode has had time to act.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -10,85 +9,84 @@ use std::time::Duration;
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_proto::scm::{Command, command::Body};
 
-/// What a command is for: two commands with the same key do the same.
+/// Deduplication key: commands with equal keys have the same effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum CommandKey {
-    /// Make a pipeline.
     CreatePipeline(PipelineId),
-    /// Know where the members of a pipeline are; each list of places is its own purpose.
+    /// Updates the member addresses. Holds a hash of the address list.
     PipelineMoved(PipelineId, u64),
-    /// Take part in a pipeline no more.
     ClosePipeline(PipelineId),
-    /// Close a container; by force, at the length that it has.
+    /// The flag is `force`.
     CloseContainer(ContainerId, bool),
-    /// Delete a container.
     DeleteContainer(ContainerId),
-    /// Copy a container to another datanode.
+    /// Holds the target datanode.
     Replicate(ContainerId, DatanodeId),
-    /// Delete blocks; each batch is its own purpose.
+    /// Holds a unique batch number.
     DeleteBlocks(u64),
 }
 
 /// A command for a datanode.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct NodeCommand {
-    /// What it is for.
     pub(crate) key: CommandKey,
-    /// What it says.
     pub(crate) body: Body,
-    /// How long the datanode has to act before it is told again.
-    pub(crate) patience: Duration,
+    /// How long repeats are suppressed after the command is sent.
+    pub(crate) resend_interval: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Sent {
     id: i64,
-    again: Duration,
+    resend_at: Duration,
 }
 
 /// Commands for one datanode.
 #[derive(Debug, Default)]
 pub(crate) struct CommandQueue {
     waiting: VecDeque<NodeCommand>,
-    /// What those that wait are for.
-    purposes: HashSet<CommandKey>,
+    /// The keys of the commands in `waiting`.
+    queued_keys: HashSet<CommandKey>,
     sent: HashMap<CommandKey, Sent>,
 }
 
 impl CommandQueue {
-    /// Queues a command, unless one of the same purpose waits or was sent a short time ago. True
-    /// if it was queued.
+    /// Queues a command unless its key is already queued or was sent recently. Returns whether it was queued.
     pub(crate) fn push(&mut self, command: NodeCommand, now: Duration) -> bool {
         if self
             .sent
             .get(&command.key)
-            .is_some_and(|sent| sent.again > now)
+            .is_some_and(|sent| sent.resend_at > now)
         {
             return false;
         }
-        if !self.purposes.insert(command.key) {
+        if !self.queued_keys.insert(command.key) {
             return false;
         }
         self.waiting.push_back(command);
         true
     }
 
-    /// Takes up to `limit` waiting commands; `next_id` numbers them.
+    /// Dequeues up to `limit` commands and assigns ids from `next_id`.
     pub(crate) fn take(
         &mut self,
         limit: usize,
         now: Duration,
         mut next_id: impl FnMut() -> i64,
     ) -> Vec<Command> {
-        self.sent.retain(|_, sent| sent.again > now);
+        self.sent.retain(|_, sent| sent.resend_at > now);
+        debug_assert_eq!(
+            self.waiting.len(),
+            self.queued_keys.len(),
+            "each queued command must have exactly one key"
+        );
         let count = limit.min(self.waiting.len());
         let mut commands = Vec::with_capacity(count);
         for command in self.waiting.drain(..count) {
-            self.purposes.remove(&command.key);
+            self.queued_keys.remove(&command.key);
             let id = next_id();
             let sent = Sent {
                 id,
-                again: now + command.patience,
+                resend_at: now + command.resend_interval,
             };
             self.sent.insert(command.key, sent);
             commands.push(Command {
@@ -99,20 +97,26 @@ impl CommandQueue {
         commands
     }
 
-    /// What a command that was sent was for.
-    pub(crate) fn purpose(&self, id: i64) -> Option<CommandKey> {
+    /// Returns the key of the recently sent command `id`.
+    pub(crate) fn command_key(&self, id: i64) -> Option<CommandKey> {
         let found = self.sent.iter().find(|(_, sent)| sent.id == id);
         found.map(|(key, _)| *key)
     }
 
-    /// The datanode started anew: what it was told is forgotten, what waits may be outdated.
+    /// Allows a sent command to be repeated from time `at`.
+    pub(crate) fn allow_repeat(&mut self, key: CommandKey, at: Duration) {
+        if let Some(sent) = self.sent.get_mut(&key) {
+            sent.resend_at = sent.resend_at.min(at);
+        }
+    }
+
+    /// Clears the queue and the send history, which are obsolete after a datanode restarts or dies.
     pub(crate) fn reset(&mut self) {
         self.waiting.clear();
-        self.purposes.clear();
+        self.queued_keys.clear();
         self.sent.clear();
     }
 
-    /// Commands that wait.
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
@@ -133,7 +137,7 @@ mod tests {
             body: Body::ClosePipeline(ClosePipeline {
                 pipeline_id: id.to_string(),
             }),
-            patience: Duration::from_secs(10),
+            resend_interval: Duration::from_secs(10),
         }
     }
 
@@ -146,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn one_command_per_purpose_until_patience_ends() {
+    fn duplicates_are_suppressed_for_the_resend_interval() {
         let mut queue = CommandQueue::default();
         let at = Duration::from_secs;
         assert!(queue.push(close(1), at(0)));
@@ -158,13 +162,13 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_matched_and_a_restart_forgets() {
+    fn command_ids_map_to_keys_until_a_reset() {
         let mut queue = CommandQueue::default();
         queue.push(close(1), Duration::ZERO);
         let sent = queue.take(10, Duration::ZERO, numbers());
-        assert_eq!(queue.purpose(sent[0].id), Some(close(1).key));
+        assert_eq!(queue.command_key(sent[0].id), Some(close(1).key));
         queue.reset();
-        assert_eq!(queue.purpose(sent[0].id), None);
+        assert_eq!(queue.command_key(sent[0].id), None);
         assert!(queue.push(close(1), Duration::ZERO));
     }
 

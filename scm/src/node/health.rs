@@ -1,21 +1,19 @@
-//! Alive, silent for a while, or given up: by the time since the last sign of life.
+//! Datanode health, derived from the time since the last heartbeat.
 
 use std::fmt;
 use std::time::Duration;
 
-/// How a datanode is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Health {
-    /// It reports.
     Healthy,
-    /// Silent for some time: it gets nothing new.
+    /// The datanode has missed heartbeats and gets no new pipelines or replicas.
     Stale,
-    /// Silent for so long that its replicas count as lost.
+    /// The datanode's replicas count as lost.
     Dead,
 }
 
 impl Health {
-    /// As operators know it.
+    /// Returns the name shown to operators.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Healthy => "HEALTHY",
@@ -31,18 +29,16 @@ impl fmt::Display for Health {
     }
 }
 
-/// After how much silence a datanode is stale, and dead.
+/// Times without a heartbeat after which a datanode is stale or dead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Patience {
-    /// No new data from here.
+pub(crate) struct HealthTimeouts {
     pub(crate) stale: Duration,
-    /// Given up from here.
     pub(crate) dead: Duration,
 }
 
-impl Patience {
-    /// How a datanode is that was silent for this long.
-    pub(crate) fn judge(&self, silence: Duration) -> Health {
+impl HealthTimeouts {
+    /// Returns the health of a datanode whose last heartbeat was `silence` ago.
+    pub(crate) fn health_after(&self, silence: Duration) -> Health {
         if silence >= self.dead {
             Health::Dead
         } else if silence >= self.stale {
@@ -58,15 +54,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_decides() {
-        let patience = Patience {
+    fn health_follows_the_time_since_the_last_heartbeat() {
+        let health_timeouts = HealthTimeouts {
             stale: Duration::from_secs(5),
             dead: Duration::from_secs(10),
         };
-        let judge = |ms| patience.judge(Duration::from_millis(ms));
-        assert_eq!(judge(0), Health::Healthy);
-        assert_eq!(judge(4_999), Health::Healthy);
-        assert_eq!(judge(5_000), Health::Stale);
-        assert_eq!(judge(10_000), Health::Dead);
+        let health_after = |ms| health_timeouts.health_after(Duration::from_millis(ms));
+        assert_eq!(health_after(0), Health::Healthy);
+        assert_eq!(health_after(4_999), Health::Healthy);
+        assert_eq!(health_after(5_000), Health::Stale);
+        assert_eq!(health_after(10_000), Health::Dead);
     }
 }

@@ -1,11 +1,11 @@
-//! Datanodes: who may join ([`admission`]), who is alive ([`health`], [`uptime`]), what each
-//! reports and is told ([`registry`], [`arrival`], [`commands`]). All but the identity is soft state, rebuilt from reports.
+//! Datanode management: [`admission`], liveness ([`health`], [`uptime`]), reports ([`registry`], [`report_order`]) and
+//! [`commands`]. Except for datanode identities, this is soft state that is rebuilt from reports.
 
 pub(crate) mod admission;
-pub(crate) mod arrival;
 pub(crate) mod commands;
 pub(crate) mod health;
 pub(crate) mod registry;
+pub(crate) mod report_order;
 mod space;
 pub(crate) mod uptime;
 

@@ -1,4 +1,4 @@
-//! The datanodes of the cluster as their reports show them.
+//! The soft state of all datanodes: health, storage reports and command queues.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,71 +9,63 @@ use ozone_common::ids::DatanodeId;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::{Command, StorageReport};
 
-use super::arrival::Arrivals;
 use super::commands::CommandQueue;
-use super::health::Patience;
+use super::health::HealthTimeouts;
+use super::report_order::ReportSequence;
 use super::space::Space;
 use super::uptime::Uptime;
 use super::{CommandKey, Health, NodeCommand};
 use crate::lock::{Mutex, Rank, RwLock};
 
-/// Most commands in one heartbeat's answer.
+/// Maximum number of commands per heartbeat response.
 const COMMANDS_PER_HEARTBEAT: usize = 200;
 
-/// What decisions see of a datanode.
+/// A snapshot of a datanode's state, as input for decisions.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct NodeView {
-    /// Its id.
     pub(crate) id: DatanodeId,
-    /// Whether it is alive.
     pub(crate) health: Health,
-    /// Whether it has registered since SCM started.
+    /// Whether the datanode has registered since SCM started.
     pub(crate) registered: bool,
-    /// Bytes that it may still store.
+    /// Free space in bytes.
     pub(crate) remaining: u64,
 }
 
 impl NodeView {
-    /// Whether it may take new data.
+    /// Whether the datanode may receive new data.
     pub(crate) fn is_usable(&self) -> bool {
         self.registered && self.health == Health::Healthy
     }
 }
 
-/// What a datanode says when it registers.
+/// The parts of a registration that the registry stores.
 #[derive(Debug, Clone)]
 pub(crate) struct Registration {
-    /// Where it is reached.
     pub(crate) details: DatanodeDetailsProto,
-    /// Layout of its data.
     pub(crate) layout_version: u32,
-    /// Its disks.
     pub(crate) storage: Vec<StorageReport>,
 }
 
-/// Everything known of a datanode, for operators.
+/// A datanode's state as shown to operators.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeStatus {
-    /// Where it is reached.
     pub(crate) details: Arc<DatanodeDetailsProto>,
-    /// Whether it is alive.
     pub(crate) health: Health,
-    /// Its disks.
     pub(crate) storage: Vec<StorageReport>,
 }
 
 #[derive(Debug)]
 struct Node {
     details: Arc<DatanodeDetailsProto>,
-    /// Monotonic time of the last sign of life; of SCM's start when there was none.
-    seen: Duration,
+    /// Monotonic time of the last heartbeat, or of the creation of this entry.
+    last_heartbeat: Duration,
     /// Monotonic time of the registration, if there was one since SCM started.
     registered: Option<Duration>,
     health: Health,
     layout_version: u32,
     storage: Vec<StorageReport>,
     queue: CommandQueue,
-    arrivals: Arc<Mutex<Arrivals>>,
+    report_sequence: Arc<Mutex<ReportSequence>>,
 }
 
 impl Node {
@@ -82,42 +74,44 @@ impl Node {
     }
 }
 
-/// All datanodes.
 #[derive(Debug)]
 pub(crate) struct Nodes {
-    patience: Patience,
-    all: RwLock<All>,
+    health_timeouts: HealthTimeouts,
+    state: RwLock<RegistryState>,
     next_command: AtomicI64,
 }
 
 #[derive(Debug)]
-struct All {
+struct RegistryState {
     nodes: HashMap<DatanodeId, Node>,
     uptime: Uptime,
 }
 
-impl All {
-    /// SCM runs at `now`. If it was paused before, that time is nobody's silence.
-    fn awake(&mut self, now: Duration) {
-        let pause = self.uptime.awake(now);
+impl RegistryState {
+    /// Records that SCM is running. After a pause of SCM, extends all heartbeat deadlines by its length.
+    fn tick(&mut self, now: Duration) {
+        let pause = self.uptime.tick(now);
         if pause.is_zero() {
             return;
         }
-        tracing::warn!(?pause, "SCM was paused: datanodes get this time on top");
+        tracing::warn!(
+            ?pause,
+            "SCM was paused: extending the heartbeat timeouts of all datanodes"
+        );
         for node in self.nodes.values_mut() {
-            node.seen = (node.seen + pause).min(now);
+            node.last_heartbeat = (node.last_heartbeat + pause).min(now);
             node.registered = node.registered.map(|at| (at + pause).min(now));
         }
     }
 }
 
 impl Nodes {
-    /// No datanodes yet. Command ids start at `first_command`, so that answers to commands of an
-    /// earlier run are not taken for answers to new ones.
-    pub(crate) fn new(patience: Patience, first_command: i64, uptime: Uptime) -> Self {
+    /// Creates an empty registry. Command ids start at `first_command`, so that acknowledgements from before a restart
+    /// do not match new commands.
+    pub(crate) fn new(health_timeouts: HealthTimeouts, first_command: i64, uptime: Uptime) -> Self {
         Self {
-            patience,
-            all: RwLock::new(All {
+            health_timeouts,
+            state: RwLock::new(RegistryState {
                 nodes: HashMap::new(),
                 uptime,
             }),
@@ -125,77 +119,79 @@ impl Nodes {
         }
     }
 
-    /// How long SCM has listened to datanodes by `now`: since its start, without pauses.
-    pub(crate) fn listened(&self, now: Duration) -> Duration {
-        self.all.read().uptime.listened(now)
+    /// Returns SCM's uptime, excluding pauses.
+    pub(crate) fn uptime(&self, now: Duration) -> Duration {
+        self.state.read().uptime.uptime(now)
     }
 
-    /// Takes in a datanode that registered in an earlier run, or is about to; it counts as silent
-    /// from `now`. Gives the order of its reports.
-    pub(crate) fn expect(
+    /// Adds a datanode as unregistered unless it is present, and starts its heartbeat timeout at `now`. Returns its
+    /// report sequence.
+    pub(crate) fn track(
         &self,
         id: DatanodeId,
         details: &DatanodeDetailsProto,
         now: Duration,
-    ) -> Arc<Mutex<Arrivals>> {
-        let mut all = self.all.write();
-        let node = all.nodes.entry(id).or_insert_with(|| Node {
+    ) -> Arc<Mutex<ReportSequence>> {
+        let mut state = self.state.write();
+        let node = state.nodes.entry(id).or_insert_with(|| Node {
             details: Arc::new(details.clone()),
-            seen: now,
+            last_heartbeat: now,
             registered: None,
             health: Health::Healthy,
             layout_version: 0,
             storage: Vec::new(),
             queue: CommandQueue::default(),
-            arrivals: Arc::new(Mutex::ranked(Rank::Report, Arrivals::default())),
+            report_sequence: Arc::new(Mutex::ranked(Rank::Report, ReportSequence::default())),
         });
-        node.arrivals.clone()
+        node.report_sequence.clone()
     }
 
-    /// The order of a datanode's reports, to be locked while one is taken.
-    pub(crate) fn arrivals(&self, id: DatanodeId) -> Option<Arc<Mutex<Arrivals>>> {
-        let all = self.all.read();
-        all.nodes.get(&id).map(|node| node.arrivals.clone())
+    /// Returns a datanode's report sequence. The caller locks it while applying a report.
+    pub(crate) fn report_sequence(&self, id: DatanodeId) -> Option<Arc<Mutex<ReportSequence>>> {
+        let state = self.state.read();
+        state
+            .nodes
+            .get(&id)
+            .map(|node| node.report_sequence.clone())
     }
 
-    /// A datanode registers. What it was told before is forgotten.
+    /// Marks a datanode as registered and healthy, and resets its command queue.
     pub(crate) fn register(&self, id: DatanodeId, registration: Registration, now: Duration) {
         let Registration {
             details,
             layout_version,
             storage,
         } = registration;
-        self.expect(id, &details, now);
-        let mut all = self.all.write();
-        all.awake(now);
-        if let Some(node) = all.nodes.get_mut(&id) {
+        self.track(id, &details, now);
+        let mut state = self.state.write();
+        state.tick(now);
+        if let Some(node) = state.nodes.get_mut(&id) {
             node.details = Arc::new(details);
             node.layout_version = layout_version;
             node.registered = Some(now);
-            node.seen = now;
+            node.last_heartbeat = now;
             node.health = Health::Healthy;
             node.storage = storage;
             node.queue.reset();
         }
     }
 
-    /// A registered datanode gives a sign of life. None if it has to register first, else whether
-    /// it was given up or silent before.
+    /// Records a heartbeat. Returns `None` if the datanode must register first, otherwise whether it was stale.
     pub(crate) fn heartbeat(
         &self,
         id: DatanodeId,
         storage: Vec<StorageReport>,
         now: Duration,
     ) -> Option<bool> {
-        let mut all = self.all.write();
-        all.awake(now);
-        let known = all.nodes.get_mut(&id);
+        let mut state = self.state.write();
+        state.tick(now);
+        let known = state.nodes.get_mut(&id);
         let node = known.filter(|node| node.registered.is_some())?;
-        // What a dead datanode held is forgotten: it has to report everything anew.
+        // The reports of a dead datanode were discarded, so it must register with a full report.
         if node.health == Health::Dead {
             return None;
         }
-        node.seen = now;
+        node.last_heartbeat = now;
         if !storage.is_empty() {
             node.storage = storage;
         }
@@ -204,13 +200,15 @@ impl Nodes {
         Some(returned)
     }
 
-    /// Judges everyone by the time since the last sign of life; gives those who changed.
+    /// Recomputes the health of all datanodes and returns the changes.
     pub(crate) fn refresh(&self, now: Duration) -> Vec<(DatanodeId, Health)> {
         let mut changed = Vec::new();
-        let mut all = self.all.write();
-        all.awake(now);
-        for (id, node) in &mut all.nodes {
-            let health = self.patience.judge(now.saturating_sub(node.seen));
+        let mut state = self.state.write();
+        state.tick(now);
+        for (id, node) in &mut state.nodes {
+            let health = self
+                .health_timeouts
+                .health_after(now.saturating_sub(node.last_heartbeat));
             if health != node.health {
                 node.health = health;
                 changed.push((*id, health));
@@ -222,99 +220,113 @@ impl Nodes {
         changed
     }
 
-    /// Queues a command. False if the datanode is unknown, or has been told a short time ago.
-    pub(crate) fn tell(&self, id: DatanodeId, command: NodeCommand, now: Duration) -> bool {
-        let mut all = self.all.write();
-        let node = all
+    /// Queues a command. Returns false if the datanode is unknown or dead, or if the command is a duplicate.
+    pub(crate) fn queue_command(
+        &self,
+        id: DatanodeId,
+        command: NodeCommand,
+        now: Duration,
+    ) -> bool {
+        let mut state = self.state.write();
+        let node = state
             .nodes
             .get_mut(&id)
             .filter(|node| node.health != Health::Dead);
         node.is_some_and(|node| node.queue.push(command, now))
     }
 
-    /// Takes the commands for a datanode.
+    /// Allows a sent command to be repeated from time `at`.
+    pub(crate) fn allow_repeat(&self, id: DatanodeId, key: CommandKey, at: Duration) {
+        if let Some(node) = self.state.write().nodes.get_mut(&id) {
+            node.queue.allow_repeat(key, at);
+        }
+    }
+
+    /// Dequeues the commands for one heartbeat response.
     pub(crate) fn take_commands(&self, id: DatanodeId, now: Duration) -> Vec<Command> {
-        let mut all = self.all.write();
-        let Some(node) = all.nodes.get_mut(&id) else {
+        let mut state = self.state.write();
+        let Some(node) = state.nodes.get_mut(&id) else {
             return Vec::new();
         };
         let next = || self.next_command.fetch_add(1, Ordering::Relaxed);
         node.queue.take(COMMANDS_PER_HEARTBEAT, now, next)
     }
 
-    /// What a command that was sent to a datanode was for.
-    pub(crate) fn purpose(&self, id: DatanodeId, command: i64) -> Option<CommandKey> {
-        self.all.read().nodes.get(&id)?.queue.purpose(command)
+    /// Returns the key of a command that was recently sent to a datanode.
+    pub(crate) fn command_key(&self, id: DatanodeId, command: i64) -> Option<CommandKey> {
+        self.state.read().nodes.get(&id)?.queue.command_key(command)
     }
 
-    /// Commands that wait for a datanode.
+    /// Returns the number of queued commands for a datanode.
     pub(crate) fn queued(&self, id: DatanodeId) -> usize {
-        self.all
+        self.state
             .read()
             .nodes
             .get(&id)
             .map_or(0, |node| node.queue.len())
     }
 
-    /// How long ago a datanode registered; none if it has not since SCM started.
+    /// Returns the time since a datanode registered, or `None` if it has not registered since SCM started.
     pub(crate) fn age(&self, id: DatanodeId, now: Duration) -> Option<Duration> {
-        let registered = self.all.read().nodes.get(&id)?.registered?;
+        let registered = self.state.read().nodes.get(&id)?.registered?;
         Some(now.saturating_sub(registered))
     }
 
-    /// What decisions see of one datanode.
     pub(crate) fn view(&self, id: DatanodeId) -> Option<NodeView> {
-        self.all.read().nodes.get(&id).map(|node| view(id, node))
+        self.state.read().nodes.get(&id).map(|node| view(id, node))
     }
 
-    /// What decisions see, in order of id.
+    /// Returns all datanodes in id order.
     pub(crate) fn views(&self) -> Vec<NodeView> {
-        let all = self.all.read();
-        let mut views: Vec<_> = all.nodes.iter().map(|(id, node)| view(*id, node)).collect();
+        let state = self.state.read();
+        let mut views: Vec<_> = state
+            .nodes
+            .iter()
+            .map(|(id, node)| view(*id, node))
+            .collect();
         views.sort_by_key(|view| view.id);
         views
     }
 
-    /// Datanodes that have registered since SCM started and are alive.
+    /// Returns the number of registered datanodes that are not dead.
     pub(crate) fn registered(&self) -> usize {
-        let all = self.all.read();
+        let state = self.state.read();
         let alive = |node: &&Node| node.registered.is_some() && node.health != Health::Dead;
-        all.nodes.values().filter(alive).count()
+        state.nodes.values().filter(alive).count()
     }
 
-    /// Those who registered since SCM started and are alive: where they are, and their layout.
+    /// Returns the id, details and layout version of each registered datanode that is not dead.
     pub(crate) fn registrations(&self) -> Vec<(DatanodeId, Arc<DatanodeDetailsProto>, u32)> {
-        let all = self.all.read();
+        let state = self.state.read();
         let alive = |node: &Node| node.registered.is_some() && node.health != Health::Dead;
-        let alive = all.nodes.iter().filter(|(_, node)| alive(node));
+        let alive = state.nodes.iter().filter(|(_, node)| alive(node));
         alive
             .map(|(id, node)| (*id, node.details.clone(), node.layout_version))
             .collect()
     }
 
-    /// Where a datanode is reached.
     pub(crate) fn details(&self, id: DatanodeId) -> Option<Arc<DatanodeDetailsProto>> {
-        self.all
+        self.state
             .read()
             .nodes
             .get(&id)
             .map(|node| node.details.clone())
     }
 
-    /// Sums over the datanodes that are alive.
+    /// Returns the total space of all datanodes that are not dead.
     pub(crate) fn space(&self) -> Space {
-        let all = self.all.read();
-        let alive = all
+        let state = self.state.read();
+        let alive = state
             .nodes
             .values()
             .filter(|node| node.health != Health::Dead);
         Space::of(alive.flat_map(|node| &node.storage))
     }
 
-    /// Everything, for operators, in order of id.
+    /// Returns the status of all datanodes in id order.
     pub(crate) fn status(&self) -> Vec<(DatanodeId, NodeStatus)> {
-        let all = self.all.read();
-        let mut status: Vec<_> = all
+        let state = self.state.read();
+        let mut status: Vec<_> = state
             .nodes
             .iter()
             .map(|(id, node)| {
@@ -347,12 +359,12 @@ mod tests {
     use crate::ops::testing::{details, node_id};
 
     fn nodes() -> Nodes {
-        let patience = Patience {
+        let health_timeouts = HealthTimeouts {
             stale: Duration::from_secs(5),
             dead: Duration::from_secs(10),
         };
         Nodes::new(
-            patience,
+            health_timeouts,
             100,
             Uptime::new(Duration::ZERO, Duration::from_secs(10)),
         )
@@ -378,24 +390,24 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_scm_is_no_silence_of_datanodes() {
+    fn scm_pause_extends_heartbeat_timeouts() {
         let nodes = nodes();
         let at = Duration::from_secs;
         register(&nodes, 1, vec![], at(0));
         register(&nodes, 2, vec![], at(0));
         assert!(nodes.refresh(at(2)).is_empty());
-        // Whatever runs first afterwards: the look for silence, or a heartbeat.
+        // Either a health check or a heartbeat may be the first to run after a pause.
         assert!(nodes.refresh(at(60)).is_empty());
         assert_eq!(nodes.age(node_id(1), at(60)), Some(at(2)));
         assert_eq!(nodes.heartbeat(node_id(1), vec![], at(90)), Some(false));
         assert!(nodes.refresh(at(91)).is_empty());
-        assert_eq!(nodes.listened(at(91)), at(3));
-        // From then on silence counts again.
+        assert_eq!(nodes.uptime(at(91)), at(3));
+        // After the pause, heartbeat timeouts run again.
         assert_eq!(nodes.refresh(at(93)), [(node_id(2), Health::Stale)]);
     }
 
     #[test]
-    fn silence_makes_stale_then_dead_and_a_heartbeat_heals() {
+    fn datanode_turns_stale_recovers_and_dies_by_heartbeat_age() {
         let nodes = nodes();
         let at = Duration::from_secs;
         register(&nodes, 1, vec![], at(0));
@@ -412,7 +424,7 @@ mod tests {
         let nodes = nodes();
         let at = Duration::from_secs;
         assert_eq!(nodes.heartbeat(node_id(1), vec![], at(0)), None);
-        nodes.expect(node_id(1), &details(1), at(0));
+        nodes.track(node_id(1), &details(1), at(0));
         assert_eq!(nodes.heartbeat(node_id(1), vec![], at(0)), None);
         assert_eq!(nodes.refresh(at(10)), [(node_id(1), Health::Dead)]);
         register(&nodes, 1, vec![], at(11));

@@ -1,22 +1,20 @@
-//! How much room there is on the disks of datanodes.
+//! Disk space accounting.
 
 use std::collections::HashMap;
 
 use ozone_proto::scm::StorageReport;
 
-/// Bytes of the disks of one or more datanodes.
+/// Disk space of one or more datanodes, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Space {
-    /// Size.
     pub(crate) capacity: u64,
-    /// Taken by containers.
+    /// Used by containers.
     pub(crate) used: u64,
-    /// Left.
     pub(crate) remaining: u64,
 }
 
 impl Space {
-    /// Sums over disks. Directories on one filesystem share its room, whichever datanodes have them.
+    /// Sums the disks that have not failed. A filesystem shared by several volumes or datanodes counts once.
     pub(super) fn of<'a>(disks: impl Iterator<Item = &'a StorageReport>) -> Self {
         let mut sum = Self::default();
         let mut seen: HashMap<&str, u64> = HashMap::new();
@@ -24,7 +22,7 @@ impl Space {
             sum.used = sum.used.saturating_add(disk.used);
             let shared = disk.filesystem.as_str();
             match seen.get_mut(shared).filter(|_| !shared.is_empty()) {
-                // Reports differ by what was written between them.
+                // Reports of the same filesystem are taken at different times. Use the lowest value.
                 Some(remaining) => *remaining = disk.remaining.min(*remaining),
                 None => {
                     sum.capacity = sum.capacity.saturating_add(disk.capacity);
@@ -57,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_several_directories_are_on_counts_once() {
+    fn shared_filesystem_counts_once() {
         let disks = [
             on("a", 300),
             on("b", 50),

@@ -1,47 +1,46 @@
-//! How long SCM itself was able to listen.
+//! Detects pauses of the SCM process.
 //!
-//! A process that is stopped, or a machine that is suspended, hears nobody. That time must not count
-//! as silence of others: they had no chance to be heard.
+//! A stopped process or a suspended machine receives no heartbeats. That time must not count toward the datanodes'
+//! heartbeat timeouts.
 
 use std::time::Duration;
 
-/// Notices pauses of this process: SCM looks at its datanodes at short intervals, so that a long
-/// one means that it did not run.
+/// Detects pauses as long gaps between the periodic health checks.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Uptime {
     started: Duration,
-    /// Monotonic time at which SCM ran last.
+    /// Monotonic time at which SCM was last seen running.
     last: Duration,
-    /// Longest interval that is no pause.
-    longest: Duration,
-    /// All pauses together.
+    /// A longer gap counts as a pause.
+    max_gap: Duration,
+    /// Total length of all pauses.
     paused: Duration,
 }
 
 impl Uptime {
-    /// From `now` on; SCM is awake at least once in each interval of `longest`.
-    pub(crate) fn new(now: Duration, longest: Duration) -> Self {
+    /// Starts at `now`. The caller must call [`Self::tick`] at least once per `max_gap`.
+    pub(crate) fn new(now: Duration, max_gap: Duration) -> Self {
         Self {
             started: now,
             last: now,
-            longest,
+            max_gap,
             paused: Duration::ZERO,
         }
     }
 
-    /// SCM runs at `now`. Gives how long it was paused before that; zero if it was not.
-    pub(super) fn awake(&mut self, now: Duration) -> Duration {
+    /// Records that SCM is running. Returns the length of the pause that just ended, or zero.
+    pub(super) fn tick(&mut self, now: Duration) -> Duration {
         let gap = now.saturating_sub(self.last);
         self.last = self.last.max(now);
-        if gap <= self.longest {
+        if gap <= self.max_gap {
             return Duration::ZERO;
         }
         self.paused += gap;
         gap
     }
 
-    /// How long SCM has run by `now`, without pauses.
-    pub(super) fn listened(&self, now: Duration) -> Duration {
+    /// Returns the uptime, excluding pauses.
+    pub(super) fn uptime(&self, now: Duration) -> Duration {
         now.saturating_sub(self.started + self.paused)
     }
 }

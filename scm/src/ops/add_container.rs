@@ -1,14 +1,13 @@
-//! A container is made for an open pipeline; its id comes from the replicated counter.
+//! Creates a container on an open pipeline, with an id from the replicated counter.
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_proto::hdds::LifeCycleState;
 
-use super::{Answer, Op, Refusal, sequence};
+use super::{Op, Outcome, Refusal, sequence};
 use crate::container::Container;
 use crate::model::{Change, QueueError, View};
 use crate::rows::{ROW_VERSION, SequenceRow, uuid_from, uuids_from};
 
-/// The command.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct AddContainer {
     #[prost(bytes = "vec", tag = "1")]
@@ -17,7 +16,7 @@ pub(crate) struct AddContainer {
     pub(crate) owner: String,
     #[prost(uint64, tag = "3")]
     pub(crate) at_ms: u64,
-    /// The members of the pipeline. Not in entries of version 1.
+    /// The pipeline's members. Absent in version 1 entries.
     #[prost(bytes = "vec", repeated, tag = "4")]
     pub(crate) members: Vec<Vec<u8>>,
 }
@@ -40,10 +39,10 @@ impl Op for AddContainer {
         }
     }
 
-    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         let found = uuid_from::<PipelineId>(&self.pipeline).and_then(|id| view.model.pipeline(id));
         let Some(pipeline) = found else {
-            return Ok(Answer::First(0));
+            return Ok(Outcome::First(0));
         };
         let id = view.model.last_of(sequence::CONTAINER_ID) + 1;
         let counter = SequenceRow {
@@ -64,38 +63,44 @@ impl Op for AddContainer {
             members: uuids_from(&self.members).unwrap_or_default(),
             copies: Vec::new(),
         }));
-        Ok(Answer::First(id))
+        Ok(Outcome::First(id))
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use super::super::testing::{World, add_pipeline, pipeline_id};
+    use super::super::testing::{Fixture, add_pipeline, pipeline_id};
     use super::*;
     use crate::rows::uuid_bytes;
 
     #[test]
     fn ids_count_up_and_the_pipeline_lists_them() {
-        let mut world = World::with_datanodes(1);
-        let pipeline = world.open_pipeline(9, &[1]);
-        assert_eq!(world.add_container(pipeline), 1);
-        assert_eq!(world.add_container(pipeline), 2);
-        let open: Vec<_> = world.model.open_containers(pipeline).collect();
+        let mut fixture = Fixture::with_datanodes(1);
+        let pipeline = fixture.open_pipeline(9, &[1]);
+        assert_eq!(fixture.add_container(pipeline), 1);
+        assert_eq!(fixture.add_container(pipeline), 2);
+        let open: Vec<_> = fixture.model.open_containers(pipeline).collect();
         assert_eq!(open, [ContainerId(1), ContainerId(2)]);
     }
 
     #[test]
     fn only_open_pipelines_take_containers() {
-        let mut world = World::with_datanodes(1);
-        world.run(&add_pipeline(9, &[1])).unwrap();
+        let mut fixture = Fixture::with_datanodes(1);
+        fixture.run(&add_pipeline(9, &[1])).unwrap();
         let add = |id| AddContainer {
             pipeline: uuid_bytes(pipeline_id(id)),
             owner: "om".to_owned(),
             at_ms: 1,
             members: Vec::new(),
         };
-        assert!(matches!(world.run(&add(9)), Err(Refusal::BadState { .. })));
-        assert!(matches!(world.run(&add(8)), Err(Refusal::NotFound { .. })));
+        assert!(matches!(
+            fixture.run(&add(9)),
+            Err(Refusal::BadState { .. })
+        ));
+        assert!(matches!(
+            fixture.run(&add(8)),
+            Err(Refusal::NotFound { .. })
+        ));
     }
 }

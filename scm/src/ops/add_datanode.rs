@@ -1,12 +1,11 @@
-//! A datanode registers for the first time, or with other details than before.
+//! Stores a new or changed datanode registration.
 
 use ozone_proto::hdds::DatanodeDetailsProto;
 
-use super::{Answer, Op, Refusal};
+use super::{Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
 use crate::rows::{Datanode, datanode_id};
 
-/// The command.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct AddDatanode {
     #[prost(message, optional, tag = "1")]
@@ -40,27 +39,27 @@ impl Op for AddDatanode {
             .ok_or(Refusal::Malformed("a datanode needs details with a uuid"))
     }
 
-    fn apply(&self, _: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, _: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         out.extend(self.datanode().map(Change::Datanode));
-        Ok(Answer::Done)
+        Ok(Outcome::Done)
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use super::super::testing::{World, add_datanode, node_id};
+    use super::super::testing::{Fixture, add_datanode, node_id};
     use super::*;
 
     #[test]
     fn the_latest_details_are_kept() {
-        let mut world = World::with_datanodes(1);
+        let mut fixture = Fixture::with_datanodes(1);
         let mut op = add_datanode(1);
         op.details.as_mut().unwrap().host_name = "moved".to_owned();
-        world.run(&op).unwrap();
-        let kept = world.model.datanode(node_id(1)).unwrap();
-        assert_eq!(kept.details.host_name, "moved");
-        assert_eq!(world.model.datanodes().count(), 1);
+        fixture.run(&op).unwrap();
+        let stored = fixture.model.datanode(node_id(1)).unwrap();
+        assert_eq!(stored.details.host_name, "moved");
+        assert_eq!(fixture.model.datanodes().count(), 1);
     }
 
     #[test]
@@ -68,7 +67,7 @@ mod tests {
         let mut op = add_datanode(1);
         op.details.as_mut().unwrap().uuid = None;
         assert!(matches!(
-            World::default().run(&op),
+            Fixture::default().run(&op),
             Err(Refusal::Malformed(_))
         ));
     }

@@ -1,14 +1,13 @@
-//! Blocks that nothing refers to any more are queued for deletion, one transaction per container.
+//! Queues unreferenced blocks for deletion, in per-container transactions.
 
 use ozone_common::ids::ContainerId;
 use ozone_proto::hdds::LifeCycleState;
 
-use super::{Answer, Op, Refusal, sequence};
+use super::{Op, Outcome, Refusal, sequence};
 use crate::model::{Change, QueueError, View};
 use crate::rows::{DeletedBlocksRow, ROW_VERSION, SequenceRow};
 
-/// The command. Blocks of containers that do not exist, or are deleted whole, are dropped: they
-/// hold no space. Answers how many transactions were queued.
+/// Returns the number of queued transactions. Skips unknown and deleted containers, which use no space.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct AddDeletedBlocks {
     #[prost(message, repeated, tag = "1")]
@@ -33,7 +32,7 @@ impl Op for AddDeletedBlocks {
         Ok(())
     }
 
-    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         let first = view.model.last_of(sequence::DELETED_TX_ID);
         let (mut last, mut summary) = (first, view.model.deleted().clone());
         for blocks in &self.containers {
@@ -64,21 +63,21 @@ impl Op for AddDeletedBlocks {
             ));
             out.push(Change::DeletedBlocksSummary(summary));
         }
-        Ok(Answer::Count(last - first))
+        Ok(Outcome::Count(last - first))
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use super::super::testing::World;
+    use super::super::testing::Fixture;
     use super::*;
 
     #[test]
     fn one_transaction_per_container_and_none_for_unknown_ones() {
-        let mut world = World::with_datanodes(1);
-        let pipeline = world.open_pipeline(9, &[1]);
-        let id = world.add_container(pipeline);
+        let mut fixture = Fixture::with_datanodes(1);
+        let pipeline = fixture.open_pipeline(9, &[1]);
+        let id = fixture.add_container(pipeline);
         let blocks = |container, local_ids: &[u64]| ContainerBlocks {
             container,
             local_ids: local_ids.to_vec(),
@@ -86,11 +85,11 @@ mod tests {
         let op = AddDeletedBlocks {
             containers: vec![blocks(id, &[5, 6]), blocks(404, &[1]), blocks(id, &[])],
         };
-        assert_eq!(world.run(&op), Ok(Answer::Count(1)));
-        assert_eq!(world.run(&op), Ok(Answer::Count(1)));
-        let queue = world.queue();
+        assert_eq!(fixture.run(&op), Ok(Outcome::Count(1)));
+        assert_eq!(fixture.run(&op), Ok(Outcome::Count(1)));
+        let queue = fixture.queue();
         assert_eq!(queue.keys().copied().collect::<Vec<_>>(), [1, 2]);
         assert_eq!(queue[&1].local_ids, [5, 6]);
-        assert_eq!(world.model.deleted().blocks, 4);
+        assert_eq!(fixture.model.deleted().blocks, 4);
     }
 }

@@ -1,16 +1,15 @@
-//! A pipeline is planned.
+//! Adds a pipeline in the ALLOCATED state.
 
 use std::collections::BTreeSet;
 
 use ozone_common::ids::DatanodeId;
 use ozone_proto::hdds::{PipelineState, ReplicationType};
 
-use super::{Answer, Op, Refusal};
+use super::{Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
 use crate::pipeline::{Pipeline, Replication};
 use crate::rows::{uuid_from, uuids_from};
 
-/// The command.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct AddPipeline {
     #[prost(bytes = "vec", tag = "1")]
@@ -51,9 +50,15 @@ impl Op for AddPipeline {
 
     fn validate(&self, view: View<'_>) -> Result<(), Refusal> {
         let pipeline = self.pipeline();
-        let pipeline = pipeline.ok_or(Refusal::Malformed("as many members as replicas"))?;
+        let pipeline = pipeline.ok_or(Refusal::Malformed(
+            "a pipeline needs valid ids and one member per replica",
+        ))?;
         if view.model.pipeline(pipeline.id).is_some() {
-            return Err(Refusal::bad_state("pipeline", pipeline.id, "there already"));
+            return Err(Refusal::bad_state(
+                "pipeline",
+                pipeline.id,
+                "already present",
+            ));
         }
         let unknown = pipeline
             .members
@@ -62,54 +67,58 @@ impl Op for AddPipeline {
         if let Some(member) = unknown {
             return Err(Refusal::not_found("datanode", member));
         }
-        // Two leaders in a row may both find a datanode without a pipeline of its own.
+        // Two successive leaders may both propose a single-node pipeline for the same datanode.
         let alone = pipeline.replication == Replication::One;
-        let twin = view
+        let duplicate = view
             .model
             .pipelines()
             .find(|other| alone && other.is_alive() && other.members == pipeline.members);
-        match twin {
-            Some(twin) => Err(Refusal::bad_state("pipeline", twin.id, "there already")),
+        match duplicate {
+            Some(duplicate) => Err(Refusal::bad_state(
+                "pipeline",
+                duplicate.id,
+                "already present",
+            )),
             None => Ok(()),
         }
     }
 
-    fn apply(&self, _: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, _: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         out.extend(self.pipeline().map(Change::Pipeline));
-        Ok(Answer::Done)
+        Ok(Outcome::Done)
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use super::super::testing::{World, add_pipeline, pipeline_id};
+    use super::super::testing::{Fixture, add_pipeline, pipeline_id};
     use super::*;
 
     #[test]
-    fn a_planned_pipeline_takes_no_blocks_yet() {
-        let mut world = World::with_datanodes(3);
-        world.run(&add_pipeline(9, &[1, 2, 3])).unwrap();
-        let made = world.model.pipeline(pipeline_id(9)).unwrap();
-        assert_eq!(made.state, PipelineState::PipelineAllocated);
-        assert!(world.model.open_pipelines(Replication::Three).is_empty());
+    fn new_pipeline_is_allocated_but_not_open() {
+        let mut fixture = Fixture::with_datanodes(3);
+        fixture.run(&add_pipeline(9, &[1, 2, 3])).unwrap();
+        let created = fixture.model.pipeline(pipeline_id(9)).unwrap();
+        assert_eq!(created.state, PipelineState::PipelineAllocated);
+        assert!(fixture.model.open_pipelines(Replication::Three).is_empty());
     }
 
     #[test]
-    fn a_datanode_has_one_single_pipeline_at_a_time() {
-        let mut world = World::with_datanodes(1);
-        world.run(&add_pipeline(8, &[1])).unwrap();
-        let twin = world.run(&add_pipeline(9, &[1]));
-        assert!(matches!(twin, Err(Refusal::BadState { .. })));
+    fn duplicate_single_node_pipeline_is_refused() {
+        let mut fixture = Fixture::with_datanodes(1);
+        fixture.run(&add_pipeline(8, &[1])).unwrap();
+        let duplicate = fixture.run(&add_pipeline(9, &[1]));
+        assert!(matches!(duplicate, Err(Refusal::BadState { .. })));
     }
 
     #[test]
     fn members_must_be_known_distinct_and_as_many_as_replicas() {
-        let mut world = World::with_datanodes(2);
-        let unknown = world.run(&add_pipeline(9, &[7]));
+        let mut fixture = Fixture::with_datanodes(2);
+        let unknown = fixture.run(&add_pipeline(9, &[7]));
         assert!(matches!(unknown, Err(Refusal::NotFound { .. })));
         for members in [&[1u128, 2][..], &[1, 1, 2]] {
-            let bad = world.run(&add_pipeline(9, members));
+            let bad = fixture.run(&add_pipeline(9, members));
             assert!(matches!(bad, Err(Refusal::Malformed(_))), "{members:?}");
         }
     }

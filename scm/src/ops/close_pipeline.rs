@@ -1,17 +1,16 @@
-//! A pipeline takes no more blocks, and its open containers start to close.
+//! Closes a pipeline and moves its open containers to CLOSING. Idempotent.
 
 use std::sync::Arc;
 
 use ozone_common::ids::PipelineId;
 use ozone_proto::hdds::{LifeCycleState, PipelineState};
 
-use super::{Answer, Op, Refusal};
+use super::{Op, Outcome, Refusal};
 use crate::container::Container;
 use crate::model::{Change, QueueError, View};
 use crate::pipeline::Pipeline;
 use crate::rows::uuid_from;
 
-/// The command.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct ClosePipeline {
     #[prost(bytes = "vec", tag = "1")]
@@ -37,9 +36,9 @@ impl Op for ClosePipeline {
         self.find(view).map(|_| ())
     }
 
-    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         let Some(pipeline) = self.find(view).ok().filter(|p| p.is_alive()) else {
-            return Ok(Answer::Done);
+            return Ok(Outcome::Done);
         };
         out.push(Change::Pipeline(Pipeline {
             state: PipelineState::PipelineClosed,
@@ -55,7 +54,7 @@ impl Op for ClosePipeline {
                 ..container.as_ref().clone()
             })
         }));
-        Ok(Answer::Done)
+        Ok(Outcome::Done)
     }
 }
 
@@ -64,29 +63,29 @@ impl Op for ClosePipeline {
 mod tests {
     use ozone_common::ids::ContainerId;
 
-    use super::super::testing::World;
+    use super::super::testing::Fixture;
     use super::*;
     use crate::pipeline::Replication;
     use crate::rows::uuid_bytes;
 
     #[test]
     fn closing_a_pipeline_closes_its_open_containers() {
-        let mut world = World::with_datanodes(1);
-        let id = world.open_pipeline(9, &[1]);
-        let containers = [world.add_container(id), world.add_container(id)];
+        let mut fixture = Fixture::with_datanodes(1);
+        let id = fixture.open_pipeline(9, &[1]);
+        let containers = [fixture.add_container(id), fixture.add_container(id)];
         let close = ClosePipeline {
             id: uuid_bytes(id),
             at_ms: 5,
         };
-        world.run(&close).unwrap();
-        world.run(&close).unwrap();
-        assert!(world.model.open_pipelines(Replication::One).is_empty());
-        assert_eq!(world.model.open_containers(id).count(), 0);
+        fixture.run(&close).unwrap();
+        fixture.run(&close).unwrap();
+        assert!(fixture.model.open_pipelines(Replication::One).is_empty());
+        assert_eq!(fixture.model.open_containers(id).count(), 0);
         for container in containers {
-            let container = world.model.container(ContainerId(container)).unwrap();
+            let container = fixture.model.container(ContainerId(container)).unwrap();
             assert_eq!(container.state, LifeCycleState::Closing);
             assert_eq!(container.changed_ms, 5);
         }
-        assert_eq!(world.model.unsettled().count(), 2);
+        assert_eq!(fixture.model.in_transition().count(), 2);
     }
 }

@@ -1,14 +1,14 @@
-//! A container moves on in its life.
+//! Changes the lifecycle state of a container.
 
 use ozone_common::ids::ContainerId;
 use ozone_proto::hdds::LifeCycleState;
 
-use super::{Answer, Op, Refusal};
+use super::{Op, Outcome, Refusal};
 use crate::container::Container;
 use crate::container::lifecycle::{Step, step};
 use crate::model::{Change, QueueError, View};
 
-/// The command. Sizes and counts never go down: a late report must not undo a fresh one.
+/// Sizes and counts never decrease, so that a late report cannot undo a newer one.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct MoveContainer {
     #[prost(uint64, tag = "1")]
@@ -45,14 +45,14 @@ impl Op for MoveContainer {
                 let state = container.state.as_str_name();
                 Err(Refusal::bad_state("container", self.id, state))
             }
-            Step::Move | Step::Nothing => Ok(()),
+            Step::Move | Step::NoOp => Ok(()),
         }
     }
 
-    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         let found = view.model.container(ContainerId(self.id));
         let (Some(container), Ok(state)) = (found, self.target()) else {
-            return Ok(Answer::Done);
+            return Ok(Outcome::Done);
         };
         if step(container.state, state) == Step::Move {
             out.push(Change::Container(Container {
@@ -64,14 +64,14 @@ impl Op for MoveContainer {
                 ..container.as_ref().clone()
             }));
         }
-        Ok(Answer::Done)
+        Ok(Outcome::Done)
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use super::super::testing::World;
+    use super::super::testing::Fixture;
     use super::*;
 
     fn to(id: u64, state: LifeCycleState) -> MoveContainer {
@@ -86,31 +86,31 @@ mod tests {
     }
 
     #[test]
-    fn closing_and_closed_keep_what_was_reported() {
-        let mut world = World::with_datanodes(1);
-        let pipeline = world.open_pipeline(9, &[1]);
-        let id = world.add_container(pipeline);
-        world.run(&to(id, LifeCycleState::Closing)).unwrap();
-        world.run(&to(id, LifeCycleState::Closed)).unwrap();
+    fn late_transition_keeps_state_and_sizes() {
+        let mut fixture = Fixture::with_datanodes(1);
+        let pipeline = fixture.open_pipeline(9, &[1]);
+        let id = fixture.add_container(pipeline);
+        fixture.run(&to(id, LifeCycleState::Closing)).unwrap();
+        fixture.run(&to(id, LifeCycleState::Closed)).unwrap();
         let late = MoveContainer {
             used_bytes: 1,
             ..to(id, LifeCycleState::Closing)
         };
-        world.run(&late).unwrap();
-        let container = world.model.container(ContainerId(id)).unwrap();
+        fixture.run(&late).unwrap();
+        let container = fixture.model.container(ContainerId(id)).unwrap();
         assert_eq!(container.state, LifeCycleState::Closed);
         assert_eq!((container.used_bytes, container.sequence_id), (10, 7));
-        assert_eq!(world.model.unsettled().count(), 0);
+        assert_eq!(fixture.model.in_transition().count(), 0);
     }
 
     #[test]
     fn jumps_and_unknown_containers_are_refused() {
-        let mut world = World::with_datanodes(1);
-        let pipeline = world.open_pipeline(9, &[1]);
-        let id = world.add_container(pipeline);
-        let jump = world.run(&to(id, LifeCycleState::Closed));
+        let mut fixture = Fixture::with_datanodes(1);
+        let pipeline = fixture.open_pipeline(9, &[1]);
+        let id = fixture.add_container(pipeline);
+        let jump = fixture.run(&to(id, LifeCycleState::Closed));
         assert!(matches!(jump, Err(Refusal::BadState { .. })));
-        let unknown = world.run(&to(77, LifeCycleState::Closing));
+        let unknown = fixture.run(&to(77, LifeCycleState::Closing));
         assert!(matches!(unknown, Err(Refusal::NotFound { .. })));
     }
 }

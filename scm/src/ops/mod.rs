@@ -1,9 +1,7 @@
-//! The operations of the replicated state: one file each, with what must hold before it and what
-//! it changes.
+//! Operations on the replicated state. Each file holds one operation with its preconditions and effects.
 //!
-//! An operation is pure. It sees the state and itself; time, randomness and ids of its own making
-//! came in with it. Adding one takes its file, one variant of [`Command`] and one line of
-//! [`Command::op`].
+//! Operations are pure: they read only the state and the command. The proposer puts timestamps and random values into
+//! the command. A new operation needs a file, a variant of [`Command`] and a line in [`Command::op`].
 
 pub(crate) mod add_container;
 pub(crate) mod add_copies;
@@ -37,18 +35,17 @@ pub(crate) use store_certificate::StoreCertificate;
 
 use crate::model::{Change, QueueError, View};
 
-/// Version of the commands that this software writes. A log that holds newer ones is not applied.
+/// Version of the commands that this software writes. A newer entry stops the state machine.
 pub(crate) const COMMAND_VERSION: u32 = 2;
 
 /// Names of the counters in `sequenceId`.
 pub(crate) mod sequence {
-    /// Blocks.
+    /// Local ids of blocks.
     pub(crate) const LOCAL_ID: &str = "localId";
-    /// Containers.
     pub(crate) const CONTAINER_ID: &str = "containerId";
-    /// Transactions of deleted blocks.
+    /// Ids of deletion transactions.
     pub(crate) const DELETED_TX_ID: &str = "delTxnId";
-    /// Certificates, counted from the first that an authority issues on request.
+    /// Counts the certificates issued on request.
     pub(crate) const CERTIFICATE_ID: &str = "CertificateId";
 }
 
@@ -61,7 +58,7 @@ pub(crate) struct Entry {
     pub(crate) command: Option<Command>,
 }
 
-/// Everything that can be asked of the replicated state.
+/// All commands of the state machine.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum Command {
     #[prost(message, tag = "2")]
@@ -93,7 +90,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// The operation that a command stands for.
+    /// Returns the operation that implements the command.
     pub(crate) fn op(&self) -> &dyn Op {
         match self {
             Self::AddDatanode(op) => op,
@@ -113,57 +110,47 @@ impl Command {
     }
 }
 
-/// An operation.
+/// An operation on the replicated state.
 pub(crate) trait Op {
-    /// Its name in logs and metrics.
+    /// Returns the name used in logs and metrics.
     fn name(&self) -> &'static str;
 
-    /// Whether it may be applied.
+    /// Checks the preconditions.
     fn validate(&self, view: View<'_>) -> Result<(), Refusal>;
 
-    /// What it changes and answers. Called only when [`Op::validate`] has nothing against it.
-    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError>;
+    /// Appends the effects to `out` and returns the result. Called only after [`Op::validate`] has succeeded.
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError>;
 }
 
-/// What an applied operation answers.
+/// The result of an applied operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Answer {
-    /// Done.
+pub(crate) enum Outcome {
     Done,
-    /// The first number of what was asked for: a container id, or the start of a range.
+    /// The first allocated id: a container id or the start of a range.
     First(u64),
-    /// How many were taken.
+    /// The number of affected items.
     Count(u64),
 }
 
-/// Why an operation changed nothing. The same on every replica.
+/// The reason why an operation had no effect. Identical on all replicas.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
-    /// What it is about does not exist.
+    /// The target does not exist.
     #[error("{what} {id} does not exist")]
-    NotFound {
-        /// Kind of thing.
-        what: &'static str,
-        /// Its id.
-        id: String,
-    },
-    /// What it is about is in no state for it.
+    NotFound { what: &'static str, id: String },
+    /// The target's state does not allow the operation.
     #[error("{what} {id} is {state}")]
     BadState {
-        /// Kind of thing.
         what: &'static str,
-        /// Its id.
         id: String,
-        /// Its state.
         state: String,
     },
-    /// It makes no sense.
+    /// The command is invalid in any state.
     #[error("malformed command: {0}")]
     Malformed(&'static str),
 }
 
 impl Refusal {
-    /// A thing that does not exist.
     pub(crate) fn not_found(what: &'static str, id: impl ToString) -> Self {
         Self::NotFound {
             what,
@@ -171,7 +158,6 @@ impl Refusal {
         }
     }
 
-    /// A thing in the wrong state.
     pub(crate) fn bad_state(what: &'static str, id: impl ToString, state: impl ToString) -> Self {
         Self::BadState {
             what,
@@ -181,21 +167,20 @@ impl Refusal {
     }
 }
 
-/// The answer of an applied entry, as bytes: what the proposer gets back.
+/// The encoded result of an entry, returned to the proposer.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Reply {
-    /// 0 when applied, else the kind of refusal.
     #[prost(enumeration = "ReplyCode", tag = "1")]
     pub(crate) code: i32,
-    /// Why it was refused.
+    /// The reason for a refusal.
     #[prost(string, tag = "2")]
     pub(crate) message: String,
-    /// The number of the [`Answer`].
+    /// The value of the [`Outcome`].
     #[prost(uint64, tag = "3")]
     pub(crate) value: u64,
 }
 
-/// What became of an entry.
+/// Success, or the kind of refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub(crate) enum ReplyCode {
@@ -209,11 +194,11 @@ pub(crate) enum ReplyCode {
     Malformed = 3,
 }
 
-impl From<Answer> for Reply {
-    fn from(answer: Answer) -> Self {
-        let value = match answer {
-            Answer::Done => 0,
-            Answer::First(value) | Answer::Count(value) => value,
+impl From<Outcome> for Reply {
+    fn from(outcome: Outcome) -> Self {
+        let value = match outcome {
+            Outcome::Done => 0,
+            Outcome::First(value) | Outcome::Count(value) => value,
         };
         Self {
             code: ReplyCode::Ok as i32,

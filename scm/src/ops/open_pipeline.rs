@@ -1,14 +1,13 @@
-//! The members of a planned pipeline have made it: it takes blocks from now on.
+//! Opens an allocated pipeline for writes after its members have created it. Idempotent.
 
 use ozone_common::ids::PipelineId;
 use ozone_proto::hdds::PipelineState;
 
-use super::{Answer, Op, Refusal};
+use super::{Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
 use crate::pipeline::Pipeline;
 use crate::rows::uuid_from;
 
-/// The command.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct OpenPipeline {
     #[prost(bytes = "vec", tag = "1")]
@@ -30,7 +29,7 @@ impl Op for OpenPipeline {
         }
     }
 
-    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         let found = uuid_from::<PipelineId>(&self.id).and_then(|id| view.model.pipeline(id));
         if let Some(pipeline) = found.filter(|pipeline| !pipeline.is_open()) {
             out.push(Change::Pipeline(Pipeline {
@@ -38,14 +37,14 @@ impl Op for OpenPipeline {
                 ..pipeline.as_ref().clone()
             }));
         }
-        Ok(Answer::Done)
+        Ok(Outcome::Done)
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use super::super::testing::World;
+    use super::super::testing::Fixture;
     use super::super::{ClosePipeline, OpenPipeline};
     use super::*;
     use crate::pipeline::Replication;
@@ -53,16 +52,16 @@ mod tests {
 
     #[test]
     fn an_opened_pipeline_can_be_chosen_and_a_closed_one_stays_closed() {
-        let mut world = World::with_datanodes(1);
-        let id = world.open_pipeline(9, &[1]);
-        assert_eq!(world.model.open_pipelines(Replication::One), [id]);
+        let mut fixture = Fixture::with_datanodes(1);
+        let id = fixture.open_pipeline(9, &[1]);
+        assert_eq!(fixture.model.open_pipelines(Replication::One), [id]);
         let open = OpenPipeline { id: uuid_bytes(id) };
-        world.run(&open).unwrap();
+        fixture.run(&open).unwrap();
         let close = ClosePipeline {
             id: uuid_bytes(id),
             at_ms: 2,
         };
-        world.run(&close).unwrap();
-        assert!(matches!(world.run(&open), Err(Refusal::BadState { .. })));
+        fixture.run(&close).unwrap();
+        assert!(matches!(fixture.run(&open), Err(Refusal::BadState { .. })));
     }
 }

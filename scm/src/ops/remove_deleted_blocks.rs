@@ -1,12 +1,12 @@
-//! Transactions whose blocks are gone from every replica leave the queue.
+//! Removes deletion transactions that all replicas have executed. Idempotent.
 
 use std::collections::BTreeSet;
 
-use super::{Answer, Op, Refusal};
+use super::{Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
 use crate::rows::ROW_VERSION;
 
-/// The command. Answers how many were there.
+/// Returns the number of removed transactions.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct RemoveDeletedBlocks {
     #[prost(uint64, repeated, tag = "1")]
@@ -22,53 +22,57 @@ impl Op for RemoveDeletedBlocks {
         Ok(())
     }
 
-    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         let mut summary = view.model.deleted().clone();
         let mut removed = 0;
         for id in self.transactions.iter().copied().collect::<BTreeSet<_>>() {
             let Some(row) = view.queue.transaction(id)? else {
                 continue;
             };
+            debug_assert!(
+                summary.transactions > 0 && summary.blocks >= row.local_ids.len() as u64,
+                "the queue totals do not cover transaction {id}: {summary:?}"
+            );
             removed += 1;
             summary.version = ROW_VERSION;
             summary.transactions = summary.transactions.saturating_sub(1);
             summary.blocks = summary.blocks.saturating_sub(row.local_ids.len() as u64);
-            out.push(Change::DeletedBlocksGone(id));
+            out.push(Change::DeletedBlocksRemoved(id));
         }
         if removed > 0 {
             out.push(Change::DeletedBlocksSummary(summary));
         }
-        Ok(Answer::Count(removed))
+        Ok(Outcome::Count(removed))
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use super::super::testing::World;
+    use super::super::testing::Fixture;
     use super::super::{AddDeletedBlocks, ContainerBlocks};
     use super::*;
 
     #[test]
     fn removing_twice_counts_once() {
-        let mut world = World::with_datanodes(1);
-        let pipeline = world.open_pipeline(9, &[1]);
-        let container = world.add_container(pipeline);
+        let mut fixture = Fixture::with_datanodes(1);
+        let pipeline = fixture.open_pipeline(9, &[1]);
+        let container = fixture.add_container(pipeline);
         let add = AddDeletedBlocks {
             containers: vec![ContainerBlocks {
                 container,
                 local_ids: vec![1, 2, 3],
             }],
         };
-        world.run(&add).unwrap();
-        world.run(&add).unwrap();
+        fixture.run(&add).unwrap();
+        fixture.run(&add).unwrap();
         let remove = RemoveDeletedBlocks {
             transactions: vec![1, 1, 99],
         };
-        assert_eq!(world.run(&remove), Ok(Answer::Count(1)));
-        assert_eq!(world.run(&remove), Ok(Answer::Count(0)));
-        assert_eq!(world.model.deleted().transactions, 1);
-        assert_eq!(world.model.deleted().blocks, 3);
-        assert_eq!(world.queue().len(), 1);
+        assert_eq!(fixture.run(&remove), Ok(Outcome::Count(1)));
+        assert_eq!(fixture.run(&remove), Ok(Outcome::Count(0)));
+        assert_eq!(fixture.model.deleted().transactions, 1);
+        assert_eq!(fixture.model.deleted().blocks, 3);
+        assert_eq!(fixture.queue().len(), 1);
     }
 }

@@ -1,12 +1,11 @@
-//! A closed pipeline that no member has any more is forgotten.
+//! Removes a closed pipeline after all members have left it. Idempotent.
 
 use ozone_common::ids::PipelineId;
 
-use super::{Answer, Op, Refusal};
+use super::{Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
 use crate::rows::uuid_from;
 
-/// The command.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct RemovePipeline {
     #[prost(bytes = "vec", tag = "1")]
@@ -28,11 +27,11 @@ impl Op for RemovePipeline {
         }
     }
 
-    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         let id = uuid_from::<PipelineId>(&self.id);
-        let there = id.filter(|id| view.model.pipeline(*id).is_some());
-        out.extend(there.map(Change::PipelineGone));
-        Ok(Answer::Done)
+        let existing = id.filter(|id| view.model.pipeline(*id).is_some());
+        out.extend(existing.map(Change::PipelineRemoved));
+        Ok(Outcome::Done)
     }
 }
 
@@ -40,24 +39,27 @@ impl Op for RemovePipeline {
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::ClosePipeline;
-    use super::super::testing::World;
+    use super::super::testing::Fixture;
     use super::*;
     use crate::rows::uuid_bytes;
 
     #[test]
-    fn only_a_closed_pipeline_is_forgotten() {
-        let mut world = World::with_datanodes(1);
-        let id = world.open_pipeline(9, &[1]);
+    fn only_a_closed_pipeline_is_removed() {
+        let mut fixture = Fixture::with_datanodes(1);
+        let id = fixture.open_pipeline(9, &[1]);
         let remove = RemovePipeline { id: uuid_bytes(id) };
-        assert!(matches!(world.run(&remove), Err(Refusal::BadState { .. })));
-        world
+        assert!(matches!(
+            fixture.run(&remove),
+            Err(Refusal::BadState { .. })
+        ));
+        fixture
             .run(&ClosePipeline {
                 id: uuid_bytes(id),
                 at_ms: 2,
             })
             .unwrap();
-        world.run(&remove).unwrap();
-        assert!(world.model.pipeline(id).is_none());
-        world.run(&remove).unwrap();
+        fixture.run(&remove).unwrap();
+        assert!(fixture.model.pipeline(id).is_none());
+        fixture.run(&remove).unwrap();
     }
 }

@@ -1,14 +1,14 @@
-//! A new key signs block tokens from now on; keys that nobody trusts any more are forgotten.
+//! Adds a new signing key for block tokens and removes expired keys.
 
 use ozone_security::secret_keys::SecretKey;
 use uuid::Uuid;
 
-use super::{Answer, Op, Refusal};
+use super::{Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
 use crate::rows::uuid_from;
 
-/// The command. `previous` is the newest key that the proposer knew (empty if none): of two
-/// leaders in a row that both find it old, one wins.
+/// A compare-and-swap: `previous` must be the id of the newest key, or empty if there is none. If two successive
+/// leaders both rotate, only one succeeds.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct RotateSecretKey {
     #[prost(bytes = "vec", tag = "1")]
@@ -42,12 +42,12 @@ impl Op for RotateSecretKey {
         }
     }
 
-    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         let keys = view.model.keys().iter();
         let expired = keys.filter(|key| key.is_expired(self.created_ms));
-        out.extend(expired.map(|key| Change::SigningKeyGone(key.id)));
+        out.extend(expired.map(|key| Change::SigningKeyRemoved(key.id)));
         if let Some(id) = uuid_from(&self.id) {
-            // The newest key is the last in order of time, even if a clock went back.
+            // The new key must sort last, even if the clock went backwards.
             let newest = view.model.keys().last().map_or(0, |key| key.created_ms + 1);
             out.push(Change::SigningKey(SecretKey {
                 id,
@@ -56,14 +56,14 @@ impl Op for RotateSecretKey {
                 bytes: self.key.clone(),
             }));
         }
-        Ok(Answer::Done)
+        Ok(Outcome::Done)
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use super::super::testing::World;
+    use super::super::testing::Fixture;
     use super::*;
     use crate::rows::uuid_bytes;
 
@@ -81,30 +81,35 @@ mod tests {
 
     #[test]
     fn the_new_key_is_last_and_expired_ones_are_gone() {
-        let mut world = World::default();
-        world.run(&rotate(1, 10, None)).unwrap();
-        world.run(&rotate(2, 60, Some(1))).unwrap();
-        let first = world.model.keys_version();
-        world.run(&rotate(3, 120, Some(2))).unwrap();
-        let ids: Vec<_> = world.model.keys().iter().map(|k| k.id.as_u128()).collect();
+        let mut fixture = Fixture::default();
+        fixture.run(&rotate(1, 10, None)).unwrap();
+        fixture.run(&rotate(2, 60, Some(1))).unwrap();
+        let first = fixture.model.keys_version();
+        fixture.run(&rotate(3, 120, Some(2))).unwrap();
+        let ids: Vec<_> = fixture
+            .model
+            .keys()
+            .iter()
+            .map(|k| k.id.as_u128())
+            .collect();
         assert_eq!(ids, [2, 3]);
-        assert_ne!(world.model.keys_version(), first);
+        assert_ne!(fixture.model.keys_version(), first);
     }
 
     #[test]
-    fn of_two_rotations_at_once_one_wins() {
-        let mut world = World::default();
-        world.run(&rotate(1, 10, None)).unwrap();
-        world.run(&rotate(2, 20, Some(1))).unwrap();
-        let late = world.run(&rotate(3, 21, Some(1)));
+    fn only_one_concurrent_rotation_succeeds() {
+        let mut fixture = Fixture::default();
+        fixture.run(&rotate(1, 10, None)).unwrap();
+        fixture.run(&rotate(2, 20, Some(1))).unwrap();
+        let late = fixture.run(&rotate(3, 21, Some(1)));
         assert!(matches!(late, Err(Refusal::BadState { .. })));
     }
 
     #[test]
     fn a_clock_that_went_back_cannot_hide_the_new_key() {
-        let mut world = World::default();
-        world.run(&rotate(1, 1_000, None)).unwrap();
-        world.run(&rotate(2, 10, Some(1))).unwrap();
-        assert_eq!(world.model.keys().last().unwrap().id.as_u128(), 2);
+        let mut fixture = Fixture::default();
+        fixture.run(&rotate(1, 1_000, None)).unwrap();
+        fixture.run(&rotate(2, 10, Some(1))).unwrap();
+        assert_eq!(fixture.model.keys().last().unwrap().id.as_u128(), 2);
     }
 }

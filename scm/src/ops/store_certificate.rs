@@ -1,10 +1,9 @@
-//! A certificate that SCM signed is on record.
+//! Stores an issued certificate.
 
-use super::{Answer, Op, Refusal};
+use super::{Op, Outcome, Refusal};
 use crate::model::{Change, QueueError, View};
 use crate::rows::{CertificateRow, ROW_VERSION};
 
-/// The command.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct StoreCertificate {
     /// Serial number, big endian.
@@ -12,7 +11,7 @@ pub(crate) struct StoreCertificate {
     pub(crate) serial: Vec<u8>,
     #[prost(string, tag = "2")]
     pub(crate) pem: String,
-    /// Kind of the node that holds it: `OM`, `DATANODE`, `SCM`.
+    /// The owner's node type, such as `OM`, `DATANODE` or `SCM`.
     #[prost(string, tag = "3")]
     pub(crate) node_type: String,
     #[prost(string, tag = "4")]
@@ -29,13 +28,13 @@ impl Op for StoreCertificate {
     fn validate(&self, _: View<'_>) -> Result<(), Refusal> {
         match self.serial.is_empty() || self.pem.is_empty() {
             true => Err(Refusal::Malformed(
-                "a certificate needs a serial and a text",
+                "a certificate needs a serial number and PEM data",
             )),
             false => Ok(()),
         }
     }
 
-    fn apply(&self, _: View<'_>, out: &mut Vec<Change>) -> Result<Answer, QueueError> {
+    fn apply(&self, _: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
         out.push(Change::Certificate {
             serial: self.serial.clone(),
             scm: self.node_type == "SCM",
@@ -47,22 +46,22 @@ impl Op for StoreCertificate {
                 issued_ms: self.at_ms,
             },
         });
-        Ok(Answer::Done)
+        Ok(Outcome::Done)
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use super::super::testing::World;
+    use super::super::testing::Fixture;
     use super::*;
 
     #[test]
-    fn certificates_of_scms_are_told_apart() {
-        let world = World::default();
+    fn scm_certificates_are_flagged() {
+        let fixture = Fixture::default();
         let view = View {
-            model: &world.model,
-            queue: &world,
+            model: &fixture.model,
+            queue: &fixture,
         };
         for (node_type, is_scm) in [("SCM", true), ("OM", false), ("DATANODE", false)] {
             let op = StoreCertificate {

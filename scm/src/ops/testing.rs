@@ -1,4 +1,4 @@
-//! A model that tests apply operations to, without a database.
+//! Test fixture that applies operations without a database.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::cell::RefCell;
@@ -8,61 +8,61 @@ use ozone_common::ids::{DatanodeId, PipelineId};
 use ozone_proto::hdds::DatanodeDetailsProto;
 use uuid::Uuid;
 
-use super::{AddContainer, AddDatanode, AddPipeline, Answer, Op, OpenPipeline, Refusal};
+use super::{AddContainer, AddDatanode, AddPipeline, Op, OpenPipeline, Outcome, Refusal};
 use crate::model::{Change, DeletedQueue, Model, QueueError, View};
 use crate::pipeline::Replication;
 use crate::rows::{DeletedBlocksRow, uuid_bytes};
 
-/// State with a queue in memory.
+/// A model and an in-memory deletion queue.
 #[derive(Default)]
-pub(crate) struct World {
+pub(crate) struct Fixture {
     pub(crate) model: Model,
     queue: RefCell<BTreeMap<u64, DeletedBlocksRow>>,
 }
 
-impl DeletedQueue for World {
+impl DeletedQueue for Fixture {
     fn transaction(&self, id: u64) -> Result<Option<DeletedBlocksRow>, QueueError> {
         Ok(self.queue.borrow().get(&id).cloned())
     }
 }
 
-impl World {
-    /// Validates and applies.
-    pub(crate) fn run(&mut self, op: &impl Op) -> Result<Answer, Refusal> {
+impl Fixture {
+    /// Validates and applies an operation.
+    pub(crate) fn run(&mut self, op: &impl Op) -> Result<Outcome, Refusal> {
         let view = View {
             model: &self.model,
             queue: self,
         };
         op.validate(view)?;
         let mut out = Vec::new();
-        let answer = op.apply(view, &mut out).expect("queue in memory");
+        let outcome = op.apply(view, &mut out).expect("queue in memory");
         for change in out {
             match &change {
                 Change::DeletedBlocks(id, row) => {
                     self.queue.borrow_mut().insert(*id, row.clone());
                 }
-                Change::DeletedBlocksGone(id) => {
+                Change::DeletedBlocksRemoved(id) => {
                     self.queue.borrow_mut().remove(id);
                 }
                 _ => {}
             }
-            self.model.absorb(&change);
+            assert!(self.model.allows(&change), "illegal change: {change:?}");
+            self.model.apply(&change);
         }
-        Ok(answer)
+        Ok(outcome)
     }
 
-    /// Transactions in the queue.
     pub(crate) fn queue(&self) -> BTreeMap<u64, DeletedBlocksRow> {
         self.queue.borrow().clone()
     }
 
-    /// A state with datanodes 1 to `count`.
+    /// Creates a fixture with datanodes 1 to `count`.
     pub(crate) fn with_datanodes(count: u128) -> Self {
-        let mut world = Self::default();
+        let mut fixture = Self::default();
         for n in 1..=count {
-            world.run(&add_datanode(n)).unwrap();
+            fixture.run(&add_datanode(n)).unwrap();
         }
-        world
+        fixture
     }
 
     /// Adds and opens a pipeline.
@@ -73,7 +73,6 @@ impl World {
         id
     }
 
-    /// Adds a container to a pipeline.
     pub(crate) fn add_container(&mut self, pipeline: PipelineId) -> u64 {
         let op = AddContainer {
             pipeline: uuid_bytes(pipeline),
@@ -82,7 +81,7 @@ impl World {
             members: Vec::new(),
         };
         match self.run(&op).unwrap() {
-            Answer::First(id) => id,
+            Outcome::First(id) => id,
             other => panic!("{other:?}"),
         }
     }

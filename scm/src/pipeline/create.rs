@@ -1,4 +1,4 @@
-//! Which pipelines are missing: a pure decision from who is there and what exists.
+//! Pipeline placement: a pure function from the usable datanodes and existing pipelines to new pipelines.
 
 use std::collections::HashMap;
 
@@ -6,28 +6,26 @@ use ozone_common::ids::DatanodeId;
 
 use super::{Pipeline, Replication};
 
-/// What may be made.
+/// Limits on pipeline creation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// Most three-way pipelines of one datanode.
+    /// Maximum number of three-way pipelines per datanode.
     pub(crate) three_per_node: usize,
-    /// Whether every datanode gets a pipeline of its own.
+    /// Whether every datanode gets a single-node pipeline.
     pub(crate) ones: bool,
 }
 
-/// A pipeline to be made.
+/// A pipeline to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NewPipeline {
-    /// Its members.
     pub(crate) members: Vec<DatanodeId>,
-    /// Replicas of each block.
     pub(crate) replication: Replication,
-    /// The member that should lead.
+    /// The suggested leader.
     pub(crate) leader: DatanodeId,
 }
 
-/// What is to be made for the datanodes in `usable`, beside the pipelines `alive`: one for each
-/// datanode alone, and three-way ones of the datanodes that are in the fewest.
+/// Returns the pipelines to create in addition to `alive`: a single-node pipeline per usable datanode, and three-way
+/// pipelines on the least loaded datanodes.
 pub(crate) fn plan<'a>(
     usable: &[DatanodeId],
     alive: impl Iterator<Item = &'a Pipeline>,
@@ -57,7 +55,7 @@ pub(crate) fn plan<'a>(
     plans
 }
 
-/// How much datanodes do already.
+/// Pipeline counts per datanode and per pair of datanodes.
 #[derive(Debug, Default)]
 struct Load {
     ones: HashMap<DatanodeId, usize>,
@@ -98,7 +96,7 @@ fn count(map: &HashMap<DatanodeId, usize>, node: DatanodeId) -> usize {
     map.get(&node).copied().unwrap_or(0)
 }
 
-/// The three with room that are in the fewest pipelines, rather strangers than old partners.
+/// Picks the three least loaded datanodes below `limit`. Ties go to datanodes that share the fewest pipelines.
 fn next_three(usable: &[DatanodeId], load: &Load, limit: usize) -> Option<NewPipeline> {
     let mut members: Vec<DatanodeId> = Vec::new();
     for _ in 0..Replication::Three.replicas() {
@@ -155,14 +153,14 @@ mod tests {
     }
 
     #[test]
-    fn each_datanode_gets_its_own_and_two_make_no_three() {
+    fn two_datanodes_get_only_single_node_pipelines() {
         let plans = plan(&nodes(1..=2), std::iter::empty(), LIMITS);
         assert_eq!(plans.len(), 2);
         assert!(threes(&plans).is_empty());
     }
 
     #[test]
-    fn three_datanodes_make_threes_with_different_leaders() {
+    fn three_way_pipelines_get_different_leaders() {
         let plans = plan(&nodes(1..=3), std::iter::empty(), LIMITS);
         let threes = threes(&plans);
         assert_eq!((plans.len(), threes.len()), (5, 2));
@@ -170,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_exists_is_not_made_again() {
+    fn existing_pipelines_are_not_planned_again() {
         let plans = plan(&nodes(1..=3), std::iter::empty(), LIMITS);
         let alive = existing(&plans);
         assert!(plan(&nodes(1..=3), alive.iter(), LIMITS).is_empty());
@@ -180,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn partners_are_mixed_and_no_one_exceeds_its_limit() {
+    fn member_sets_differ_and_respect_the_limit() {
         let plans = plan(&nodes(1..=6), std::iter::empty(), LIMITS);
         let threes = threes(&plans);
         assert_eq!(threes.len(), 4);
@@ -202,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn singles_can_be_switched_off() {
+    fn single_node_pipelines_can_be_disabled() {
         let limits = Limits {
             three_per_node: 1,
             ones: false,

@@ -1,8 +1,8 @@
 //! Pipelines: groups of datanodes that replicate blocks together.
 //!
-//! A pipeline is planned by SCM ([`create`]), made by its members on command, opened once they
-//! report it, and closed for good when a member is lost ([`transition`]). What members report is
-//! soft state ([`reports`]); the rest is replicated.
+//! SCM plans a pipeline ([`create`]) and commands its members to create it. The pipeline opens when they report it, and
+//! closes permanently when members are lost ([`transition`]). Member reports are soft state ([`reports`]); the rest is
+//! replicated.
 
 pub(crate) mod create;
 pub(crate) mod reports;
@@ -23,7 +23,7 @@ pub(crate) enum Replication {
 }
 
 impl Replication {
-    /// The replication that a client's words stand for; none if this system has no such thing.
+    /// Parses a replication type and factor. Returns `None` if they are not supported.
     pub(crate) fn from_proto(kind: i32, factor: i32) -> Option<Self> {
         let ratis = ReplicationType::try_from(kind) == Ok(ReplicationType::Ratis);
         match ReplicationFactor::try_from(factor) {
@@ -33,7 +33,7 @@ impl Replication {
         }
     }
 
-    /// Replicas of a healthy container.
+    /// Returns the number of replicas of a healthy container.
     pub(crate) fn replicas(self) -> usize {
         match self {
             Self::One => 1,
@@ -41,12 +41,12 @@ impl Replication {
         }
     }
 
-    /// Replicas that hold everything that was ever acknowledged.
-    pub(crate) fn majority(self) -> usize {
+    /// Returns the quorum size. Every quorum contains all acknowledged writes.
+    pub(crate) fn quorum(self) -> usize {
         self.replicas() / 2 + 1
     }
 
-    /// As Ozone names it on the wire.
+    /// Returns the factor in Ozone's protocol.
     pub(crate) fn factor(self) -> ReplicationFactor {
         match self {
             Self::One => ReplicationFactor::One,
@@ -61,25 +61,23 @@ impl std::fmt::Display for Replication {
     }
 }
 
-/// A pipeline, as it is replicated.
+/// The replicated record of a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Pipeline {
-    /// Its id, which is also the id of its Raft group.
+    /// Also the id of the pipeline's Raft group.
     pub(crate) id: PipelineId,
-    /// Replicas of each block.
     pub(crate) replication: Replication,
-    /// ALLOCATED until its members report it, OPEN while it takes blocks, then CLOSED.
+    /// ALLOCATED until the members report the pipeline, then OPEN, then CLOSED.
     pub(crate) state: PipelineState,
-    /// Its datanodes.
     pub(crate) members: Vec<DatanodeId>,
     /// The member that should lead, so that leaders are spread evenly.
     pub(crate) suggested_leader: Option<DatanodeId>,
-    /// When it was planned, or closed; ms since 1970.
+    /// Time of allocation or, once closed, of closing, in ms since the epoch.
     pub(crate) changed_ms: u64,
 }
 
 impl Pipeline {
-    /// Whether it may take blocks, now or soon.
+    /// Whether the pipeline is allocated or open.
     pub(crate) fn is_alive(&self) -> bool {
         matches!(
             self.state,
@@ -87,7 +85,6 @@ impl Pipeline {
         )
     }
 
-    /// Whether it takes blocks.
     pub(crate) fn is_open(&self) -> bool {
         self.state == PipelineState::PipelineOpen
     }

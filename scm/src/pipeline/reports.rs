@@ -1,4 +1,4 @@
-//! What members say of their pipelines: soft state.
+//! Pipeline reports from datanodes: soft state.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -9,31 +9,31 @@ use ozone_proto::scm::PipelineReport;
 use super::Pipeline;
 use crate::lock::RwLock;
 
-/// What one member says of one pipeline.
+/// One member's view of a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MemberReport {
-    /// The leader that it follows, or is.
+    /// The current leader, which may be the member itself.
     pub(crate) leader: Option<DatanodeId>,
-    /// Where it believes the members to be.
-    pub(crate) places: Vec<String>,
+    /// The member addresses that this member uses.
+    pub(crate) addresses: Vec<String>,
 }
 
-/// Why a member wants a pipeline closed.
+/// A member's request to close a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Complaint {
+pub(crate) struct CloseRequest {
     pub(crate) reason: String,
-    /// Only when another pipeline can take its place.
+    /// If set, the pipeline is closed only when a replacement can be created.
     pub(crate) can_wait: bool,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct PipelineEntry {
     members: HashMap<DatanodeId, MemberReport>,
-    complaints: HashMap<DatanodeId, Complaint>,
+    close_requests: HashMap<DatanodeId, CloseRequest>,
 }
 
-impl Known {
-    /// What members say; anyone may have reported.
+impl PipelineEntry {
+    /// Returns the reports of the pipeline's members, ignoring other datanodes.
     fn of_members<'a>(
         &'a self,
         pipeline: &'a Pipeline,
@@ -43,16 +43,16 @@ impl Known {
     }
 }
 
-/// Reports of all pipelines, known to SCM or not.
+/// Reports by pipeline, including pipelines that SCM does not know.
 #[derive(Debug, Default)]
 pub(crate) struct PipelineReports {
-    all: RwLock<HashMap<PipelineId, Known>>,
+    all: RwLock<HashMap<PipelineId, PipelineEntry>>,
 }
 
 impl PipelineReports {
-    /// Takes a member's reports. `complete`: they are all the pipelines that it has. True if
-    /// anything is new.
-    pub(crate) fn take(
+    /// Applies a datanode's reports and returns whether anything changed. A `complete` list has all its pipelines, so
+    /// unlisted ones are removed.
+    pub(crate) fn apply_report(
         &self,
         node: DatanodeId,
         reports: &[PipelineReport],
@@ -63,13 +63,13 @@ impl PipelineReports {
         let mut named = BTreeSet::new();
         for report in reports {
             let Ok(id) = report.pipeline_id.parse::<PipelineId>() else {
-                tracing::warn!(%node, id = report.pipeline_id, "report of a pipeline without an id");
+                tracing::warn!(%node, id = report.pipeline_id, "ignoring a pipeline report with an invalid id");
                 continue;
             };
             named.insert(id);
             let report = MemberReport {
                 leader: leader_of(node, report),
-                places: report.places.clone(),
+                addresses: report.member_addresses.clone(),
             };
             let members = &mut all.entry(id).or_default().members;
             if members.get(&node) != Some(&report) {
@@ -80,86 +80,95 @@ impl PipelineReports {
         if complete {
             for (id, known) in all.iter_mut() {
                 changed |= !named.contains(id) && known.members.remove(&node).is_some();
-                known.complaints.remove(&node);
+                known.close_requests.remove(&node);
             }
-            all.retain(|_, known| !known.members.is_empty() || !known.complaints.is_empty());
+            all.retain(|_, known| !known.members.is_empty() || !known.close_requests.is_empty());
         }
         changed
     }
 
-    /// A datanode wants a pipeline closed. What can wait is no news beside what cannot. True if it
-    /// is news.
-    pub(crate) fn complain(&self, node: DatanodeId, id: PipelineId, complaint: Complaint) -> bool {
+    /// Records a close request. Returns true if it is the datanode's first for this pipeline, or more urgent than the
+    /// previous one.
+    pub(crate) fn request_close(
+        &self,
+        node: DatanodeId,
+        id: PipelineId,
+        close_request: CloseRequest,
+    ) -> bool {
         let mut all = self.all.write();
-        let complaints = &mut all.entry(id).or_default().complaints;
-        let known = complaints.get(&node);
-        let news = known.is_none_or(|old| old.can_wait && !complaint.can_wait);
-        if news {
-            complaints.insert(node, complaint);
+        let close_requests = &mut all.entry(id).or_default().close_requests;
+        let known = close_requests.get(&node);
+        let is_new = known.is_none_or(|old| old.can_wait && !close_request.can_wait);
+        if is_new {
+            close_requests.insert(node, close_request);
         }
-        news
+        is_new
     }
 
-    /// Why a member wants the pipeline closed, if one does; rather what cannot wait.
-    pub(crate) fn complaint(&self, pipeline: &Pipeline) -> Option<Complaint> {
+    /// Returns the most urgent close request from a member.
+    pub(crate) fn close_request(&self, pipeline: &Pipeline) -> Option<CloseRequest> {
         let all = self.all.read();
-        let complaints = &all.get(&pipeline.id)?.complaints;
-        let of_members = pipeline.members.iter().filter_map(|id| complaints.get(id));
+        let close_requests = &all.get(&pipeline.id)?.close_requests;
+        let of_members = pipeline
+            .members
+            .iter()
+            .filter_map(|id| close_requests.get(id));
         of_members
-            .min_by_key(|complaint| complaint.can_wait)
+            .min_by_key(|close_request| close_request.can_wait)
             .cloned()
     }
 
-    /// What a member says of a pipeline, if it has it.
     pub(crate) fn report(&self, id: PipelineId, member: DatanodeId) -> Option<MemberReport> {
         self.all.read().get(&id)?.members.get(&member).cloned()
     }
 
-    /// Whether any member has the pipeline.
+    /// Whether any member reports the pipeline.
     pub(crate) fn is_reported(&self, pipeline: &Pipeline) -> bool {
         let all = self.all.read();
         let known = all.get(&pipeline.id);
         known.is_some_and(|known| known.of_members(pipeline).next().is_some())
     }
 
-    /// The leader of a pipeline: the one who says so of itself, else whom the others follow.
+    /// Returns the member that reports itself as the leader, or else the leader that a follower reports.
     pub(crate) fn leader(&self, pipeline: &Pipeline) -> Option<DatanodeId> {
         let all = self.all.read();
         let known = all.get(&pipeline.id)?;
         let mut members = known.of_members(pipeline);
         let own = members.find(|(node, report)| report.leader == Some(*node));
-        let told = || {
+        let followed = || {
             known
                 .of_members(pipeline)
                 .find_map(|(_, report)| report.leader)
         };
-        let leader = own.map(|(node, _)| node).or_else(told)?;
+        let leader = own.map(|(node, _)| node).or_else(followed)?;
         pipeline.members.contains(&leader).then_some(leader)
     }
 
-    /// A member has left a pipeline.
+    /// Records that a member has left a pipeline.
     pub(crate) fn left(&self, id: PipelineId, member: DatanodeId) {
         if let Some(known) = self.all.write().get_mut(&id) {
             known.members.remove(&member);
         }
     }
 
-    /// Everything that a datanode said is void.
+    /// Discards all reports and close requests of a datanode.
     pub(crate) fn drop_node(&self, node: DatanodeId) {
         for known in self.all.write().values_mut() {
             known.members.remove(&node);
-            known.complaints.remove(&node);
+            known.close_requests.remove(&node);
         }
     }
 
-    /// A pipeline is no longer of interest.
-    pub(crate) fn forget(&self, id: PipelineId) {
+    /// Discards the reports of a removed pipeline.
+    pub(crate) fn remove(&self, id: PipelineId) {
         self.all.write().remove(&id);
     }
 
-    /// Reports of pipelines by datanodes that are not members, because the pipeline is none of
-    /// `pipelines` or has others.
-    pub(crate) fn strangers(&self, pipelines: &[Arc<Pipeline>]) -> Vec<(PipelineId, DatanodeId)> {
+    /// Returns the pipeline and the reporter of each report that is for an unknown pipeline or from a non-member.
+    pub(crate) fn non_member_reports(
+        &self,
+        pipelines: &[Arc<Pipeline>],
+    ) -> Vec<(PipelineId, DatanodeId)> {
         let members: HashMap<_, _> = pipelines.iter().map(|p| (p.id, &p.members)).collect();
         let is_member = |id, node| members.get(&id).is_some_and(|all| all.contains(&node));
         let all = self.all.read();
@@ -208,7 +217,7 @@ mod tests {
             is_leader: leader == Some(node),
             has_leader: leader.is_some(),
             leader_uuid: leader.map(|l| node_id(l).to_string()).unwrap_or_default(),
-            places: Vec::new(),
+            member_addresses: Vec::new(),
         }
     }
 
@@ -216,68 +225,74 @@ mod tests {
     fn a_leader_is_known_from_itself_or_its_followers() {
         let reports = PipelineReports::default();
         let pipeline = pipeline(9, &[1, 2, 3]);
-        assert!(reports.take(node_id(1), &[report(9, None, 1)], false));
+        assert!(reports.apply_report(node_id(1), &[report(9, None, 1)], false));
         assert_eq!(reports.leader(&pipeline), None);
-        reports.take(node_id(2), &[report(9, Some(3), 2)], false);
+        reports.apply_report(node_id(2), &[report(9, Some(3), 2)], false);
         assert_eq!(reports.leader(&pipeline), Some(node_id(3)));
-        reports.take(node_id(1), &[report(9, Some(1), 1)], false);
+        reports.apply_report(node_id(1), &[report(9, Some(1), 1)], false);
         assert_eq!(reports.leader(&pipeline), Some(node_id(1)));
-        assert!(!reports.take(node_id(1), &[report(9, Some(1), 1)], false));
+        assert!(!reports.apply_report(node_id(1), &[report(9, Some(1), 1)], false));
     }
 
     #[test]
-    fn only_members_say_who_leads_and_that_a_pipeline_exists() {
+    fn reports_from_non_members_are_ignored() {
         let reports = PipelineReports::default();
         let pipeline = pipeline(9, &[1, 2, 3]);
-        reports.take(node_id(4), &[report(9, Some(4), 4)], false);
+        reports.apply_report(node_id(4), &[report(9, Some(4), 4)], false);
         assert!(!reports.is_reported(&pipeline));
         assert_eq!(reports.leader(&pipeline), None);
         let known = [Arc::new(pipeline)];
-        assert_eq!(reports.strangers(&known), [(known[0].id, node_id(4))]);
-        reports.take(node_id(2), &[report(9, Some(2), 2)], false);
+        assert_eq!(
+            reports.non_member_reports(&known),
+            [(known[0].id, node_id(4))]
+        );
+        reports.apply_report(node_id(2), &[report(9, Some(2), 2)], false);
         assert!(reports.is_reported(&known[0]));
         assert_eq!(reports.leader(&known[0]), Some(node_id(2)));
     }
 
     #[test]
-    fn only_a_member_can_have_a_pipeline_closed() {
+    fn only_members_can_request_a_close() {
         let reports = PipelineReports::default();
         let pipeline = pipeline(9, &[1, 2, 3]);
-        let complaint = |can_wait| Complaint {
+        let close_request = |can_wait| CloseRequest {
             reason: "log disk failed".to_owned(),
             can_wait,
         };
-        reports.complain(node_id(4), pipeline.id, complaint(false));
-        assert_eq!(reports.complaint(&pipeline), None);
-        assert!(reports.complain(node_id(1), pipeline.id, complaint(true)));
-        assert!(!reports.complain(node_id(1), pipeline.id, complaint(true)));
-        assert!(reports.complain(node_id(2), pipeline.id, complaint(false)));
-        assert_eq!(reports.complaint(&pipeline), Some(complaint(false)));
+        reports.request_close(node_id(4), pipeline.id, close_request(false));
+        assert_eq!(reports.close_request(&pipeline), None);
+        assert!(reports.request_close(node_id(1), pipeline.id, close_request(true)));
+        assert!(!reports.request_close(node_id(1), pipeline.id, close_request(true)));
+        assert!(reports.request_close(node_id(2), pipeline.id, close_request(false)));
+        assert_eq!(reports.close_request(&pipeline), Some(close_request(false)));
         reports.drop_node(node_id(2));
-        assert_eq!(reports.complaint(&pipeline), Some(complaint(true)));
+        assert_eq!(reports.close_request(&pipeline), Some(close_request(true)));
     }
 
     #[test]
-    fn a_complete_list_takes_back_what_it_does_not_name() {
+    fn full_report_removes_unlisted_pipelines() {
         let reports = PipelineReports::default();
-        reports.take(node_id(1), &[report(8, None, 1), report(9, None, 1)], true);
-        assert!(!reports.take(node_id(1), &[report(9, None, 1)], false));
+        reports.apply_report(node_id(1), &[report(8, None, 1), report(9, None, 1)], true);
+        assert!(!reports.apply_report(node_id(1), &[report(9, None, 1)], false));
         assert!(reports.is_reported(&pipeline(8, &[1])));
-        assert!(reports.take(node_id(1), &[report(9, None, 1)], true));
+        assert!(reports.apply_report(node_id(1), &[report(9, None, 1)], true));
         assert!(!reports.is_reported(&pipeline(8, &[1])));
         assert!(reports.report(pipeline_id(9), node_id(1)).is_some());
     }
 
     #[test]
-    fn nonsense_in_a_report_is_passed_over() {
+    fn invalid_report_entries_are_skipped() {
         let reports = PipelineReports::default();
         let bad = PipelineReport {
             pipeline_id: "nonsense".to_owned(),
             ..PipelineReport::default()
         };
-        assert!(reports.take(node_id(1), &[bad, report(9, None, 1)], false));
-        assert_eq!(reports.strangers(&[]), [(pipeline_id(9), node_id(1))]);
+        assert!(reports.apply_report(node_id(1), &[bad, report(9, None, 1)], false));
+        assert_eq!(
+            reports.non_member_reports(&[]),
+            [(pipeline_id(9), node_id(1))]
+        );
         let known = Arc::new(pipeline(9, &[1]));
-        assert!(reports.strangers(&[known]).is_empty());
+        assert!(reports.non_member_reports(&[known]).is_empty());
     }
 }

@@ -1,167 +1,166 @@
-//! What becomes of a pipeline: a pure decision from its state and what its members say.
+//! Pure function from a pipeline's state and member reports to its next transition.
 
 use ozone_proto::hdds::PipelineState;
 
-use super::reports::Complaint;
+use super::reports::CloseRequest;
 use super::{Pipeline, Replication};
 
-/// A pipeline that its members do not make within this time is given up; ms.
-pub(crate) const CREATION_LIMIT_MS: u64 = 300_000;
-/// For so long one that could go on with a majority waits for its last member, which would miss the first bytes and
-/// have to fetch them; ms.
-const COMPANY_MS: u64 = 5_000;
+/// A pipeline that has not opened within this time is closed.
+pub(crate) const CREATION_TIMEOUT_MS: u64 = 300_000;
+/// How long a new pipeline with a quorum waits for its last member, which would otherwise miss the first writes and
+/// have to fetch them.
+const LAST_MEMBER_WAIT_MS: u64 = 5_000;
 
-/// How a member stands to a pipeline.
+/// The status of one member with respect to a pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
-    /// It reports the pipeline.
+pub(crate) enum MemberStatus {
+    /// The member reports the pipeline.
     Serving {
-        /// Whether it knows a leader.
+        /// Whether the member knows a leader.
         leader: bool,
     },
-    /// It has registered, and does not have the pipeline.
+    /// The member is registered but does not have the pipeline.
     Missing,
-    /// Nothing was heard of it since SCM started.
-    Silent,
-    /// It is dead.
+    /// The member has not registered since SCM started, or may still be opening the pipeline.
+    Unreported,
+    /// The member is dead.
     Lost,
 }
 
-/// What a decision sees.
+/// Input of [`decide`].
 #[derive(Debug, Clone)]
-pub(crate) struct Situation<'a> {
-    /// The pipeline.
+pub(crate) struct PipelineView<'a> {
     pub(crate) pipeline: &'a Pipeline,
-    /// Its members, in order.
-    pub(crate) members: &'a [Standing],
-    /// Why a member wants it closed, if one does.
-    pub(crate) complaint: Option<&'a Complaint>,
-    /// Whether enough healthy datanodes exist for another of its kind.
+    /// In the order of `pipeline.members`.
+    pub(crate) members: &'a [MemberStatus],
+    pub(crate) close_request: Option<&'a CloseRequest>,
+    /// Whether enough datanodes are healthy to create a replacement.
     pub(crate) replaceable: bool,
-    /// Whether containers of it are still on their way to closed.
+    /// Whether the pipeline has closing or quasi-closed containers.
     pub(crate) busy: bool,
-    /// Wall time; ms since 1970.
+    /// Wall time in ms since the epoch.
     pub(crate) now_ms: u64,
 }
 
-/// What is to be done.
+/// Output of [`decide`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// Nothing.
+pub(crate) enum Decision {
     Keep,
-    /// It takes blocks from now on.
     Open,
-    /// It takes no more blocks, for this reason.
+    /// Holds the reason, for the log.
     Close(String),
-    /// It is gone everywhere, and can be forgotten.
+    /// No live member has the pipeline any more.
     Remove,
 }
 
-impl Situation<'_> {
-    /// Whether members were given the time that they need to make it.
+impl PipelineView<'_> {
+    /// Whether the creation timeout has not expired yet.
     pub(crate) fn is_young(&self) -> bool {
-        self.age_ms() < CREATION_LIMIT_MS
+        self.age_ms() < CREATION_TIMEOUT_MS
     }
 
     fn age_ms(&self) -> u64 {
         self.now_ms.saturating_sub(self.pipeline.changed_ms)
     }
 
-    fn count(&self, is: impl Fn(&Standing) -> bool) -> usize {
+    fn count(&self, is: impl Fn(&MemberStatus) -> bool) -> usize {
         self.members.iter().filter(|member| is(member)).count()
     }
 
     fn serving(&self) -> usize {
-        self.count(|member| matches!(member, Standing::Serving { .. }))
+        self.count(|member| matches!(member, MemberStatus::Serving { .. }))
     }
 
     fn lost(&self) -> usize {
-        self.count(|member| *member == Standing::Lost)
+        self.count(|member| *member == MemberStatus::Lost)
     }
 
-    /// Members that will not serve it again: dead, or without it although it is not new.
+    /// Counts the members that are dead, or that lack the pipeline after the creation timeout.
     fn gone(&self) -> usize {
         let young = self.is_young();
-        self.lost() + self.count(|member| *member == Standing::Missing && !young)
+        self.lost() + self.count(|member| *member == MemberStatus::Missing && !young)
     }
 
-    fn judge_allocated(&self) -> Verdict {
+    fn decide_allocated(&self) -> Decision {
         if self.lost() > 0 {
-            return Verdict::Close("a member died before it was open".to_owned());
+            return Decision::Close("a member died before the pipeline opened".to_owned());
         }
         if !self.is_young() {
-            return Verdict::Close("its members did not make it in time".to_owned());
+            return Decision::Close("pipeline creation timed out".to_owned());
         }
-        let led = self.members.contains(&Standing::Serving { leader: true });
+        let led = self
+            .members
+            .contains(&MemberStatus::Serving { leader: true });
         let ready = match self.pipeline.replication {
             Replication::One => self.serving() == 1,
-            Replication::Three => led && self.serving() >= self.company(),
+            Replication::Three => led && self.serving() >= self.required_members(),
         };
         match ready {
-            true => Verdict::Open,
-            false => Verdict::Keep,
+            true => Decision::Open,
+            false => Decision::Keep,
         }
     }
 
-    /// Members of three that are enough to open with.
-    fn company(&self) -> usize {
-        match self.age_ms() < COMPANY_MS {
+    /// Returns how many members must report a three-way pipeline before it opens.
+    fn required_members(&self) -> usize {
+        match self.age_ms() < LAST_MEMBER_WAIT_MS {
             true => Replication::Three.replicas(),
-            false => Replication::Three.majority(),
+            false => Replication::Three.quorum(),
         }
     }
 
-    fn judge_open(&self) -> Verdict {
+    fn decide_open(&self) -> Decision {
         let (gone, replication) = (self.gone(), self.pipeline.replication);
-        if gone > replication.replicas() - replication.majority() {
-            return Verdict::Close(format!("{gone} of {} members are gone", self.members.len()));
+        if gone > replication.replicas() - replication.quorum() {
+            return Decision::Close(format!("{gone} of {} members are lost", self.members.len()));
         }
-        // With a majority it goes on as long as nothing better can be made.
+        // A degraded pipeline with a quorum stays open until it can be replaced.
         match gone > 0 && self.replaceable {
-            true => Verdict::Close("a member is gone and others can take over".to_owned()),
-            false => Verdict::Keep,
+            true => Decision::Close("a member is lost and the pipeline can be replaced".to_owned()),
+            false => Decision::Keep,
         }
     }
 
-    fn judge_closed(&self) -> Verdict {
-        let left = |member: &Standing| matches!(member, Standing::Missing | Standing::Lost);
+    fn decide_closed(&self) -> Decision {
+        let left =
+            |member: &MemberStatus| matches!(member, MemberStatus::Missing | MemberStatus::Lost);
         let empty = self.members.iter().all(left);
         match empty && (!self.busy || self.lost() > 0) {
-            true => Verdict::Remove,
-            false => Verdict::Keep,
+            true => Decision::Remove,
+            false => Decision::Keep,
         }
     }
 }
 
-/// What becomes of a pipeline.
-pub(crate) fn judge(situation: &Situation<'_>) -> Verdict {
-    let complaint = situation
-        .complaint
-        .filter(|_| situation.pipeline.is_alive())
-        .filter(|complaint| !complaint.can_wait || situation.replaceable);
-    if let Some(complaint) = complaint {
-        return Verdict::Close(complaint.reason.clone());
+/// Returns the next transition of a pipeline.
+pub(crate) fn decide(view: &PipelineView<'_>) -> Decision {
+    let close_request = view
+        .close_request
+        .filter(|_| view.pipeline.is_alive())
+        .filter(|close_request| !close_request.can_wait || view.replaceable);
+    if let Some(close_request) = close_request {
+        return Decision::Close(close_request.reason.clone());
     }
-    match situation.pipeline.state {
-        PipelineState::PipelineAllocated => situation.judge_allocated(),
-        PipelineState::PipelineOpen => situation.judge_open(),
-        PipelineState::PipelineClosed => situation.judge_closed(),
-        PipelineState::PipelineDormant => Verdict::Keep,
+    match view.pipeline.state {
+        PipelineState::PipelineAllocated => view.decide_allocated(),
+        PipelineState::PipelineOpen => view.decide_open(),
+        PipelineState::PipelineClosed => view.decide_closed(),
+        PipelineState::PipelineDormant => Decision::Keep,
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use super::Standing::{Lost, Missing, Silent};
+    use super::MemberStatus::{Lost, Missing, Unreported};
     use super::*;
     use crate::ops::testing::{node_id, pipeline_id};
 
-    const LED: Standing = Standing::Serving { leader: true };
-    const UNLED: Standing = Standing::Serving { leader: false };
-    const OLD_MS: u64 = CREATION_LIMIT_MS * 2;
+    const LED: MemberStatus = MemberStatus::Serving { leader: true };
+    const UNLED: MemberStatus = MemberStatus::Serving { leader: false };
+    const OLD_MS: u64 = CREATION_TIMEOUT_MS * 2;
 
-    fn pipeline(state: PipelineState, members: &[Standing]) -> Pipeline {
+    fn pipeline(state: PipelineState, members: &[MemberStatus]) -> Pipeline {
         let replication = match members.len() {
             1 => Replication::One,
             _ => Replication::Three,
@@ -176,130 +175,133 @@ mod tests {
         }
     }
 
-    fn verdict(state: PipelineState, members: &[Standing], now_ms: u64) -> Verdict {
-        judge(&Situation {
+    fn decision(state: PipelineState, members: &[MemberStatus], now_ms: u64) -> Decision {
+        decide(&PipelineView {
             pipeline: &pipeline(state, members),
             members,
-            complaint: None,
+            close_request: None,
             replaceable: false,
             busy: false,
             now_ms,
         })
     }
 
-    fn closes(verdict: Verdict) -> bool {
-        matches!(verdict, Verdict::Close(_))
+    fn closes(decision: Decision) -> bool {
+        matches!(decision, Decision::Close(_))
     }
 
     #[test]
-    fn a_single_opens_once_reported() {
+    fn single_node_pipeline_opens_once_reported() {
         let state = PipelineState::PipelineAllocated;
-        assert_eq!(verdict(state, &[Missing], 0), Verdict::Keep);
-        assert_eq!(verdict(state, &[UNLED], 0), Verdict::Open);
+        assert_eq!(decision(state, &[Missing], 0), Decision::Keep);
+        assert_eq!(decision(state, &[UNLED], 0), Decision::Open);
     }
 
     #[test]
-    fn three_open_once_all_are_there_and_one_leads() {
+    fn three_way_pipeline_opens_with_all_members_and_a_leader() {
         let state = PipelineState::PipelineAllocated;
-        assert_eq!(verdict(state, &[UNLED, UNLED, UNLED], 0), Verdict::Keep);
-        assert_eq!(verdict(state, &[LED, UNLED, UNLED], 0), Verdict::Open);
+        assert_eq!(decision(state, &[UNLED, UNLED, UNLED], 0), Decision::Keep);
+        assert_eq!(decision(state, &[LED, UNLED, UNLED], 0), Decision::Open);
     }
 
     #[test]
-    fn a_majority_with_a_leader_waits_for_the_third_but_not_for_ever() {
+    fn quorum_with_a_leader_opens_after_waiting_for_the_last_member() {
         let state = PipelineState::PipelineAllocated;
         let two = [LED, UNLED, Missing];
-        assert_eq!(verdict(state, &two, COMPANY_MS - 1), Verdict::Keep);
-        assert_eq!(verdict(state, &two, COMPANY_MS), Verdict::Open);
+        assert_eq!(
+            decision(state, &two, LAST_MEMBER_WAIT_MS - 1),
+            Decision::Keep
+        );
+        assert_eq!(decision(state, &two, LAST_MEMBER_WAIT_MS), Decision::Open);
         let unled = [UNLED, UNLED, Missing];
-        assert_eq!(verdict(state, &unled, COMPANY_MS), Verdict::Keep);
+        assert_eq!(decision(state, &unled, LAST_MEMBER_WAIT_MS), Decision::Keep);
         let one = [LED, Missing, Missing];
-        assert_eq!(verdict(state, &one, COMPANY_MS), Verdict::Keep);
+        assert_eq!(decision(state, &one, LAST_MEMBER_WAIT_MS), Decision::Keep);
     }
 
     #[test]
-    fn what_is_not_made_in_time_is_closed() {
+    fn allocated_pipeline_closes_on_timeout_or_member_loss() {
         let state = PipelineState::PipelineAllocated;
-        assert!(closes(verdict(state, &[LED, Missing, Missing], OLD_MS)));
-        assert!(closes(verdict(state, &[LED, LED, Lost], 0)));
+        assert!(closes(decision(state, &[LED, Missing, Missing], OLD_MS)));
+        assert!(closes(decision(state, &[LED, LED, Lost], 0)));
     }
 
     #[test]
-    fn an_open_one_survives_the_loss_of_a_minority_until_others_can_take_over() {
+    fn degraded_pipeline_stays_open_until_it_is_replaceable() {
         let state = PipelineState::PipelineOpen;
         let members = [LED, LED, Lost];
-        assert_eq!(verdict(state, &members, OLD_MS), Verdict::Keep);
-        let replaceable = Situation {
+        assert_eq!(decision(state, &members, OLD_MS), Decision::Keep);
+        let replaceable = PipelineView {
             pipeline: &pipeline(state, &members),
             members: &members,
-            complaint: None,
+            close_request: None,
             replaceable: true,
             busy: false,
             now_ms: OLD_MS,
         };
-        assert!(closes(judge(&replaceable)));
-        assert!(closes(verdict(state, &[LED, Lost, Lost], OLD_MS)));
-        assert!(closes(verdict(state, &[Lost], OLD_MS)));
+        assert!(closes(decide(&replaceable)));
+        assert!(closes(decision(state, &[LED, Lost, Lost], OLD_MS)));
+        assert!(closes(decision(state, &[Lost], OLD_MS)));
     }
 
     #[test]
-    fn members_not_heard_of_yet_are_waited_for() {
+    fn unreported_members_do_not_close_a_pipeline() {
         let state = PipelineState::PipelineOpen;
-        assert_eq!(verdict(state, &[Silent], OLD_MS), Verdict::Keep);
+        assert_eq!(decision(state, &[Unreported], OLD_MS), Decision::Keep);
         assert_eq!(
-            verdict(state, &[Silent, Silent, Silent], OLD_MS),
-            Verdict::Keep
+            decision(state, &[Unreported, Unreported, Unreported], OLD_MS),
+            Decision::Keep
         );
-        assert_eq!(verdict(state, &[LED, LED, Missing], 0), Verdict::Keep);
-        assert!(closes(verdict(state, &[Missing], OLD_MS)));
+        assert_eq!(decision(state, &[LED, LED, Missing], 0), Decision::Keep);
+        assert!(closes(decision(state, &[Missing], OLD_MS)));
     }
 
     #[test]
-    fn a_complaint_closes() {
+    fn close_request_applies_if_urgent_or_replaceable() {
         let members = [LED];
-        let verdict = |can_wait, replaceable| {
-            let complaint = Complaint {
+        let decision = |can_wait, replaceable| {
+            let close_request = CloseRequest {
                 reason: "log disk failed".to_owned(),
                 can_wait,
             };
-            judge(&Situation {
+            decide(&PipelineView {
                 pipeline: &pipeline(PipelineState::PipelineOpen, &members),
                 members: &members,
-                complaint: Some(&complaint),
+                close_request: Some(&close_request),
                 replaceable,
                 busy: false,
                 now_ms: 0,
             })
         };
-        let close = Verdict::Close("log disk failed".to_owned());
-        assert_eq!(verdict(false, false), close);
-        assert_eq!(verdict(true, true), close);
-        assert_eq!(verdict(true, false), Verdict::Keep, "nothing can take over");
+        let close = Decision::Close("log disk failed".to_owned());
+        assert_eq!(decision(false, false), close);
+        assert_eq!(decision(true, true), close);
+        assert_eq!(decision(true, false), Decision::Keep, "no replacement");
     }
 
     #[test]
-    fn a_closed_one_is_removed_when_nobody_has_it_and_nothing_closes_through_it() {
+    fn closed_pipeline_is_removed_after_members_leave_and_containers_close() {
         let state = PipelineState::PipelineClosed;
-        assert_eq!(verdict(state, &[LED, Missing, Missing], 0), Verdict::Keep);
+        assert_eq!(decision(state, &[LED, Missing, Missing], 0), Decision::Keep);
         assert_eq!(
-            verdict(state, &[Silent, Missing, Missing], 0),
-            Verdict::Keep
+            decision(state, &[Unreported, Missing, Missing], 0),
+            Decision::Keep
         );
         assert_eq!(
-            verdict(state, &[Missing, Missing, Lost], 0),
-            Verdict::Remove
+            decision(state, &[Missing, Missing, Lost], 0),
+            Decision::Remove
         );
-        let busy = |members: &[Standing]| {
-            judge(&Situation {
+        let busy = |members: &[MemberStatus]| {
+            decide(&PipelineView {
                 pipeline: &pipeline(state, members),
                 members,
-                complaint: None,
+                close_request: None,
                 replaceable: false,
                 busy: true,
                 now_ms: 0,
             })
         };
-        assert_eq!(busy(&[Missing]), Verdict::Keep);
-        assert_eq!(busy(&[Lost]), Verdict::Remove);
+        assert_eq!(busy(&[Missing]), Decision::Keep);
+        assert_eq!(busy(&[Lost]), Decision::Remove);
     }
 }

@@ -1,11 +1,11 @@
-//! Pipelines as messages carry them.
+//! Conversions between pipelines and their protobuf messages.
 
 use ozone_common::ids::{DatanodeId, PipelineId};
 use ozone_proto::hdds::{self, DatanodeDetailsProto, ReplicationType};
 
 use super::Pipeline;
 
-/// A UUID in the two halves that Java knows.
+/// Splits a UUID into the two signed halves of Java's `UUID`.
 pub(crate) fn uuid_halves(id: uuid::Uuid) -> hdds::Uuid {
     let (high, low) = id.as_u64_pair();
     hdds::Uuid {
@@ -14,7 +14,7 @@ pub(crate) fn uuid_halves(id: uuid::Uuid) -> hdds::Uuid {
     }
 }
 
-/// A pipeline's id.
+/// Encodes a pipeline id in both its text and its 128-bit form.
 pub(crate) fn pipeline_id(id: PipelineId) -> hdds::PipelineId {
     hdds::PipelineId {
         id: Some(id.to_string()),
@@ -22,13 +22,12 @@ pub(crate) fn pipeline_id(id: PipelineId) -> hdds::PipelineId {
     }
 }
 
-/// The id in a message, in either of its forms.
+/// Parses a pipeline id from either form.
 pub(crate) fn parse_pipeline_id(id: &hdds::PipelineId) -> Option<PipelineId> {
     id.text().parse().ok()
 }
 
-/// A pipeline with its members' details, in the order of the members. A member that nobody knows
-/// is left out.
+/// Encodes a pipeline with its members' details, in member order. Omits members without details.
 pub(crate) fn to_proto(
     pipeline: &Pipeline,
     leader: Option<DatanodeId>,

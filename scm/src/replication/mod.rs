@@ -1,15 +1,15 @@
-//! Keeping the right number of replicas.
+//! Repairs under-replicated and over-replicated containers, one replica at a time.
 //!
-//! A closed container that lost replicas gets them back, one at a time: a datanode that holds a good
-//! one is told to copy it to another that holds none. One that has too many, because a datanode that
-//! was given up came back, or because a damaged replica was replaced, loses one at a time. A replica that
-//! closed too short or is damaged counts as none; a short one makes room when nobody else has any.
+//! If a closed container has too few good replicas, a datanode with a good replica copies it to a datanode without one.
+//! If it has too many, because a dead datanode returned or a damaged replica was replaced, one is deleted. Damaged
+//! replicas and stale replicas (closed at a lower sequence id) do not count. If there is no other target, a stale
+//! replica is deleted so that its datanode can receive a copy.
 //!
-//! A replica is deleted only while enough others are complete up to the newest commit that any replica
-//! knows. A replica is missing only once its datanode is dead: after a start SCM waits for each datanode
-//! that may have one. A container that cannot close, because most of its writers are dead, is copied as it is.
+//! A replica is deleted only while enough others have the highest known sequence id. A replica is missing only once its
+//! datanode is dead, so after a start SCM waits for every datanode that may hold one. A container that cannot close,
+//! because a quorum of its members is dead or has lost its replicas, is copied in the quasi-closed state.
 
-mod due;
+mod queue;
 mod worker;
 
 use ozone_common::ids::DatanodeId;
@@ -20,28 +20,23 @@ use crate::container::Container;
 use crate::container::replicas::Replica;
 use crate::node::{Health, NodeView};
 
-pub(crate) use due::Due;
+pub(crate) use queue::CheckQueue;
 pub(crate) use worker::{NAME, Replicator};
 
-/// What a container needs next.
+/// The next repair step for a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Order {
-    /// A copy is to be made.
+pub(crate) enum ReplicationTask {
+    /// Copy the replica on `source` to `target`.
     Copy {
-        /// Who holds a good replica.
         source: DatanodeId,
-        /// Who is to hold one.
         target: DatanodeId,
     },
-    /// A replica is to be deleted.
-    Delete {
-        /// Who holds it.
-        node: DatanodeId,
-    },
+    /// Delete the replica on `node`.
+    Delete { node: DatanodeId },
 }
 
-impl Order {
-    /// The datanodes that have work with it.
+impl ReplicationTask {
+    /// Returns the datanodes that take part in the task.
     pub(crate) fn involved(self) -> impl Iterator<Item = DatanodeId> {
         let (first, second) = match self {
             Self::Copy { source, target } => (source, Some(target)),
@@ -50,7 +45,7 @@ impl Order {
         std::iter::once(first).chain(second)
     }
 
-    /// Who is told.
+    /// Returns the datanode that receives the command.
     pub(crate) fn receiver(&self) -> DatanodeId {
         match self {
             Self::Copy { source, .. } => *source,
@@ -58,7 +53,7 @@ impl Order {
         }
     }
 
-    /// Whether these replicas show that it was carried out.
+    /// Whether the reported replicas show that the task is complete.
     pub(crate) fn is_done(&self, replicas: &[Replica]) -> bool {
         let holds = |id| replicas.iter().any(|replica| replica.node == id);
         match self {
@@ -68,14 +63,14 @@ impl Order {
     }
 }
 
-/// What a container and its datanodes look like.
-struct Sight<'a> {
+/// Input of [`decide`].
+struct ReplicationView<'a> {
     container: &'a Container,
     replicas: &'a [Replica],
     nodes: &'a [NodeView],
 }
 
-impl Sight<'_> {
+impl ReplicationView<'_> {
     fn usable(&self, id: DatanodeId) -> bool {
         self.nodes.iter().any(|n| n.id == id && n.is_usable())
     }
@@ -85,14 +80,15 @@ impl Sight<'_> {
         node.map_or(0, |node| node.remaining)
     }
 
-    /// Complete and undamaged.
+    /// Whether the replica is closed, undamaged and up to date.
     fn is_good(&self, replica: &Replica) -> bool {
-        replica.state == ReplicaState::ReplicaClosed && replica.sequence_id >= self.agreed()
+        replica.state == ReplicaState::ReplicaClosed
+            && replica.sequence_id >= self.highest_sequence_id()
     }
 
-    /// The last commit of the container. A replica of a member that was away may know of more than those by which it
-    /// was closed; then theirs are too short.
-    fn agreed(&self) -> u64 {
+    /// Returns the highest sequence id of the container and its closed replicas. A returning member may have more
+    /// commits than the replicas that closed the container, which makes those replicas stale.
+    fn highest_sequence_id(&self) -> u64 {
         let closed = self.replicas.iter();
         closed
             .filter(|replica| replica.state == ReplicaState::ReplicaClosed)
@@ -104,8 +100,7 @@ impl Sight<'_> {
         self.replicas.iter().filter(|replica| self.is_good(replica))
     }
 
-    /// Whether a datanode that may have a replica has not been heard since SCM started, and is not
-    /// given up yet.
+    /// Whether a datanode that may hold a replica has neither registered since SCM started nor been declared dead.
     fn awaits_reports(&self) -> bool {
         let container = self.container;
         let silent = |node: &NodeView| !node.registered && node.health != Health::Dead;
@@ -118,8 +113,9 @@ impl Sight<'_> {
     fn copy<'r>(
         &self,
         sources: impl Iterator<Item = &'r Replica>,
+        excluded: &[DatanodeId],
         busy: impl Fn(DatanodeId) -> usize,
-    ) -> Option<Order> {
+    ) -> Option<ReplicationTask> {
         let sources = sources.map(|replica| replica.node);
         let source = sources
             .filter(|id| self.usable(*id))
@@ -128,24 +124,26 @@ impl Sight<'_> {
             let holds = self.replicas.iter().any(|replica| replica.node == node.id);
             node.is_usable() && !holds && node.remaining > self.container.used_bytes
         });
+        let free = free.filter(|node| !excluded.contains(&node.id));
         let target = free.min_by_key(|node| (busy(node.id), u64::MAX - node.remaining, node.id))?;
-        Some(Order::Copy {
+        Some(ReplicationTask::Copy {
             source,
             target: target.id,
         })
     }
 
-    /// For a container that is quasi-closed: a copy of its longest replica, while one that wrote it is
-    /// dead. Without a dead one it closes as soon as all have reported.
-    fn copy_unsettled(&self, busy: impl Fn(DatanodeId) -> usize) -> Option<Order> {
+    /// Copies the most recent replica of a quasi-closed container if a member is dead or no quorum has a replica.
+    /// Otherwise the container closes once all members have reported.
+    fn copy_quasi_closed(&self, busy: impl Fn(DatanodeId) -> usize) -> Option<ReplicationTask> {
         let is_dead = |id: &DatanodeId| {
             let node = self.nodes.iter().find(|node| node.id == *id);
             node.is_none_or(|node| node.health == Health::Dead)
         };
         let members = &self.container.members;
         let whole = self.replicas.iter().filter(|replica| !is_damaged(replica));
-        let enough = whole.count() >= self.container.replication.replicas();
-        if enough || !(members.is_empty() || members.iter().any(is_dead)) {
+        let enough = whole.clone().count() >= self.container.replication.replicas();
+        let member_lost = members.is_empty() || members.iter().any(is_dead);
+        if enough || (!member_lost && self.is_quorum(whole)) {
             return None;
         }
         let quasi = || {
@@ -153,46 +151,64 @@ impl Sight<'_> {
             all.filter(|replica| replica.state == ReplicaState::ReplicaQuasiClosed)
         };
         let longest = quasi().map(|replica| replica.sequence_id).max()?;
-        self.copy(quasi().filter(|r| r.sequence_id == longest), busy)
+        // A member may still create its own replica from its log, and a copy would cost it its vote.
+        let excluded = if member_lost { &[] } else { &members[..] };
+        self.copy(quasi().filter(|r| r.sequence_id == longest), excluded, busy)
     }
 
-    /// Everyone holds a replica, good or not. One that is too short holds nothing that the good ones
-    /// lack, if those are a majority; what is damaged is repaired where it is, block by block.
-    fn make_room(&self) -> Option<Order> {
+    /// Whether these replicas form a quorum of the members. Copies do not vote: they only repeat their source.
+    fn is_quorum<'r>(&self, replicas: impl Iterator<Item = &'r Replica>) -> bool {
+        let originals = replicas.filter(|r| !self.container.copies.contains(&r.node));
+        originals.count() >= self.container.replication.quorum()
+    }
+
+    /// Whether closed replicas differ in their sequence ids, and no quorum confirms the highest.
+    fn is_disputed(&self) -> bool {
+        self.replicas.iter().any(|r| self.is_stale(r)) && !self.is_quorum(self.good())
+    }
+
+    /// Deletes a stale replica so that its datanode can become a copy target. This loses no data if the good replicas
+    /// form a quorum. Damaged replicas stay, because they are repaired in place, block by block.
+    fn free_target(&self) -> Option<ReplicationTask> {
         let good = self.good().filter(|replica| self.usable(replica.node));
-        if good.count() < self.container.replication.majority() {
+        if !self.is_quorum(good) {
             return None;
         }
         let bad = self.replicas.iter().filter(|r| self.usable(r.node));
-        let mut short = bad.filter(|replica| self.is_short(replica));
-        short
+        let mut stale = bad.filter(|replica| self.is_stale(replica));
+        stale
             .next()
-            .map(|replica| Order::Delete { node: replica.node })
+            .map(|replica| ReplicationTask::Delete { node: replica.node })
     }
 
-    fn is_short(&self, replica: &Replica) -> bool {
+    fn is_stale(&self, replica: &Replica) -> bool {
         let closed = [
             ReplicaState::ReplicaQuasiClosed,
             ReplicaState::ReplicaClosed,
         ];
-        closed.contains(&replica.state) && replica.sequence_id < self.agreed()
+        closed.contains(&replica.state) && replica.sequence_id < self.highest_sequence_id()
     }
 
-    /// What is deleted first: a replica that is not good, then one on the fullest datanode. Only
-    /// good replicas on datanodes that are there now allow it.
-    fn delete(&self, wanted: usize) -> Option<Order> {
-        let safe = self.good().map(|replica| replica.node);
-        let safe: Vec<_> = safe.filter(|id| self.usable(*id)).collect();
+    /// Picks a surplus replica, provided that `wanted` good replicas are on healthy datanodes. In order of preference:
+    ///
+    /// 1. A stale or damaged replica.
+    /// 2. A replica that missed deletion transactions while its datanode was dead. These are not resent.
+    /// 3. The replica on the fullest datanode.
+    fn delete(&self, wanted: usize) -> Option<ReplicationTask> {
+        let safe = self.good().filter(|replica| self.usable(replica.node));
+        let safe: Vec<_> = safe.collect();
         if safe.len() < wanted {
             return None;
         }
         let bad = self.replicas.iter().filter(|r| self.usable(r.node));
-        let mut bad = bad.filter(|r| self.is_short(r) || is_damaged(r));
-        let bad = bad.next().map(|replica| replica.node);
-        let fullest = safe.iter().min_by_key(|id| (self.remaining(**id), **id));
-        let extra = fullest.copied().filter(|_| safe.len() > wanted);
+        let mut bad = bad.filter(|r| self.is_stale(r) || is_damaged(r));
+        let bad = bad.next().filter(|_| !self.is_disputed()).map(|r| r.node);
+        let worst = safe
+            .iter()
+            .min_by_key(|r| (r.delete_transaction, self.remaining(r.node), r.node));
+        let extra = worst.map(|r| r.node).filter(|_| safe.len() > wanted);
         let node = bad.or(extra)?;
-        Some(Order::Delete { node })
+        Some(ReplicationTask::Delete { node })
     }
 }
 
@@ -200,30 +216,39 @@ fn is_damaged(replica: &Replica) -> bool {
     replica.state == ReplicaState::ReplicaUnhealthy
 }
 
-/// What a container needs next; nothing if it is healthy, still written, cannot be copied for want of
-/// a good replica, or nobody has room. `busy` tells how much a datanode has to do already.
+/// Returns the next repair step, or `None` if the container is healthy, is not closed, or lacks a source or a target.
+/// `busy` returns the current load of a datanode.
 pub(crate) fn decide(
     container: &Container,
     replicas: &[Replica],
     nodes: &[NodeView],
     busy: impl Fn(DatanodeId) -> usize,
-) -> Option<Order> {
-    let sight = Sight {
+) -> Option<ReplicationTask> {
+    let view = ReplicationView {
         container,
         replicas,
         nodes,
     };
     let wanted = container.replication.replicas();
-    match container.state {
-        LifeCycleState::Closed | LifeCycleState::QuasiClosed if sight.awaits_reports() => None,
-        LifeCycleState::QuasiClosed => sight.copy_unsettled(busy),
-        LifeCycleState::Closed if sight.good().count() < wanted => {
-            let copy = sight.copy(sight.good(), busy);
-            copy.or_else(|| sight.make_room())
+    let task = match container.state {
+        LifeCycleState::Closed | LifeCycleState::QuasiClosed if view.awaits_reports() => None,
+        LifeCycleState::QuasiClosed => view.copy_quasi_closed(busy),
+        LifeCycleState::Closed if view.good().count() < wanted => {
+            let copy = view.copy(view.good(), &[], busy);
+            copy.or_else(|| view.free_target())
         }
-        LifeCycleState::Closed => sight.delete(wanted),
+        LifeCycleState::Closed => view.delete(wanted),
         _ => None,
+    };
+    if let Some(ReplicationTask::Delete { node }) = task {
+        debug_assert!(
+            view.good().filter(|replica| replica.node != node).count()
+                >= container.replication.quorum(),
+            "deleting a replica of container {} must leave a quorum of good replicas",
+            container.id
+        );
     }
+    task
 }
 
 #[cfg(test)]
@@ -258,6 +283,7 @@ mod tests {
             used_bytes: 50,
             blocks: 1,
             sequence_id,
+            delete_transaction: 0,
             empty: false,
         }
     }
@@ -271,20 +297,32 @@ mod tests {
         }
     }
 
-    fn order(source: u128, target: u128) -> Option<Order> {
-        Some(Order::Copy {
+    fn task(source: u128, target: u128) -> Option<ReplicationTask> {
+        Some(ReplicationTask::Copy {
             source: node_id(source),
             target: node_id(target),
         })
     }
 
     #[test]
-    fn a_lost_replica_is_copied_to_the_emptiest_that_has_none() {
+    fn copy_goes_to_the_least_loaded_then_emptiest_datanode() {
         let replicas = [replica(1, 7), replica(2, 7)];
         let nodes = [node(1, 900), node(2, 900), node(4, 100), node(5, 200)];
-        assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), order(1, 5));
+        assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), task(1, 5));
         let busy = |id| usize::from(id == node_id(5) || id == node_id(1));
-        assert_eq!(decide(&closed(), &replicas, &nodes, busy), order(2, 4));
+        assert_eq!(decide(&closed(), &replicas, &nodes, busy), task(2, 4));
+    }
+
+    #[test]
+    fn the_surplus_replica_is_the_one_that_missed_deletions() {
+        let current = |n| Replica {
+            delete_transaction: 5,
+            ..replica(n, 7)
+        };
+        let replicas = [current(1), current(2), replica(3, 7), current(4)];
+        let nodes = [node(1, 100), node(2, 200), node(3, 900), node(4, 200)];
+        let delete = ReplicationTask::Delete { node: node_id(3) };
+        assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), Some(delete));
     }
 
     #[test]
@@ -304,14 +342,14 @@ mod tests {
         assert_eq!(decide(&single, &[], &nodes, |_| 0), None);
     }
 
-    fn deletion(node: u128) -> Option<Order> {
-        Some(Order::Delete {
+    fn deletion(node: u128) -> Option<ReplicationTask> {
+        Some(ReplicationTask::Delete {
             node: node_id(node),
         })
     }
 
     #[test]
-    fn a_replica_too_many_goes_from_the_fullest_and_a_damaged_one_goes_first() {
+    fn deletion_prefers_damaged_replicas_then_the_fullest_datanode() {
         let mut replicas = vec![replica(1, 7), replica(2, 7), replica(3, 7), replica(4, 7)];
         let nodes = [node(1, 900), node(2, 300), node(3, 900), node(4, 900)];
         assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), deletion(2));
@@ -322,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_deleted_on_the_word_of_a_datanode_that_is_silent() {
+    fn replica_on_a_stale_datanode_does_not_justify_a_deletion() {
         let replicas = [replica(1, 7), replica(2, 7), replica(3, 7), replica(4, 7)];
         let stale = NodeView {
             health: Health::Stale,
@@ -337,38 +375,57 @@ mod tests {
         let mut replicas = [replica(1, 7), replica(2, 7), replica(3, 7)];
         replicas[2].state = ReplicaState::ReplicaUnhealthy;
         let nodes = [node(1, 900), node(2, 900), node(3, 900), node(4, 900)];
-        assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), order(1, 4));
+        assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), task(1, 4));
         assert_eq!(decide(&closed(), &replicas, &nodes[..3], |_| 0), None);
     }
 
     #[test]
-    fn a_short_replica_makes_room_once_a_majority_is_complete() {
+    fn stale_replica_is_deleted_once_a_quorum_is_up_to_date() {
         let mut replicas = vec![replica(1, 7), replica(2, 5), replica(3, 5)];
         replicas[1].state = ReplicaState::ReplicaQuasiClosed;
         replicas[2].state = ReplicaState::ReplicaQuasiClosed;
         let nodes = [node(1, 900), node(2, 900), node(3, 900), node(4, 900)];
         let decide = |replicas: &[Replica], nodes| decide(&closed(), replicas, nodes, |_| 0);
-        assert_eq!(decide(&replicas, &nodes), order(1, 4));
+        assert_eq!(decide(&replicas, &nodes), task(1, 4));
         assert_eq!(
             decide(&replicas, &nodes[..3]),
             None,
-            "one alone proves nothing"
+            "one good replica is not a quorum"
         );
         replicas[1] = replica(2, 7);
         assert_eq!(decide(&replicas, &nodes[..3]), deletion(3));
         replicas.pop();
-        assert_eq!(decide(&replicas, &nodes[..3]), order(1, 3));
+        assert_eq!(decide(&replicas, &nodes[..3]), task(1, 3));
     }
 
     #[test]
-    fn no_replica_goes_because_a_single_one_claims_to_be_newer() {
+    fn unconfirmed_sequence_id_causes_no_deletion() {
         let replicas = [replica(1, 7), replica(2, 7), replica(3, 1_000_000)];
         let nodes = [node(1, 900), node(2, 900), node(3, 900)];
         assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), None);
     }
 
     #[test]
-    fn nothing_is_copied_before_each_datanode_that_may_have_a_replica_had_time_to_report() {
+    fn copies_do_not_confirm_the_sequence_id_of_their_source() {
+        // The false report may be the one that closed the container.
+        for (sequence_id, count) in [(7, 4), (7, 5), (99, 4), (99, 5)] {
+            let container = Container {
+                sequence_id,
+                members: (1..=3).map(node_id).collect(),
+                copies: (4..=count).map(node_id).collect(),
+                ..closed()
+            };
+            let nodes: Vec<_> = (1..=count).map(|n| node(n, 900)).collect();
+            let mut replicas = vec![replica(1, 7), replica(2, 7)];
+            replicas.extend((3..=count).map(|n| replica(n, 99)));
+            assert_eq!(decide(&container, &replicas, &nodes, |_| 0), None);
+            replicas[1].sequence_id = 99;
+            assert_eq!(decide(&container, &replicas, &nodes, |_| 0), deletion(1));
+        }
+    }
+
+    #[test]
+    fn copy_waits_until_all_holders_register_or_die() {
         let container = Container {
             members: vec![node_id(1), node_id(2), node_id(3)],
             ..closed()
@@ -386,11 +443,11 @@ mod tests {
         assert_eq!(decide(&[]), None);
         assert_eq!(decide(&[silent(Health::Healthy)]), None);
         assert_eq!(decide(&[silent(Health::Stale)]), None);
-        assert_eq!(decide(&[silent(Health::Dead)]), order(1, 4));
+        assert_eq!(decide(&[silent(Health::Dead)]), task(1, 4));
     }
 
     #[test]
-    fn the_last_quasi_closed_replica_is_copied_once_others_are_dead() {
+    fn the_last_quasi_closed_replica_is_copied_once_the_others_are_lost() {
         let mut container = Container {
             state: LifeCycleState::QuasiClosed,
             members: vec![node_id(1), node_id(2), node_id(3)],
@@ -406,20 +463,24 @@ mod tests {
         };
         let mut nodes = vec![node(1, 900), node(2, 900), node(3, 900), node(4, 900)];
         nodes.push(node(5, 800));
-        let mut replicas = vec![quasi(1, 7)];
+        let mut replicas = vec![quasi(1, 7), quasi(2, 7)];
         assert_eq!(decide(&container, &replicas, &nodes, |_| 0), None);
+        replicas[1].state = ReplicaState::ReplicaUnhealthy;
+        assert_eq!(decide(&container, &replicas, &nodes, |_| 0), task(1, 4));
+        replicas.pop();
+        assert_eq!(decide(&container, &replicas, &nodes, |_| 0), task(1, 4));
         nodes[1] = dead(2);
         nodes[2] = dead(3);
-        assert_eq!(decide(&container, &replicas, &nodes, |_| 0), order(1, 4));
+        assert_eq!(decide(&container, &replicas, &nodes, |_| 0), task(1, 4));
         container.copies = vec![node_id(4), node_id(5)];
         replicas.push(quasi(4, 7));
-        assert_eq!(decide(&container, &replicas, &nodes, |_| 0), order(1, 5));
+        assert_eq!(decide(&container, &replicas, &nodes, |_| 0), task(1, 5));
         replicas.push(quasi(5, 7));
         assert_eq!(decide(&container, &replicas, &nodes, |_| 0), None);
     }
 
     #[test]
-    fn a_replica_that_comes_back_with_more_is_never_the_one_too_many() {
+    fn returning_replica_with_more_commits_is_kept() {
         let single = Container {
             replication: Replication::One,
             sequence_id: 0,
@@ -433,8 +494,8 @@ mod tests {
             state: ReplicaState::ReplicaQuasiClosed,
             ..replicas[0]
         };
-        let unsettled = [quasi, replicas[1]];
-        assert_eq!(decide(&single, &unsettled, &nodes, |_| 0), None);
+        let in_transition = [quasi, replicas[1]];
+        assert_eq!(decide(&single, &in_transition, &nodes, |_| 0), None);
     }
 
     #[test]
@@ -449,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_without_room_is_a_target() {
+    fn full_datanode_is_not_a_target() {
         let nodes = [node(1, 900), node(4, 50)];
         assert_eq!(decide(&closed(), &[replica(1, 7)], &nodes, |_| 0), None);
     }

@@ -1,8 +1,8 @@
-//! The worker that looks for containers with too few or too many replicas.
+//! The worker that finds and repairs under-replicated and over-replicated containers.
 //!
-//! Reports name the containers to look at; now and then it looks at all.
+//! It checks a container when a report changes its replicas, and all containers periodically.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::scm::{self as wire, command::Body};
 use tokio_util::sync::CancellationToken;
 
-use super::{Order, decide};
+use super::{ReplicationTask, decide};
+use crate::container::replicas::Replica;
 use crate::container::{Container, id_to_wire};
 use crate::error::ScmError;
 use crate::node::{CommandKey, NodeCommand};
@@ -21,20 +22,29 @@ use crate::ops::add_copies::{AddCopies, Copy};
 use crate::rows::uuid_bytes;
 use crate::scm::Scm;
 
-/// Name of the worker.
 pub(crate) const NAME: &str = "scm-replication";
-/// Containers looked at before others get their turn.
-const PAGE: usize = 1000;
+/// Number of containers checked before the worker yields.
+const PAGE_SIZE: usize = 1000;
+/// Delay before a postponed task or a refused deletion is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// Delay before a failed copy is retried between the same datanodes.
+const COPY_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// How long followers get to close their replicas after the first member has closed.
+const CLOSE_GRACE_MS: u64 = 30_000;
 
-/// Orders copies and deletions.
+/// Schedules replica copies and deletions.
 pub(crate) struct Replicator {
     scm: Arc<Scm>,
-    /// Orders under way, and when each was given.
-    ordered: HashMap<ContainerId, (Order, Duration)>,
-    /// Datanodes that failed at a container, and when: others are tried first.
+    /// Tasks in flight, with their monotonic start times.
+    in_flight: HashMap<ContainerId, (ReplicationTask, Duration)>,
+    /// When a datanode last failed a task for a container. Other datanodes are preferred.
     failed: HashMap<(ContainerId, DatanodeId), Duration>,
-    /// When all containers were last looked at.
-    swept: Option<Duration>,
+    /// Containers whose task could not be dispatched yet.
+    postponed: BTreeSet<ContainerId>,
+    /// Monotonic time of the last check of `postponed`.
+    last_retry: Duration,
+    /// Monotonic time of the last check of all containers.
+    last_sweep: Option<Duration>,
 }
 
 #[async_trait]
@@ -49,24 +59,40 @@ impl Worker for Replicator {
         }
         let now = self.scm.clock.monotonic();
         let interval = self.scm.settings.replication_interval;
-        let look = self.scm.replication_due.take();
-        look.failed.iter().for_each(|id| self.give_up(*id, now));
+        let mut checks = self.scm.replication_queue.take();
+        // Ordinary writes wake this worker too, and must not cost a check of the whole backlog.
+        let mut changed = checks.containers.iter().chain(&checks.failed);
+        if changed.any(|id| self.in_flight.contains_key(id)) || now >= self.last_retry + RETRY_DELAY
+        {
+            self.last_retry = now;
+            checks
+                .containers
+                .extend(std::mem::take(&mut self.postponed));
+        }
+        checks
+            .failed
+            .iter()
+            .for_each(|id| self.record_failure(*id, now));
         let sweep = self
-            .swept
+            .last_sweep
             .is_none_or(|last| now.saturating_sub(last) >= interval);
-        let looked = if look.all || sweep {
-            self.swept = Some(now);
-            self.look_at_all(gate).await
+        let result = if checks.all || sweep {
+            self.last_sweep = Some(now);
+            self.check_all(gate).await
         } else {
-            let named: Vec<_> = {
+            let containers: Vec<_> = {
                 let model = self.scm.store.model();
-                let found = look.named.iter().filter_map(|id| model.container(*id));
+                let found = checks
+                    .containers
+                    .iter()
+                    .filter_map(|id| model.container(*id));
                 found.cloned().collect()
             };
-            self.look_at(&named).await
+            self.check_in_pages(&containers).await
         };
-        match looked {
-            Ok(()) => Ok(Next::After(interval)),
+        match result {
+            Ok(()) if self.postponed.is_empty() => Ok(Next::After(interval)),
+            Ok(()) => Ok(Next::After(interval.min(RETRY_DELAY))),
             Err(ScmError::NotLeader { .. } | ScmError::ShuttingDown) => Ok(Next::WhenWoken),
             Err(error) => Err(error.into()),
         }
@@ -77,87 +103,155 @@ impl Replicator {
     pub(crate) fn new(scm: Arc<Scm>) -> Self {
         Self {
             scm,
-            ordered: HashMap::new(),
+            in_flight: HashMap::new(),
             failed: HashMap::new(),
-            swept: None,
+            postponed: BTreeSet::new(),
+            last_retry: Duration::ZERO,
+            last_sweep: None,
         }
     }
 
-    /// The order for a container was not carried out.
-    fn give_up(&mut self, id: ContainerId, now: Duration) {
-        if let Some((order, _)) = self.ordered.remove(&id) {
-            let involved = order.involved();
+    /// Drops the failed task of a container and deprioritizes its datanodes.
+    fn record_failure(&mut self, id: ContainerId, now: Duration) {
+        if let Some((task, _)) = self.in_flight.remove(&id) {
+            self.scm
+                .nodes
+                .allow_repeat(task.receiver(), key_of(id, task), now + retry_delay(task));
+            let involved = task.involved();
             let failed = involved.map(|node| ((id, node), now));
             self.failed.extend(failed);
         }
     }
 
-    async fn look_at_all(&mut self, gate: &CancellationToken) -> Result<(), ScmError> {
+    async fn check_all(&mut self, gate: &CancellationToken) -> Result<(), ScmError> {
         let mut from = ContainerId(1);
         while !gate.is_cancelled() {
             let page: Vec<Arc<Container>> = {
                 let model = self.scm.store.model();
-                model.containers_from(from).take(PAGE).cloned().collect()
+                model
+                    .containers_from(from)
+                    .take(PAGE_SIZE)
+                    .cloned()
+                    .collect()
             };
             let Some(last) = page.last() else { break };
             from = ContainerId(last.id.get() + 1);
-            self.look_at(&page).await?;
+            self.check(&page).await?;
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    async fn look_at(&mut self, containers: &[Arc<Container>]) -> Result<(), ScmError> {
-        let now = self.scm.clock.monotonic();
-        let timeout = self.scm.settings.replication_timeout;
-        let nodes = self.scm.nodes.views();
-        self.ordered
-            .retain(|_, (_, at)| now.saturating_sub(*at) < timeout);
-        self.failed
-            .retain(|_, at| now.saturating_sub(*at) < timeout);
-        let mut given = Vec::new();
-        for container in containers {
-            let replicas = self.scm.replicas.of(container);
-            match self.ordered.get(&container.id) {
-                Some((order, _)) if !order.is_done(&replicas) => continue,
-                _ => self.ordered.remove(&container.id),
-            };
-            let orders = || self.ordered.values().map(|(order, _)| order);
-            let busy = |id: DatanodeId| {
-                let concern = |order: &&Order| order.involved().any(|node| node == id);
-                orders().filter(concern).count()
-            };
-            let shunned = |id: DatanodeId| match self.failed.contains_key(&(container.id, id)) {
-                true => usize::MAX,
-                false => busy(id),
-            };
-            let order = decide(container, &replicas, &nodes, shunned);
-            let limit = self.scm.settings.replication_limit;
-            if let Some(order) = order.filter(|order| busy(order.receiver()) < limit) {
-                self.ordered.insert(container.id, (order, now));
-                given.push((container.id, order));
+    /// Yields between pages: after a datanode's death, all its containers may be waiting for a free slot.
+    async fn check_in_pages(&mut self, containers: &[Arc<Container>]) -> Result<(), ScmError> {
+        for page in containers.chunks(PAGE_SIZE) {
+            if let Err(error) = self.check(page).await {
+                self.postponed
+                    .extend(containers.iter().map(|container| container.id));
+                return Err(error);
             }
-        }
-        if let Err(error) = self.record_copies(&given).await {
-            let ids: Vec<_> = given.into_iter().map(|(id, _)| id).collect();
-            self.ordered.retain(|id, _| !ids.contains(id));
-            self.scm.replication_due.mark(&ids);
-            return Err(error);
-        }
-        for (id, order) in given {
-            self.give(id, order, now);
+            tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    /// Puts on record who is about to get a copy: reports of others do not count.
-    async fn record_copies(&self, given: &[(ContainerId, Order)]) -> Result<(), ScmError> {
-        let copies = given.iter().filter_map(|(id, order)| match order {
-            Order::Copy { target, .. } => Some(Copy {
+    /// Counts the tasks in flight that involve each datanode.
+    fn task_counts(&self) -> HashMap<DatanodeId, usize> {
+        let mut counts = HashMap::new();
+        for node in self
+            .in_flight
+            .values()
+            .flat_map(|(task, _)| task.involved())
+        {
+            *counts.entry(node).or_default() += 1;
+        }
+        counts
+    }
+
+    async fn check(&mut self, containers: &[Arc<Container>]) -> Result<(), ScmError> {
+        let now = self.scm.clock.monotonic();
+        let timeout = self.scm.settings.replication_timeout;
+        let nodes = self.scm.nodes.views();
+        self.in_flight
+            .retain(|_, (_, at)| now.saturating_sub(*at) < timeout);
+        self.failed
+            .retain(|_, at| now.saturating_sub(*at) < timeout);
+        let mut scheduled = Vec::new();
+        let mut counts = self.task_counts();
+        for container in containers {
+            let replicas = self.scm.replicas.of(container);
+            match self.in_flight.get(&container.id) {
+                Some((task, _)) if !task.is_done(&replicas) => continue,
+                // The same command may be needed again when another datanode is lost.
+                Some((done, _)) => {
+                    self.scm
+                        .nodes
+                        .allow_repeat(done.receiver(), key_of(container.id, *done), now)
+                }
+                None => {}
+            }
+            if self.in_flight.remove(&container.id).is_some() {
+                counts = self.task_counts();
+            }
+            let busy = |id: DatanodeId| counts.get(&id).copied().unwrap_or(0);
+            let load = |id: DatanodeId| match self.failed.contains_key(&(container.id, id)) {
+                true => usize::MAX,
+                false => busy(id),
+            };
+            let Some(task) = decide(container, &replicas, &nodes, load) else {
+                continue;
+            };
+            let at_limit = busy(task.receiver()) >= self.scm.settings.replication_limit;
+            if at_limit
+                || self.is_backing_off(container.id, task, now)
+                || self.is_closing(container, &replicas)
+            {
+                self.postponed.insert(container.id);
+                continue;
+            }
+            self.in_flight.insert(container.id, (task, now));
+            counts = self.task_counts();
+            scheduled.push((container.id, task));
+        }
+        if let Err(error) = self.record_copies(&scheduled).await {
+            let ids: Vec<_> = scheduled.into_iter().map(|(id, _)| id).collect();
+            self.in_flight.retain(|id, _| !ids.contains(id));
+            self.scm.replication_queue.mark(&ids);
+            return Err(error);
+        }
+        for (id, task) in scheduled {
+            self.dispatch(id, task, now);
+        }
+        Ok(())
+    }
+
+    /// Whether the task has just failed on the same datanodes. It must not take a slot from other containers.
+    fn is_backing_off(&self, id: ContainerId, task: ReplicationTask, now: Duration) -> bool {
+        let mut failures = task.involved().map(|node| self.failed.get(&(id, node)));
+        failures.all(|at| at.is_some_and(|at| now < *at + retry_delay(task)))
+    }
+
+    /// Whether replicas that are not closed yet are about to be: a copy would be wasted.
+    fn is_closing(&self, container: &Container, replicas: &[Replica]) -> bool {
+        let open = [
+            wire::ReplicaState::ReplicaOpen,
+            wire::ReplicaState::ReplicaClosing,
+        ];
+        self.scm.clock.wall_ms().abs_diff(container.changed_ms) < CLOSE_GRACE_MS
+            && replicas.iter().any(|replica| open.contains(&replica.state))
+    }
+
+    /// Persists the copy targets before dispatch. SCM would otherwise ignore their reports.
+    async fn record_copies(
+        &self,
+        scheduled: &[(ContainerId, ReplicationTask)],
+    ) -> Result<(), ScmError> {
+        let copies = scheduled.iter().filter_map(|(id, task)| match task {
+            ReplicationTask::Copy { target, .. } => Some(Copy {
                 container: id.get(),
                 node: uuid_bytes(*target),
             }),
-            Order::Delete { .. } => None,
+            ReplicationTask::Delete { .. } => None,
         });
         let copies: Vec<_> = copies.collect();
         if !copies.is_empty() {
@@ -167,38 +261,50 @@ impl Replicator {
         Ok(())
     }
 
-    fn give(&mut self, id: ContainerId, order: Order, now: Duration) {
-        let patience = self.scm.settings.replication_timeout;
+    fn dispatch(&mut self, id: ContainerId, task: ReplicationTask, now: Duration) {
+        let resend_interval = self.scm.settings.replication_timeout;
         let container_id = id_to_wire(id);
-        let (key, body) = match order {
-            Order::Copy { target, .. } => {
+        let body = match task {
+            ReplicationTask::Copy { target, .. } => {
                 let copy = wire::ReplicateContainer {
                     container_id,
                     target: self.scm.details(target),
                 };
-                let key = CommandKey::Replicate(id, target);
-                (key, Body::ReplicateContainer(copy))
+                Body::ReplicateContainer(copy)
             }
-            Order::Delete { .. } => {
+            ReplicationTask::Delete { .. } => {
                 let delete = wire::DeleteContainer {
                     container_id,
                     force: true,
                 };
-                (
-                    CommandKey::DeleteContainer(id),
-                    Body::DeleteContainer(delete),
-                )
+                Body::DeleteContainer(delete)
             }
         };
         let command = NodeCommand {
-            key,
+            key: key_of(id, task),
             body,
-            patience,
+            resend_interval,
         };
-        if self.scm.nodes.tell(order.receiver(), command, now) {
-            tracing::info!(container = %id, ?order, "number of replicas is put right");
+        if self.scm.nodes.queue_command(task.receiver(), command, now) {
+            tracing::info!(container = %id, ?task, "scheduled replication task");
         } else {
-            self.ordered.remove(&id);
+            self.in_flight.remove(&id);
+            self.postponed.insert(id);
         }
+    }
+}
+
+fn retry_delay(task: ReplicationTask) -> Duration {
+    match task {
+        ReplicationTask::Copy { .. } => COPY_RETRY_DELAY,
+        // A datanode that has just returned refuses deletions until it has replayed its logs.
+        ReplicationTask::Delete { .. } => RETRY_DELAY,
+    }
+}
+
+fn key_of(id: ContainerId, task: ReplicationTask) -> CommandKey {
+    match task {
+        ReplicationTask::Copy { target, .. } => CommandKey::Replicate(id, target),
+        ReplicationTask::Delete { .. } => CommandKey::DeleteContainer(id),
     }
 }

@@ -1,4 +1,4 @@
-//! `ScmAdminService`: what operators ask.
+//! `ScmAdminService`: status and container commands for operators.
 
 use std::sync::Arc;
 
@@ -17,10 +17,9 @@ use crate::error::ScmError;
 use crate::scm::Scm;
 use crate::transport::require;
 
-/// Most containers in one answer.
-const PAGE: usize = 10_000;
+/// Maximum number of containers per response.
+const PAGE_SIZE: usize = 10_000;
 
-/// The service.
 #[derive(Clone)]
 pub(crate) struct AdminService(pub(crate) Arc<Scm>);
 
@@ -41,7 +40,7 @@ impl ScmAdminService for AdminService {
         self.admit(&request)?;
         let request = request.into_inner();
         let start = ContainerId(u64::try_from(request.start).unwrap_or(0));
-        let count = usize::try_from(request.count).map_or(PAGE, |count| count.min(PAGE));
+        let count = usize::try_from(request.count).map_or(PAGE_SIZE, |count| count.min(PAGE_SIZE));
         let containers: Vec<Arc<Container>> = {
             let model = self.0.store.model();
             model.containers_from(start).take(count).cloned().collect()
@@ -67,7 +66,7 @@ impl ScmAdminService for AdminService {
     }
 }
 
-/// Who may ask at all.
+/// The roles that may call this service.
 const ROLES: &[Role] = &[Role::Client, Role::Om, Role::Scm];
 
 impl AdminService {
@@ -75,14 +74,14 @@ impl AdminService {
         require(request, &self.0.identity, ROLES).map(|_| ())
     }
 
-    /// Users may look; only administrators may change anything.
+    /// Authorizes a mutating call. Clients must be administrators.
     fn admit_administrator<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let caller = require(request, &self.0.identity, ROLES)?;
         let administrators = &self.0.settings.administrators;
         match caller {
             Some(caller) if caller.role == Role::Client && !administrators.contains(&caller.id) => {
                 Err(Status::permission_denied(format!(
-                    "{caller} is no administrator (ozone.administrators)"
+                    "{caller} is not an administrator (ozone.administrators)"
                 )))
             }
             _ => Ok(()),
@@ -96,8 +95,8 @@ impl AdminService {
         if self.0.store.model().container(id).is_none() {
             return Err(unknown());
         }
-        self.0.attention.ask_to_close(id);
-        self.0.look_and_wait().await;
+        self.0.work_queue.request_close(id);
+        self.0.wait_for_pass().await;
         Ok(())
     }
 

@@ -1,9 +1,10 @@
-//! `ScmBlockLocationProtocolService`: what OMs ask about blocks, in Ozone's messages.
+//! `ScmBlockLocationProtocolService`: block allocation, deletion and lookup for OMs, with Apache Ozone's messages.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ozone_common::ids::ContainerId;
+use ozone_common::metric;
 use ozone_common::request::proceed;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::ScmBlockLocationProtocolService;
 use ozone_proto::hdds::block::{
@@ -16,20 +17,19 @@ use ozone_proto::hdds::block::{
 };
 use ozone_proto::hdds::{self, LifeCycleState, PipelineState, ReplicationType};
 use ozone_security::identity::Role;
-use tonic::{Request as Call, Response as Answer};
+use tonic::{Request as GrpcRequest, Response as GrpcResponse};
 
 use crate::block::allocate::{AllocatedBlock, BlockRequest};
-use crate::block::choose::Excluded;
+use crate::block::choose::ExcludeList;
 use crate::container::{Container, id_from_wire, id_to_wire};
 use crate::error::ScmError;
 use crate::pipeline::{Replication, wire};
 use crate::scm::Scm;
 use crate::transport::require;
 
-/// After so long every datanode that is there has found an SCM that was started again.
-const LEARNING: Duration = Duration::from_secs(15);
+/// Within this time after an SCM restart, all live datanodes have registered again.
+const REREGISTRATION_PERIOD: Duration = Duration::from_secs(15);
 
-/// The service.
 #[derive(Clone)]
 pub(crate) struct BlockService(pub(crate) Arc<Scm>);
 
@@ -37,8 +37,8 @@ pub(crate) struct BlockService(pub(crate) Arc<Scm>);
 impl ScmBlockLocationProtocolService for BlockService {
     async fn send(
         &self,
-        call: Call<ScmBlockLocationRequest>,
-    ) -> Result<Answer<ScmBlockLocationResponse>, tonic::Status> {
+        call: GrpcRequest<ScmBlockLocationRequest>,
+    ) -> Result<GrpcResponse<ScmBlockLocationResponse>, tonic::Status> {
         let roles: &[Role] = match call.get_ref().body {
             // An OM that is being initialised has no certificate yet.
             Some(Request::GetScmInfoRequest(_)) => &[Role::Om, Role::Scm, Role::Join],
@@ -88,8 +88,8 @@ impl ScmBlockLocationProtocolService for BlockService {
                 },
             ),
         ];
-        metrics::histogram!("scm_request_seconds", &labels).record(start.elapsed());
-        Ok(Answer::new(response))
+        metrics::histogram!(metric::SCM_REQUEST_SECONDS, &labels).record(start.elapsed());
+        Ok(GrpcResponse::new(response))
     }
 }
 
@@ -134,9 +134,9 @@ impl BlockService {
         let factor = body.factor.unwrap_or_default();
         let replication = Replication::from_proto(body.r#type, factor);
         let replication = replication.ok_or_else(|| ScmError::Unsupported {
-            asked: format!("type {} factor {factor}", body.r#type),
+            requested: format!("type {} factor {factor}", body.r#type),
         })?;
-        let excluded = body.exclude_list.as_ref().map(Excluded::from_proto);
+        let excluded = body.exclude_list.as_ref().map(ExcludeList::from_proto);
         let request = BlockRequest {
             size: body.size,
             count: u64::from(body.num_blocks),
@@ -187,8 +187,8 @@ impl BlockService {
         })
     }
 
-    /// Blocks of this cluster are nothing to servers of another, who may have been told a wrong address since they
-    /// began, or a right one that is ours now.
+    /// Refuses servers of another cluster. They may be misconfigured, or this SCM may have taken over their SCM's
+    /// address.
     fn check_cluster(&self, request: &ScmBlockLocationRequest) -> Result<(), ScmError> {
         let ours = &self.0.identity.cluster_id;
         match &request.cluster_id {
@@ -231,18 +231,18 @@ impl BlockService {
             container_id: *id,
             pipeline: id_from_wire(*id).and_then(|id| self.location(id)),
         });
-        let listened = self.0.nodes.listened(self.0.clock.monotonic());
+        let uptime = self.0.nodes.uptime(self.0.clock.monotonic());
         Ok(GetContainerLocationsResponse {
             locations: locations.collect(),
-            learning: Some(listened < LEARNING),
+            awaiting_reports: Some(uptime < REREGISTRATION_PERIOD),
             capacity: Some(space.capacity),
             used: Some(space.used),
             remaining: Some(space.remaining),
         })
     }
 
-    /// Where a container is: its pipeline while that takes blocks, else the datanodes that report a
-    /// replica. None if it is unknown, or nobody reports one.
+    /// Returns the pipeline of an open container, or else the datanodes that report a replica. Returns `None` if the
+    /// container is unknown or has no reported replica.
     fn location(&self, id: ContainerId) -> Option<hdds::Pipeline> {
         let (container, pipeline) = {
             let model = self.0.store.model();
@@ -257,7 +257,7 @@ impl BlockService {
         self.replica_pipeline(&container)
     }
 
-    /// The datanodes that hold a container, the best replica first, as a pipeline to read from.
+    /// Builds a read pipeline from a container's replicas, with healthy and up-to-date replicas first.
     fn replica_pipeline(&self, container: &Container) -> Option<hdds::Pipeline> {
         let mut replicas = self.0.replicas.of(container);
         let is_healthy = |id| self.0.nodes.view(id).is_some_and(|node| node.is_usable());

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ozone_common::metric;
 use ozone_proto::scm::scm_datanode_service_server::ScmDatanodeService;
 use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest, RegisterResponse};
 use ozone_security::identity::Role;
@@ -11,7 +12,6 @@ use super::status;
 use crate::scm::Scm;
 use crate::transport::require;
 
-/// The service.
 #[derive(Clone)]
 pub(crate) struct DatanodeService(pub(crate) Arc<Scm>);
 
@@ -27,8 +27,8 @@ impl ScmDatanodeService for DatanodeService {
             .as_ref()
             .and_then(|d| d.uuid.clone());
         self.admit(&request, claimed.unwrap_or_default())?;
-        let answer = self.0.register(request.into_inner()).await;
-        answer
+        let response = self.0.register(request.into_inner()).await;
+        response
             .map(Response::new)
             .map_err(|error| status(&self.0, &error))
     }
@@ -38,20 +38,20 @@ impl ScmDatanodeService for DatanodeService {
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
         self.admit(&request, request.get_ref().datanode_uuid.clone())?;
-        metrics::counter!("scm_heartbeats_total").increment(1);
-        let answer = self.0.heartbeat(request.into_inner()).await;
-        answer
+        metrics::counter!(metric::SCM_HEARTBEATS).increment(1);
+        let response = self.0.heartbeat(request.into_inner()).await;
+        response
             .map(Response::new)
             .map_err(|error| status(&self.0, &error))
     }
 }
 
 impl DatanodeService {
-    /// A datanode may speak for itself alone.
+    /// Checks that the caller's certificate matches the datanode id in the request.
     fn admit<T>(&self, request: &Request<T>, claimed: String) -> Result<(), Status> {
         match require(request, &self.0.identity, &[Role::Datanode])? {
             Some(caller) if caller.id != claimed => Err(Status::permission_denied(format!(
-                "{caller} reports as datanode {claimed}"
+                "{caller} may not report as datanode {claimed}"
             ))),
             _ => Ok(()),
         }

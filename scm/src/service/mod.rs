@@ -1,4 +1,4 @@
-//! What SCM answers: each service decodes, calls, and encodes.
+//! SCM's gRPC services. Each one authorizes and decodes a request, calls into SCM, and encodes the result.
 
 pub(crate) mod admin;
 pub(crate) mod block;
@@ -11,7 +11,7 @@ use tonic::Status;
 use crate::error::ScmError;
 use crate::scm::Scm;
 
-/// An error as a gRPC status; with the leader's address where that is what is wrong.
+/// Converts an error to a gRPC status. A not-leader error includes the leader's address.
 fn status(scm: &Scm, error: &ScmError) -> Status {
     match error {
         ScmError::NotLeader { .. } => not_leader(scm.leader_hint().as_deref()),

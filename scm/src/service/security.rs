@@ -14,7 +14,6 @@ use super::status;
 use crate::scm::Scm;
 use crate::transport::require;
 
-/// The service.
 #[derive(Clone)]
 pub(crate) struct SecurityService(pub(crate) Arc<Scm>);
 
@@ -53,8 +52,8 @@ impl ScmSecurityService for SecurityService {
 }
 
 impl SecurityService {
-    /// Everybody may have the own certificate renewed, a join bundle may have servers certified, and
-    /// an SCM may ask for anybody.
+    /// Authorizes a signing request. An SCM may request any certificate, a join bundle may request the node types that
+    /// it lists, and other callers may only renew their own.
     fn may_sign(&self, request: &Request<SignCertificateRequest>) -> Result<(), Status> {
         const ROLES: &[Role] = &[
             Role::Om,
@@ -66,17 +65,17 @@ impl SecurityService {
         let Some(caller) = require(request, &self.0.identity, ROLES)? else {
             return Ok(());
         };
-        let asked = request.get_ref();
+        let requested = request.get_ref();
         let may = match caller.role {
             Role::Scm => true,
-            Role::Join => caller.id.split(',').any(|kind| kind == asked.node_type),
-            role => role.node_type() == asked.node_type && asked.node_uuid == caller.id,
+            Role::Join => caller.id.split(',').any(|kind| kind == requested.node_type),
+            role => role.node_type() == requested.node_type && requested.node_uuid == caller.id,
         };
         match may {
             true => Ok(()),
             false => Err(Status::permission_denied(format!(
-                "{caller} may not ask for a certificate of {} {}",
-                asked.node_type, asked.node_uuid
+                "{caller} may not request a certificate for {} {}",
+                requested.node_type, requested.node_uuid
             ))),
         }
     }

@@ -1,21 +1,20 @@
-//! The clients that people use: boto3, Amazon's command line, s3cmd and rclone.
+//! Runs third-party S3 clients: boto3, the AWS CLI, s3cmd and rclone.
 
 use std::path::Path;
 use std::process::{Command, Output};
 
 use super::{REGION, S3};
 
-/// What the tools are and where they come from.
-const MISSING: &str =
-    "the tests of S3 need boto3, Amazon's command line, s3cmd and rclone: run scripts/setup.sh";
+const INSTALL_HINT: &str =
+    "the S3 tests need boto3, the AWS CLI, s3cmd and rclone: run scripts/setup.sh";
 
 impl S3 {
-    /// Runs a script of `tests/s3`; panics with what it printed when it fails.
+    /// Runs a script in `tests/s3`. Panics with its output if it fails.
     pub fn script(&self, name: &str) {
         self.script_with(name, &[]);
     }
 
-    /// As `script`, with arguments.
+    /// Like `script`, with arguments.
     pub fn script_with(&self, name: &str, arguments: &[&str]) {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("s3");
         let mut command = Command::new("python3");
@@ -23,30 +22,30 @@ impl S3 {
         self.run(&mut command);
     }
 
-    /// Runs Amazon's command line; gives what it printed.
+    /// Runs the AWS CLI and returns its stdout.
     pub fn aws(&self, arguments: &[&str]) -> String {
         self.run(self.aws_command().args(arguments))
     }
 
-    /// Runs s3cmd; gives what it printed.
+    /// Runs s3cmd and returns its stdout.
     pub fn s3cmd(&self, arguments: &[&str]) -> String {
         self.run(self.s3cmd_command().args(arguments))
     }
 
-    /// Runs rclone, which knows the gateway as `s3:`; gives what it printed.
+    /// Runs rclone with the gateway as the remote `s3:`, and returns its stdout.
     pub fn rclone(&self, arguments: &[&str]) -> String {
         self.run(self.rclone_command().args(arguments))
     }
 
-    /// Amazon's command line, for the gateway.
+    /// Builds an AWS CLI command for the gateway.
     pub fn aws_command(&self) -> Command {
         let mut command = Command::new("aws");
         command.args(["--endpoint-url", &format!("http://{}", self.endpoint)]);
-        self.acquaint(&mut command);
+        self.set_env(&mut command);
         command
     }
 
-    /// s3cmd, for the gateway.
+    /// Builds an s3cmd command for the gateway.
     pub fn s3cmd_command(&self) -> Command {
         let mut command = Command::new("s3cmd");
         command
@@ -55,11 +54,11 @@ impl S3 {
             .arg(format!("--host-bucket={}", self.endpoint))
             .arg(format!("--access_key={}", self.id))
             .arg(format!("--secret_key={}", self.secret));
-        self.acquaint(&mut command);
+        self.set_env(&mut command);
         command
     }
 
-    /// rclone, for the gateway as `s3:`.
+    /// Builds an rclone command with the gateway as the remote `s3:`.
     pub fn rclone_command(&self) -> Command {
         let mut command = Command::new("rclone");
         command
@@ -72,11 +71,11 @@ impl S3 {
                 "RCLONE_CONFIG_S3_ENDPOINT",
                 format!("http://{}", self.endpoint),
             );
-        self.acquaint(&mut command);
+        self.set_env(&mut command);
         command
     }
 
-    fn acquaint(&self, command: &mut Command) {
+    fn set_env(&self, command: &mut Command) {
         command
             .env("S3_ENDPOINT", format!("http://{}", self.endpoint))
             .env("AWS_ACCESS_KEY_ID", &self.id)
@@ -84,24 +83,24 @@ impl S3 {
             .env("AWS_DEFAULT_REGION", REGION)
             .env("AWS_CONFIG_FILE", "/dev/null")
             .env("AWS_SHARED_CREDENTIALS_FILE", "/dev/null")
-            // Certificates of others, which rclone cannot load.
+            // rclone cannot load a custom CA bundle.
             .env_remove("AWS_CA_BUNDLE");
     }
 
     fn run(&self, command: &mut Command) -> String {
-        self.acquaint(command);
+        self.set_env(command);
         let output = command
             .output()
-            .unwrap_or_else(|error| panic!("{command:?}: {error}: {MISSING}"));
+            .unwrap_or_else(|error| panic!("{command:?}: {error}: {INSTALL_HINT}"));
         let printed = text(&output);
         let found = !printed.contains("No module named");
-        assert!(found, "{printed}: {MISSING}");
+        assert!(found, "{printed}: {INSTALL_HINT}");
         assert!(output.status.success(), "{command:?}: {printed}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 }
 
-/// All that a program has printed.
+/// Concatenates stdout and stderr.
 pub(super) fn text(output: &Output) -> String {
     let parts = [&output.stdout, &output.stderr];
     parts

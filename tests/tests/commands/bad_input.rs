@@ -1,4 +1,4 @@
-//! Wrong arguments are refused with what would be right, and damaged files never become wrong bytes.
+//! Invalid arguments are rejected with a remedy, and corrupt files never yield wrong data.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -15,18 +15,18 @@ fn refusal(cluster: &mut Cluster) -> Refused {
     cluster.try_start().expect_err("a refusal")
 }
 
-/// The files of the larger blocks of a datanode.
+/// Returns a datanode's block files of 1 MiB or more.
 fn blocks(cluster: &Cluster, datanode: usize) -> Vec<PathBuf> {
     let dir = cluster.dir().join(format!("datanode-{datanode}/data"));
     find(&dir, &|path: &Path| {
         path.extension()
             .is_some_and(|extension| extension == "block")
-            // Small ones go while this looks.
+            // Small blocks may be deleted concurrently.
             && path.metadata().is_ok_and(|found| found.len() >= 1 << 20)
     })
 }
 
-/// The log that is written to of the only Raft group below a directory.
+/// Returns the open log segment of the only Raft group under `dir`.
 fn log_in(dir: &Path) -> PathBuf {
     let logs = find(dir, &|path: &Path| {
         let name = path.file_name().unwrap().to_string_lossy();
@@ -46,14 +46,14 @@ fn a_second_process_on_the_same_directory_is_refused() {
     };
     let dir = cluster.dir().display().to_string();
     assert_refused(&refused, &[&dir, "in use"]);
-    // The first one goes on.
+    // The first process is unaffected.
     let file = cluster.bucket("vol", "bucket").join("f");
     write_durably(&file, b"content").unwrap();
     cluster.stop();
 }
 
 #[test]
-fn an_unknown_key_is_refused_with_the_nearest_one() {
+fn an_unknown_key_is_refused_with_a_suggestion() {
     let mut cluster = Cluster::new(ClusterOptions {
         sets: vec!["ozone.om.adress=x".to_owned()],
         ..ClusterOptions::default()
@@ -75,7 +75,7 @@ fn a_mount_point_with_files_in_it_is_refused() {
 }
 
 #[test]
-fn three_copies_on_one_datanode_are_refused() {
+fn three_replicas_on_one_datanode_are_refused() {
     let mut cluster = Cluster::new(ClusterOptions {
         replication: Some("THREE"),
         ..ClusterOptions::default()
@@ -106,7 +106,7 @@ fn a_damaged_block_is_an_error_and_never_wrong_bytes() {
 }
 
 #[test]
-fn a_damaged_replica_is_left_for_a_good_one() {
+fn reads_fail_over_from_a_corrupt_replica() {
     let mut cluster = Cluster::start(ClusterOptions {
         datanodes: 3,
         replication: Some("THREE"),
@@ -115,15 +115,18 @@ fn a_damaged_replica_is_left_for_a_good_one() {
     let file = cluster.bucket("vol", "bucket").join("f");
     let content = bytes(3, 3 << 20);
     write_durably(&file, &content).unwrap();
-    // A majority was enough for the fsync: the third may have to fetch what it missed.
+    // The fsync needed only a quorum, so the third replica may still be catching up.
     wait_for(Duration::from_secs(60), || {
-        let lacking = (1..=3).find(|datanode| blocks(&cluster, *datanode).is_empty());
+        let size = |block: &PathBuf| block.metadata().unwrap().len();
+        let stored = |datanode| blocks(&cluster, datanode).iter().map(size).sum::<u64>();
+        let longest = (1..=3).map(stored).fold(1, u64::max);
+        let lacking = (1..=3).find(|datanode| stored(*datanode) < longest);
         lacking.map_or(Ok(()), |datanode| {
-            Err(format!("none on datanode {datanode}"))
+            Err(format!("incomplete replica on datanode {datanode}"))
         })
     });
     cluster.stop();
-    // Another byte on each of two datanodes: no byte is damaged everywhere.
+    // Corrupt different offsets on two datanodes, so that every byte has a good replica.
     for (datanode, part) in [(1, 2), (2, 3)] {
         for block in &blocks(&cluster, datanode) {
             flip(block, block.metadata().unwrap().len() / part);
@@ -135,18 +138,18 @@ fn a_damaged_replica_is_left_for_a_good_one() {
     assert!(output.stdout == content, "wrong bytes from the shell");
 }
 
-/// A cluster with something in the log of each of its servers.
+/// Starts a cluster and adds entries to each server's Raft log.
 fn with_logs() -> (Cluster, PathBuf, Vec<u8>) {
     let cluster = Cluster::start(ClusterOptions::default());
     let file = cluster.bucket("vol", "bucket").join("f");
-    // More than rides in the log of the OM.
+    // Too large to be stored inline.
     let content = bytes(9, 1 << 20);
     write_durably(&file, &content).unwrap();
     (cluster, file, content)
 }
 
 #[test]
-fn a_damaged_entry_inside_a_log_stops_the_start() {
+fn a_corrupt_log_entry_prevents_startup() {
     let (mut cluster, file, content) = with_logs();
     for n in 0..20 {
         write_durably(&file.with_file_name(format!("f{n}")), b"content").unwrap();
@@ -154,11 +157,11 @@ fn a_damaged_entry_inside_a_log_stops_the_start() {
     for server in ["om", "scm"] {
         cluster.kill9();
         let log = log_in(&cluster.dir().join(server));
-        flip(&log, 16 + 40);
+        flip(&log, 32 + 40);
         let name = log.display().to_string();
-        assert_refused(&refusal(&mut cluster), &[&name, "offset 16", "damaged"]);
-        // Nothing was thrown away: with the byte mended, everything is there.
-        flip(&log, 16 + 40);
+        assert_refused(&refusal(&mut cluster), &[&name, "offset 32", "damaged"]);
+        // The failed start discarded nothing: restoring the byte recovers all data.
+        flip(&log, 32 + 40);
         cluster.restart();
         assert_eq!(fs::read(&file).unwrap(), content);
         assert_eq!(fs::read(file.with_file_name("f19")).unwrap(), b"content");
@@ -166,17 +169,17 @@ fn a_damaged_entry_inside_a_log_stops_the_start() {
 }
 
 #[test]
-fn a_damaged_entry_inside_the_log_of_a_pipeline_is_named_and_nothing_is_thrown_away() {
+fn a_corrupt_pipeline_log_is_reported_and_left_unchanged() {
     let datanode = Daemon::Datanode(1);
-    let mut cluster = Daemons::start(DaemonOptions::one_copy());
+    let mut cluster = Daemons::start(DaemonOptions::single_replica());
     let file = cluster.bucket("vol", "bucket").join("f");
     let content = bytes(9, 1 << 20);
     write_durably(&file, &content).unwrap();
     cluster.kill9(datanode);
     let log = log_in(&cluster.dir().join("datanode-1"));
-    flip(&log, 16 + 40);
+    flip(&log, 32 + 40);
     let damaged = fs::read(&log).unwrap();
-    // It serves what else it has, and does not call itself well.
+    // The datanode keeps serving its blocks, but reports itself unhealthy.
     cluster.spawn(datanode);
     wait_for(Duration::from_secs(60), || {
         match cluster.health(datanode)? {
@@ -185,7 +188,7 @@ fn a_damaged_entry_inside_the_log_of_a_pipeline_is_named_and_nothing_is_thrown_a
         }
     });
     let name = log.display().to_string();
-    assert_logged(&cluster.log(datanode), &["ERROR", &name, "offset 16"]);
+    assert_logged(&cluster.log(datanode), &["ERROR", &name, "offset 32"]);
     let cat = cluster.ozone(&["sh", "key", "cat", "/vol/bucket/f"]);
     assert!(
         cat.stdout == content,
@@ -194,7 +197,7 @@ fn a_damaged_entry_inside_the_log_of_a_pipeline_is_named_and_nothing_is_thrown_a
     );
     cluster.kill9(datanode);
     assert!(fs::read(&log).unwrap() == damaged, "{name} was changed");
-    flip(&log, 16 + 40);
+    flip(&log, 32 + 40);
     cluster.start_one(datanode);
     let other = file.with_file_name("other");
     write_durably(&other, &content).unwrap();
@@ -203,7 +206,7 @@ fn a_damaged_entry_inside_the_log_of_a_pipeline_is_named_and_nothing_is_thrown_a
 }
 
 #[test]
-fn a_torn_end_of_a_log_is_cut_and_nothing_acknowledged_is_lost() {
+fn a_torn_log_tail_is_truncated_without_data_loss() {
     let (mut cluster, file, mut content) = with_logs();
     for (n, server) in ["om", "scm", "datanode-1"].into_iter().enumerate() {
         cluster.kill9();

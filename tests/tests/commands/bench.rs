@@ -1,4 +1,4 @@
-//! `make bench`, as small as it gets: figures mean nothing here, the table does.
+//! Smoke tests of `make bench`. They check the format of the tables, not the figures.
 
 use std::fs;
 use std::path::Path;
@@ -20,7 +20,7 @@ const ROWS: [&str; 11] = [
     "git clone",
 ];
 
-/// Where, how safely and how many times the bytes of the figures were stored.
+/// Header lines that describe the hardware, durability and replication of a run.
 const HEADER: [&str; 5] = [
     "machine      ",
     "disk         ",
@@ -65,13 +65,14 @@ fn s3_is_measured_without_any_other_store() {
         let line = line.unwrap_or_else(|| panic!("no row {row:?} in\n{text}"));
         let (_, figures) = line.split_at(28);
         let figures: Vec<&str> = figures.split_whitespace().collect();
-        // Two rates, a ratio, and the least and the most of it.
+        // Two rates, their ratio, and its range.
         let [raw, ours, ratio, _] = figures[..] else {
             panic!("{line}");
         };
-        for figure in [raw, ours, ratio] {
-            assert!(figure.parse::<f64>().unwrap() > 0.0, "{line}");
-        }
+        let [raw, ours, ratio] = [raw, ours, ratio].map(|figure| figure.parse::<f64>().unwrap());
+        assert!(raw > 0.0 && ours > 0.0, "{line}");
+        // On a busy machine, the ratio may round to 0.000.
+        assert!(ratio > 0.0 || ours / raw < 0.001, "{line}");
     }
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }
@@ -108,7 +109,7 @@ fn raft_and_snapshots_are_measured() {
 }
 
 #[test]
-fn the_benchmarks_measure_all_places_and_leave_nothing_behind() {
+fn the_benchmarks_measure_all_targets_and_clean_up() {
     let dir = tempfile::tempdir().unwrap();
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let output = Command::new(binary().with_file_name("ozone-bench"))
@@ -135,7 +136,7 @@ fn the_benchmarks_measure_all_places_and_leave_nothing_behind() {
             .split_whitespace()
             .filter_map(|word| word.parse().ok())
             .collect();
-        // Three rates and two ratios; a goal where there is one.
+        // Three rates, two ratios, and an optional goal.
         assert!(figures.len() >= 5, "{line}");
         assert!(figures[..3].iter().all(|rate| *rate > 0.0), "{line}");
     }

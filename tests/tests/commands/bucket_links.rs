@@ -1,4 +1,4 @@
-//! Bucket links in the real processes: a bucket under another name, by every door.
+//! Bucket links through every interface.
 
 use std::fs;
 
@@ -8,14 +8,14 @@ use ozone_tests::shell::errno;
 use ozone_tests::{Cluster, ClusterOptions, ozone_fs};
 
 #[test]
-fn a_bucket_is_the_same_by_its_links_whatever_the_door() {
+fn a_link_resolves_to_its_source_in_every_interface() {
     for layout in ["fso", "obs"] {
         let cluster = Cluster::start(ClusterOptions::default());
         let mount = cluster.mountpoint();
         cluster.sh("volume create s3v");
         cluster.sh("volume create data");
         assert_eq!(cluster.sh("bucket link data/source s3v/link"), "");
-        // It need not lead anywhere yet.
+        // A link may dangle.
         assert!(
             cluster
                 .sh_refused("key list s3v/link")
@@ -24,10 +24,10 @@ fn a_bucket_is_the_same_by_its_links_whatever_the_door() {
         assert_eq!(errno(fs::read_dir(mount.join("s3v/link"))), Errno::ENOENT);
         cluster.sh(&format!("bucket create -l {layout} data/source"));
         let s3 = S3::of(&cluster, "bilbo");
-        assert_eq!(s3.ask("HEAD", "/link", b"").status, 200);
-        assert_eq!(s3.ask("PUT", "/link/dir/key", b"by S3").status, 200);
+        assert_eq!(s3.call("HEAD", "/link", b"").status, 200);
+        assert_eq!(s3.call("PUT", "/link/dir/key", b"by S3").status, 200);
         let large = vec![7; 3 << 20];
-        assert_eq!(s3.ask("PUT", "/link/large", &large).status, 200);
+        assert_eq!(s3.call("PUT", "/link/large", &large).status, 200);
         assert_eq!(
             fs::read(mount.join("data/source/dir/key")).unwrap(),
             b"by S3"
@@ -37,7 +37,7 @@ fn a_bucket_is_the_same_by_its_links_whatever_the_door() {
         fs::write(mount.join("s3v/link/file"), "by the mount").unwrap();
         assert_eq!(cluster.sh("key cat data/source/file"), "by the mount");
         assert_eq!(cluster.sh("key cat s3v/link/file"), "by the mount");
-        assert_eq!(s3.ask("GET", "/link/file", b"").body, b"by the mount");
+        assert_eq!(s3.call("GET", "/link/file", b"").body, b"by the mount");
         let file = cluster.scratch().join("file");
         fs::write(&file, vec![8; 1 << 20]).unwrap();
         cluster.sh(&format!("key put s3v/link/put {}", file.display()));
@@ -52,7 +52,7 @@ fn a_bucket_is_the_same_by_its_links_whatever_the_door() {
             ozone_fs::ok(&cluster, &["-mkdir", "-p", "/s3v/link/made/here"]);
             assert!(mount.join("data/source/made/here").is_dir());
         }
-        // A snapshot by a link is the source's.
+        // A snapshot created through a link belongs to the source bucket.
         cluster.sh("snapshot create s3v/link snap1");
         assert!(cluster.sh("snapshot list data/source").contains("snap1"));
         assert_eq!(
@@ -64,12 +64,12 @@ fn a_bucket_is_the_same_by_its_links_whatever_the_door() {
             b"by the mount"
         );
         cluster.sh("snapshot delete s3v/link snap1");
-        assert_eq!(s3.ask("DELETE", "/link/file", b"").status, 204);
+        assert_eq!(s3.call("DELETE", "/link/file", b"").status, 204);
         assert_eq!(
             errno(fs::metadata(mount.join("data/source/file"))),
             Errno::ENOENT
         );
-        // The link goes, the source stays, even where everything was to go.
+        // Even a recursive delete removes only the link.
         assert_eq!(
             cluster.sh("bucket delete -r -y s3v/link"),
             "Bucket link is deleted\n"
@@ -83,7 +83,7 @@ fn a_bucket_is_the_same_by_its_links_whatever_the_door() {
 }
 
 #[test]
-fn a_link_is_shown_as_ozone_shows_it() {
+fn link_info_matches_apache_ozone() {
     let cluster = Cluster::start(ClusterOptions::default());
     cluster.sh("volume create vol");
     cluster.sh("bucket create vol/source");
@@ -125,27 +125,27 @@ fn a_link_is_shown_as_ozone_shows_it() {
 }
 
 #[test]
-fn links_in_a_circle_are_detected_where_they_are_used() {
+fn a_link_cycle_is_detected_on_use() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     cluster.sh("volume create vol");
     for (source, link) in [("one", "two"), ("two", "three"), ("three", "one")] {
         cluster.sh(&format!("bucket link vol/{source} vol/{link}"));
     }
-    let look = |cluster: &Cluster| {
+    let check = |cluster: &Cluster| {
         let text = cluster.sh_refused("key list vol/two");
         assert!(text.contains("DETECTED_LOOP_IN_BUCKET_LINKS"), "{text}");
         let found = fs::read_dir(cluster.mountpoint().join("vol/two"));
         assert_eq!(errno(found), Errno::ELOOP);
         cluster.sh("bucket info vol/two");
     };
-    look(&cluster);
+    check(&cluster);
     cluster.kill9();
     cluster.restart();
-    look(&cluster);
+    check(&cluster);
 }
 
 #[test]
-fn a_snapshot_read_by_a_link_is_that_of_the_bucket_where_the_link_leads_now() {
+fn snapshot_reads_follow_the_current_link_target() {
     let cluster = Cluster::start(ClusterOptions::default());
     cluster.sh("volume create s3v");
     cluster.sh("volume create data");
@@ -161,10 +161,10 @@ fn a_snapshot_read_by_a_link_is_that_of_the_bucket_where_the_link_leads_now() {
     for bucket in ["aaa", "bbb"] {
         cluster.sh("bucket delete s3v/link");
         cluster.sh(&format!("bucket link data/{bucket} s3v/link"));
-        // Made after the snapshots, which know nothing of it.
+        // This link is newer than the snapshots, so their checkpoints do not contain it.
         cluster.sh(&format!("bucket link data/{bucket} s3v/new-{bucket}"));
         for link in ["link".to_owned(), format!("new-{bucket}")] {
-            let got = s3.ask("GET", &format!("/{link}/.snapshot/s01/f"), b"");
+            let got = s3.call("GET", &format!("/{link}/.snapshot/s01/f"), b"");
             assert_eq!(got.body, bucket.as_bytes(), "{link}");
             let key = format!("s3v/{link}/.snapshot/s01/f");
             assert_eq!(cluster.sh(&format!("key cat {key}")), bucket);
@@ -177,7 +177,7 @@ fn a_snapshot_read_by_a_link_is_that_of_the_bucket_where_the_link_leads_now() {
 }
 
 #[test]
-fn links_in_a_circle_stop_nothing_and_can_be_removed() {
+fn a_link_cycle_does_not_break_traversal_and_can_be_removed() {
     let cluster = Cluster::start(ClusterOptions::default());
     cluster.sh("volume create vol");
     cluster.sh("bucket create -l fso vol/bucket");
@@ -190,14 +190,14 @@ fn links_in_a_circle_stop_nothing_and_can_be_removed() {
     assert_eq!((words[1], words[2]), ("1", "5"), "{sum}");
     assert_eq!(ozone_fs::ok(&cluster, &["-expunge", "-immediate"]), "");
     let all = ozone_fs::fs_with(&cluster, &["-ls", "-R", "-C", "/vol"], b"");
-    let (paths, said) = (
+    let (paths, stderr) = (
         String::from_utf8(all.stdout).unwrap(),
         String::from_utf8(all.stderr).unwrap(),
     );
     assert!(paths.contains("/vol/bucket/f\n"), "{paths}");
     assert!(
-        paths.contains("/vol/objects\n") && said.contains("OBJECT_STORE"),
-        "{paths}{said}"
+        paths.contains("/vol/objects\n") && stderr.contains("OBJECT_STORE"),
+        "{paths}{stderr}"
     );
     cluster.sh("bucket delete vol/lna");
     fs::remove_file(cluster.mountpoint().join("vol/lnb")).unwrap();

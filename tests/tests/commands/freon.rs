@@ -13,26 +13,30 @@ fn errors(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Runs a generator on the keys of `prefix` and gives what it printed, whether it did well or not.
+/// Runs a generator on the keys under `prefix`, without checking its exit code.
 fn freon(cluster: &Cluster, generator: &str, prefix: &str, more: &[&str]) -> Output {
-    let place = ["-v", "load", "-b", "keys", "-p", prefix];
-    cluster.ozone(&[&["freon", generator], &place[..], more].concat())
+    let target = ["-v", "load", "-b", "keys", "-p", prefix];
+    cluster.ozone(&[&["freon", generator], &target[..], more].concat())
 }
 
 #[test]
-fn generated_keys_are_there_and_have_one_digest() {
+fn generated_keys_have_identical_content() {
     let cluster = Cluster::start(ClusterOptions::default());
     // Inline keys, and keys of blocks that end within a chunk.
     for (prefix, size, bytes) in [("small", "10KB", 10 << 10), ("large", "1500KB", 1500 << 10)] {
-        let made = freon(
+        let created = freon(
             &cluster,
             "ockg",
             prefix,
             &["-n", "40", "-t", "4", "-s", size],
         );
-        assert!(made.status.success(), "{}", errors(&made));
+        assert!(created.status.success(), "{}", errors(&created));
         for line in ["key-create", "Failures: 0", "Successful executions: 40"] {
-            assert!(text(&made).lines().any(|l| l == line), "{}", text(&made));
+            assert!(
+                text(&created).lines().any(|l| l == line),
+                "{}",
+                text(&created)
+            );
         }
         let dir = cluster.mountpoint().join("load/keys").join(prefix);
         let first = fs::read(dir.join("0")).unwrap();
@@ -49,23 +53,26 @@ fn generated_keys_are_there_and_have_one_digest() {
 }
 
 #[test]
-fn a_key_of_other_content_and_a_missing_key_are_found() {
+fn validation_detects_modified_and_missing_keys() {
     let cluster = Cluster::start(ClusterOptions::default());
     let options = ["-n", "8", "-t", "2", "-s", "100KB"];
-    let made = freon(&cluster, "ozone-client-key-generator", "p", &options);
-    assert!(made.status.success(), "{}", errors(&made));
+    let created = freon(&cluster, "ozone-client-key-generator", "p", &options);
+    assert!(created.status.success(), "{}", errors(&created));
     let dir = cluster.mountpoint().join("load/keys/p");
     let mut content = fs::read(dir.join("5")).unwrap();
     content[60_000] ^= 1;
     fs::write(dir.join("5"), content).unwrap();
     let checked = freon(&cluster, "ockv", "p", &["-n", "9", "-f"]);
     assert_eq!(checked.status.code(), Some(255));
-    let said = errors(&checked);
-    assert!(said.contains("digest of p/5"), "{said}");
+    let stderr = errors(&checked);
+    assert!(stderr.contains("digest of p/5"), "{stderr}");
     assert!(
-        said.contains("key-validate 8 failed: KEY_NOT_FOUND"),
-        "{said}"
+        stderr.contains("key-validate 8 failed: KEY_NOT_FOUND"),
+        "{stderr}"
     );
-    assert!(said.contains("One or more freon test is failed."), "{said}");
+    assert!(
+        stderr.contains("One or more freon test is failed."),
+        "{stderr}"
+    );
     assert!(text(&checked).contains("Failures: 2\nSuccessful executions: 7"));
 }

@@ -1,10 +1,11 @@
-//! The commands: `ozone sh`, `ozone fs`, `ozone freon`, `ozone-bench`, and what they refuse.
+//! End-to-end tests of `ozone sh`, `ozone fs`, `ozone freon` and `ozone-bench`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod bad_input;
 mod bench;
 mod bucket_links;
+mod examples;
 mod freon;
 mod ozone_fs;
 mod ozone_fs_tools;

@@ -1,5 +1,4 @@
-//! `ozone fs` on a mounted cluster: what one shows, the other shows too, and scripts for Hadoop's shell find
-//! the output, the error lines and the exit codes that they look for.
+//! `ozone fs` is consistent with the mount, and its output, errors and exit codes match Hadoop's shell.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -23,7 +22,7 @@ fn names(path: &Path) -> (String, String) {
 }
 
 #[test]
-fn what_the_mount_writes_ozone_fs_lists_and_reads() {
+fn ozone_fs_lists_and_reads_files_from_the_mount() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     fs::create_dir(bucket.join("dir")).unwrap();
@@ -105,7 +104,7 @@ fn what_the_mount_writes_ozone_fs_lists_and_reads() {
 }
 
 #[test]
-fn what_ozone_fs_writes_the_mount_reads() {
+fn the_mount_sees_changes_by_ozone_fs() {
     let cluster = Cluster::start(ClusterOptions::default());
     ok(&cluster, &["-mkdir", "-p", "/vol/bucket/a/b"]);
     let bucket = cluster.mountpoint().join("vol/bucket");
@@ -128,7 +127,7 @@ fn what_ozone_fs_writes_the_mount_reads() {
     assert!(piped.status.success(), "{piped:?}");
     assert_eq!(fs::read(bucket.join("piped")).unwrap(), b"from a pipe");
 
-    // Replaced, copied, moved and removed by one, seen at once by the other.
+    // The mount immediately sees each overwrite, copy, move and removal.
     let one = format!("{source}/one");
     let exists = refused(&cluster, 1, &["-put", &one, "/vol/bucket/piped"]);
     assert_eq!(exists, "put: `/vol/bucket/piped': File exists\n");
@@ -186,7 +185,7 @@ fn what_ozone_fs_writes_the_mount_reads() {
     assert_eq!(ok(&cluster, &["-ls", "-C", "/"]), "/other\n");
 }
 
-/// A command, and the only line that it says; none where it succeeds. `OM` is the address of the cluster.
+/// Commands and their error lines (empty on success). `OM` stands for the cluster's address.
 const ERRORS: &str = "
 -ls OM/vol/bucket/none            => ls: `OM/vol/bucket/none': No such file or directory
 -ls /none                         => ls: `/none': No such file or directory
@@ -216,8 +215,8 @@ const ERRORS: &str = "
 -moveToLocal /a /b                => moveToLocal: Option '-moveToLocal' is not implemented yet.
 ";
 
-/// A question, and the exit code that answers it.
-const QUESTIONS: &str = "
+/// `-test` commands and their exit codes.
+const TEST_COMMANDS: &str = "
 -test -d /vol/bucket => 0
 -test -d /vol/bucket/dir/sub/file => 1
 -test -f /vol/bucket/dir/sub/file => 0
@@ -230,7 +229,7 @@ const QUESTIONS: &str = "
 ";
 
 #[test]
-fn errors_are_hadoops_and_so_are_the_exit_codes() {
+fn errors_and_exit_codes_match_hadoop() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let other = cluster.bucket("vol", "other");
@@ -243,7 +242,10 @@ fn errors_are_hadoops_and_so_are_the_exit_codes() {
         let text = refused(&cluster, i32::from(!expected.is_empty()), &words);
         assert_eq!(text.trim_end(), expected, "{line}");
     }
-    for (line, expected) in QUESTIONS.lines().filter_map(|line| line.split_once("=>")) {
+    for (line, expected) in TEST_COMMANDS
+        .lines()
+        .filter_map(|line| line.split_once("=>"))
+    {
         let words: Vec<_> = line.split_whitespace().collect();
         assert_eq!(
             code(&cluster, &words).to_string(),
@@ -252,7 +254,7 @@ fn errors_are_hadoops_and_so_are_the_exit_codes() {
         );
     }
     assert_eq!(fs::read_dir(other).unwrap().count(), 0);
-    // What can be done is done.
+    // An error on one path does not stop the remaining paths.
     let words = ["-cat", "/vol/bucket/none", "/vol/bucket/dir/sub/file"];
     let some = fs_with(&cluster, &words, b"");
     assert_eq!(some.status.code(), Some(1));
@@ -271,7 +273,7 @@ fn errors_are_hadoops_and_so_are_the_exit_codes() {
 }
 
 #[test]
-fn a_line_that_makes_no_sense_is_answered_with_the_usage() {
+fn invalid_arguments_print_the_usage() {
     let cluster = Cluster::start(ClusterOptions::default());
     let usage = refused(&cluster, 255, &["-ls", "-z", "/vol"]);
     let start = "-ls: Illegal option -z\nUsage: ozone fs [generic options]\n";
@@ -298,15 +300,24 @@ fn a_snapshot_is_read_by_its_path_and_never_changed() {
     fs::create_dir(bucket.join("dir")).unwrap();
     fs::write(bucket.join("dir/file"), "then").unwrap();
     let om = format!("ofs://{}/vol/bucket", cluster.om_address());
-    let made = ok(&cluster, &["-createSnapshot", &om, "snap"]);
-    assert_eq!(made, format!("Created snapshot {om}/.snapshot/snap\n"));
+    let created = ok(&cluster, &["-createSnapshot", &om, "snap"]);
+    assert_eq!(created, format!("Created snapshot {om}/.snapshot/snap\n"));
     fs::write(bucket.join("dir/file"), "now").unwrap();
     fs::write(bucket.join("dir/new"), "now").unwrap();
-    let past = "/vol/bucket/.snapshot";
-    assert_eq!(ok(&cluster, &["-ls", "-C", past]), format!("{past}/snap\n"));
-    let tree = ok(&cluster, &["-ls", "-C", "-R", &format!("{past}/snap")]);
-    assert_eq!(tree, format!("{past}/snap/dir\n{past}/snap/dir/file\n"));
-    let file = format!("{past}/snap/dir/file");
+    let snapshot_dir = "/vol/bucket/.snapshot";
+    assert_eq!(
+        ok(&cluster, &["-ls", "-C", snapshot_dir]),
+        format!("{snapshot_dir}/snap\n")
+    );
+    let tree = ok(
+        &cluster,
+        &["-ls", "-C", "-R", &format!("{snapshot_dir}/snap")],
+    );
+    assert_eq!(
+        tree,
+        format!("{snapshot_dir}/snap/dir\n{snapshot_dir}/snap/dir/file\n")
+    );
+    let file = format!("{snapshot_dir}/snap/dir/file");
     assert_eq!(ok(&cluster, &["-cat", &file]), "then");
     assert_eq!(
         ok(&cluster, &["-cat", "/vol/bucket/.snapshot/s*/d*/f*"]),
@@ -316,15 +327,15 @@ fn a_snapshot_is_read_by_its_path_and_never_changed() {
         ok(&cluster, &["-ls", "-C", "/vol/bucket"]),
         "/vol/bucket/dir\n"
     );
-    assert_eq!(code(&cluster, &["-test", "-d", past]), 0);
+    assert_eq!(code(&cluster, &["-test", "-d", snapshot_dir]), 0);
     for words in [
         vec!["-put", "-f", "/etc/hostname", &file],
         vec!["-rm", &file],
-        vec!["-rm", "-r", "-skipTrash", past],
-        vec!["-mkdir", "-p", &format!("{past}/snap/new")],
-        vec!["-mkdir", &format!("{past}/new")],
-        vec!["-touchz", &format!("{past}/snap/new")],
-        vec!["-mv", &file, &format!("{past}/snap/moved")],
+        vec!["-rm", "-r", "-skipTrash", snapshot_dir],
+        vec!["-mkdir", "-p", &format!("{snapshot_dir}/snap/new")],
+        vec!["-mkdir", &format!("{snapshot_dir}/new")],
+        vec!["-touchz", &format!("{snapshot_dir}/snap/new")],
+        vec!["-mv", &file, &format!("{snapshot_dir}/snap/moved")],
         vec!["-mv", &file, "/vol/bucket/moved"],
         vec!["-touch", &file],
     ] {
@@ -343,7 +354,7 @@ fn a_snapshot_is_read_by_its_path_and_never_changed() {
             .contains("No such file or directory")
     );
     ok(&cluster, &["-deleteSnapshot", &om, "snap"]);
-    assert_eq!(ok(&cluster, &["-ls", past]), "");
+    assert_eq!(ok(&cluster, &["-ls", snapshot_dir]), "");
 }
 
 #[test]
@@ -373,7 +384,7 @@ fn a_large_directory_is_listed_whole_and_in_order() {
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 500);
 }
 
-/// Writes the text, as it is and in the compressions that Hadoop knows by the bytes or by the name.
+/// Compresses the file `text` in the formats that Hadoop detects by magic number or extension.
 const COMPRESS: &str = "
 import bz2, gzip, sys, zlib
 text = open('text', 'rb').read()
@@ -387,7 +398,7 @@ put('SEQ', b'SEQ' + bytes([6]))
 ";
 
 #[test]
-fn text_is_what_was_compressed() {
+fn text_decompresses_files() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let text: String = (0..200_000).map(|n| format!("line {n}\n")).collect();
@@ -414,7 +425,7 @@ fn text_is_what_was_compressed() {
 }
 
 #[test]
-fn a_reader_that_has_enough_ends_a_command_without_a_lecture() {
+fn a_closed_stdout_gives_a_single_error_line() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     fs::write(bucket.join("large"), vec![7; 8 << 20]).unwrap();
@@ -426,11 +437,11 @@ fn a_reader_that_has_enough_ends_a_command_without_a_lecture() {
         .unwrap();
     drop(child.stdout.take());
     let output = child.wait_with_output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{said}");
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(
-        said.starts_with("cat: Unable to write to output stream"),
-        "{said}"
+        stderr.starts_with("cat: Unable to write to output stream"),
+        "{stderr}"
     );
-    assert_eq!(said.lines().count(), 1, "{said}");
+    assert_eq!(stderr.lines().count(), 1, "{stderr}");
 }

@@ -1,4 +1,4 @@
-//! The rest of `ozone fs`: trash, sums, attributes, appending, merging, finding, and what is printed of each.
+//! More `ozone fs` commands: trash, usage, attributes, append, merge and find.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -25,7 +25,7 @@ fn with_trash<'a>(words: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-fn what_is_thrown_away_is_in_the_trash_until_it_is_expunged() {
+fn removed_files_stay_in_the_trash_until_expunged() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let user = ok(&cluster, &["-stat", "%u", "/vol/bucket"]);
@@ -41,7 +41,7 @@ fn what_is_thrown_away_is_in_the_trash_until_it_is_expunged() {
         format!("Moved: '{file}' to trash at: {om}/{trash}/Current/a/b/file\n")
     );
     assert_eq!(fs::read(current.join("a/b/file")).unwrap(), b"first");
-    // The name is taken there now.
+    // The name now collides in the trash.
     fs::write(bucket.join("a/b/file"), "second").unwrap();
     ok(&cluster, &with_trash(&["-rm", "/vol/bucket/a/b/file"]));
     assert_eq!(fs::read(current.join("a/b/file")).unwrap(), b"first");
@@ -49,9 +49,12 @@ fn what_is_thrown_away_is_in_the_trash_until_it_is_expunged() {
     ok(&cluster, &with_trash(&["-rm", "-r", "/vol/bucket/a"]));
     assert!(!bucket.join("a").exists());
 
-    // Expunging names what was thrown away by the time, and removes nothing that is younger than an hour.
-    let made = refused(&cluster, 0, &with_trash(&["-expunge"]));
-    assert!(made.starts_with("Created trash checkpoint: "), "{made}");
+    // Expunge creates a timestamped checkpoint, and keeps checkpoints younger than an hour.
+    let created = refused(&cluster, 0, &with_trash(&["-expunge"]));
+    assert!(
+        created.starts_with("Created trash checkpoint: "),
+        "{created}"
+    );
     assert!(!current.exists());
     let checkpoints: Vec<_> = fs::read_dir(bucket.join(&trash)).unwrap().collect();
     assert_eq!(checkpoints.len(), 1);
@@ -105,7 +108,7 @@ fn what_is_thrown_away_is_in_the_trash_until_it_is_expunged() {
         contains.contains("to the trash, as it contains the trash"),
         "{contains}"
     );
-    // What is in the trash can only be deleted.
+    // Removing a file from the trash deletes it permanently.
     let path = format!("/vol/bucket/{trash}/Current/x");
     assert_eq!(
         ok(&cluster, &with_trash(&["-rm", &path])),
@@ -116,7 +119,7 @@ fn what_is_thrown_away_is_in_the_trash_until_it_is_expunged() {
 }
 
 #[test]
-fn sums_are_those_of_the_files() {
+fn du_count_df_and_find_describe_the_tree() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     fs::create_dir_all(bucket.join("dir/sub")).unwrap();
@@ -169,7 +172,7 @@ fn sums_are_those_of_the_files() {
 }
 
 #[test]
-fn attributes_are_those_of_the_mount() {
+fn attribute_changes_are_visible_on_the_mount() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     fs::create_dir(bucket.join("dir")).unwrap();
@@ -207,7 +210,7 @@ fn attributes_are_those_of_the_mount() {
             "/vol/bucket/dir/file",
         ],
     );
-    // The commands run two hours ahead of Greenwich.
+    // The commands run two hours ahead of UTC.
     let stamp = ok(&cluster, &["-stat", "/vol/bucket/dir/file"]);
     assert_eq!(stamp, "2020-01-02 01:04:05\n");
     assert_eq!(meta("dir/file").mtime(), 1_577_927_045);
@@ -218,7 +221,7 @@ fn attributes_are_those_of_the_mount() {
 }
 
 #[test]
-fn files_are_appended_to_merged_and_shown_in_part() {
+fn append_head_tail_checksum_and_getmerge_work() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let large = bytes(2, 3 << 20);
@@ -263,7 +266,7 @@ fn files_are_appended_to_merged_and_shown_in_part() {
     );
     assert_eq!(fs::read(&merged).unwrap(), b"one\nthree\n");
 
-    // `/tmp` is a bucket of the user's own.
+    // `/tmp` maps to a per-user bucket.
     ok(&cluster, &["-mkdir", "/tmp"]);
     ok(&cluster, &["-put", two, "/tmp/file"]);
     assert_eq!(ok(&cluster, &["-ls", "-C", "/tmp"]), "/tmp/file\n");
@@ -275,11 +278,11 @@ fn files_are_appended_to_merged_and_shown_in_part() {
 }
 
 #[test]
-fn the_om_empties_the_trash_of_everybody_in_time() {
+fn the_om_checkpoints_and_expires_the_trash_of_all_users() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let trash = bucket.join(".Trash");
-    // Of one user a checkpoint that is old, of another what was thrown away just now.
+    // One user has an expired checkpoint, and another has a newly trashed file.
     fs::create_dir_all(trash.join("bilbo/200101000000/dir")).unwrap();
     fs::write(trash.join("bilbo/200101000000/dir/file"), "old").unwrap();
     fs::create_dir_all(trash.join("frodo/Current")).unwrap();
@@ -297,12 +300,14 @@ fn the_om_empties_the_trash_of_everybody_in_time() {
     wait_for(Duration::from_secs(30), || {
         match (names("bilbo").len(), trash.join("frodo/Current").exists()) {
             (0, false) => Ok(()),
-            (old, now) => Err(format!("{old} old checkpoints are left, Current is: {now}")),
+            (old, now) => Err(format!(
+                "{old} old checkpoints are left, Current exists: {now}"
+            )),
         }
     });
     let left = names("frodo");
     let [checkpoint, mine] = &left[..] else {
-        panic!("a checkpoint, and what is none: {left:?}");
+        panic!("expected a checkpoint and `mine`: {left:?}");
     };
     assert_eq!(mine, "mine");
     let kept = trash.join("frodo").join(checkpoint).join("file");

@@ -1,23 +1,27 @@
-//! The packages for machines without a compiler: what they hold runs, and mounts for mount(8).
+//! The binary packages and the mount(8) helper.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use nix::mount::{MntFlags, umount2};
 use ozone_tests::cluster::binary;
+use ozone_tests::content::write_durably;
+use ozone_tests::daemons::unmount;
 use ozone_tests::shell::run;
 use ozone_tests::{Cluster, ClusterOptions};
 
 fn mount(helper: &Path, args: &[&str]) -> Output {
-    Command::new(helper).args(args).output().expect("it starts")
+    Command::new(helper)
+        .args(args)
+        .output()
+        .expect("start the mount helper")
 }
 
 #[test]
-fn the_helper_of_mount_returns_when_the_filesystem_can_be_used() {
+fn the_mount_helper_returns_once_the_filesystem_is_usable() {
     let cluster = Cluster::start(ClusterOptions::default());
-    fs::write(cluster.bucket("vol", "bucket").join("file"), "content").unwrap();
+    write_durably(&cluster.bucket("vol", "bucket").join("file"), b"content").unwrap();
     let helper = cluster.scratch().join("mount.ozone");
     symlink(binary(), &helper).unwrap();
     let dir = cluster.scratch().join("by-helper");
@@ -40,11 +44,11 @@ fn the_helper_of_mount_returns_when_the_filesystem_can_be_used() {
     let errors = String::from_utf8_lossy(&mounted.stderr);
     assert!(mounted.status.success(), "{errors}");
     assert_eq!(fs::read(dir.join("vol/bucket/file")).unwrap(), b"content");
-    umount2(&dir, MntFlags::empty()).expect("nobody uses it");
+    unmount(&dir);
 }
 
 #[test]
-fn the_tarball_holds_a_binary_that_runs_and_a_page_for_each_command() {
+fn packages_contain_a_working_binary_and_man_pages() {
     let temp = tempfile::tempdir().unwrap();
     let binary = binary();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/dist.sh");

@@ -1,5 +1,4 @@
-//! What the shell and the mount say of the same things: owners, and room. And deleting with all that
-//! is inside.
+//! The shell and the mount agree on owners, free space, renames and recursive deletes.
 
 use std::fs;
 use std::io::Write;
@@ -19,8 +18,8 @@ fn succeed(cluster: &Cluster, args: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Runs the shell with an answer for what it asks.
-fn answering(cluster: &Cluster, args: &[&str], answer: &str) -> Output {
+/// Runs the shell and replies to its prompt with `answer`.
+fn run_with_answer(cluster: &Cluster, args: &[&str], answer: &str) -> Output {
     let mut child = Command::new(binary())
         .arg("--set")
         .arg(format!("ozone.om.address={}", cluster.om_address()))
@@ -32,7 +31,7 @@ fn answering(cluster: &Cluster, args: &[&str], answer: &str) -> Output {
     let mut stdin = child.stdin.take().expect("a pipe");
     stdin.write_all(answer.as_bytes()).unwrap();
     drop(stdin);
-    child.wait_with_output().expect("the end of the process")
+    child.wait_with_output().expect("wait for the process")
 }
 
 /// The name of a user, or the number if the system has no name for it.
@@ -47,7 +46,7 @@ fn chown_changes_the_owner_that_the_shell_shows() {
     let bucket = cluster.bucket("vol", "bucket");
     let file = bucket.join("file");
     fs::write(&file, "content").unwrap();
-    // One that the system has a name for, and one that is nobody's.
+    // One uid with a user name, and one without.
     for uid in [1, 61_001] {
         for path in [&file, &bucket, &cluster.mountpoint().join("vol")] {
             chown(path, Some(uid), None).unwrap();
@@ -59,21 +58,21 @@ fn chown_changes_the_owner_that_the_shell_shows() {
             ["sh", "bucket", "info", "vol/bucket"],
             ["sh", "key", "info", "vol/bucket/file"],
         ] {
-            let told = succeed(&cluster, &args);
-            assert!(told.contains(&owner), "no {owner} in {args:?}: {told}");
+            let stdout = succeed(&cluster, &args);
+            assert!(stdout.contains(&owner), "no {owner} in {args:?}: {stdout}");
         }
     }
 }
 
-/// Bytes in all and available, where `path` is.
-fn room(path: &Path) -> (u64, u64) {
+/// Returns the total and available bytes of the filesystem at `path`.
+fn disk_space(path: &Path) -> (u64, u64) {
     let found = statvfs(path).unwrap();
     let unit = found.fragment_size();
     (found.blocks() * unit, found.blocks_available() * unit)
 }
 
 #[test]
-fn df_promises_what_fits_with_all_copies_on_one_disk() {
+fn df_accounts_for_replicas_on_the_same_disk() {
     let cluster = Cluster::start(ClusterOptions {
         datanodes: 3,
         ..ClusterOptions::default()
@@ -84,24 +83,24 @@ fn df_promises_what_fits_with_all_copies_on_one_disk() {
         &["sh", "bucket", "create", "vol/one", "-r", "ONE"],
     );
     let one = cluster.mountpoint().join("vol/one");
-    let (disk, _) = room(cluster.dir());
-    for (path, copies) in [(cluster.mountpoint(), 3), (three, 3), (one, 1)] {
-        let (all, available) = room(&path);
-        let (_, left) = room(cluster.dir());
+    let (disk, _) = disk_space(cluster.dir());
+    for (path, replicas) in [(cluster.mountpoint(), 3), (three, 3), (one, 1)] {
+        let (all, available) = disk_space(&path);
+        let (_, left) = disk_space(cluster.dir());
         let path = path.display();
-        assert!(all <= disk / copies, "{path}: {all} of {disk}");
-        assert!(all > disk / copies / 2, "{path}: {all} of {disk}");
-        // Tests beside this one use the disk too.
+        assert!(all <= disk / replicas, "{path}: {all} of {disk}");
+        assert!(all > disk / replicas / 2, "{path}: {all} of {disk}");
+        // Concurrent tests use the same disk.
         let slack = 2 << 30;
         assert!(
-            available <= (left + slack) / copies,
+            available <= (left + slack) / replicas,
             "{path}: {available} of {left}"
         );
     }
 }
 
 #[test]
-fn buckets_and_volumes_are_deleted_with_all_that_they_hold() {
+fn buckets_and_volumes_are_deleted_recursively() {
     let cluster = Cluster::start(ClusterOptions::default());
     for bucket in ["one", "two"] {
         let bucket = cluster.bucket("vol", bucket);
@@ -118,23 +117,23 @@ fn buckets_and_volumes_are_deleted_with_all_that_they_hold() {
     assert_eq!(cluster.ozone(&delete).status.code(), Some(255));
     let recursive = [&delete[..], &["-r"]].concat();
     for answer in ["", "no\n"] {
-        let output = answering(&cluster, &recursive, answer);
+        let output = run_with_answer(&cluster, &recursive, answer);
         assert_eq!(output.status.code(), Some(0));
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(text.contains("Enter 'yes' to proceed"), "{text}");
         assert!(text.ends_with("Operation cancelled.\n"), "{text}");
         assert!(cluster.mountpoint().join("vol/one/a/b/f0").exists());
     }
-    let output = answering(&cluster, &recursive, "yes\n");
+    let output = run_with_answer(&cluster, &recursive, "yes\n");
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.ends_with("Bucket one is deleted\n"), "{text}");
-    let told = succeed(&cluster, &["sh", "volume", "delete", "-r", "--yes", "vol"]);
-    assert_eq!(told, "Volume vol is deleted\n");
+    let stdout = succeed(&cluster, &["sh", "volume", "delete", "-r", "--yes", "vol"]);
+    assert_eq!(stdout, "Volume vol is deleted\n");
     assert!(!cluster.mountpoint().join("vol").exists());
 }
 
 #[test]
-fn a_file_that_is_open_is_written_on_and_opened_after_the_shell_has_renamed_it() {
+fn an_open_file_stays_writable_after_a_rename_by_the_shell() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let mut file = fs::File::create(bucket.join("a")).unwrap();

@@ -1,5 +1,5 @@
-//! Random changes of a tree, snapshots and deletions of snapshots, kills and power cuts: every snapshot
-//! shows what was recorded when it was taken, and when everything is deleted, nothing is left on disk.
+//! A model test of snapshots under random changes, kills and power cuts. Every snapshot must match the tree at its
+//! creation, and deleting everything must free all blocks.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,27 +10,26 @@ use std::time::Duration;
 use ozone_tests::content::{number, rng};
 use ozone_tests::corrupt::find;
 use ozone_tests::power::PowerDisk;
-use ozone_tests::tree::{Change, Seen, look, same};
+use ozone_tests::tree::{Change, Entry, assert_same, scan};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-/// How long it may take until bytes are freed.
-const FREED_LIMIT: Duration = Duration::from_secs(60);
-/// What a cluster wrote to find out that it is ready, and may keep as long as it runs.
-const PROBE: u64 = 64 << 10;
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
+/// Bytes written by the readiness probe, which may stay allocated while the cluster runs.
+const PROBE_BYTES: u64 = 64 << 10;
 
-struct World {
+struct Model {
     disk: PowerDisk,
     cluster: Cluster,
     bucket: PathBuf,
     rng: StdRng,
-    recorded: BTreeMap<String, BTreeMap<PathBuf, Seen>>,
+    recorded: BTreeMap<String, BTreeMap<PathBuf, Entry>>,
     taken: u32,
 }
 
-impl World {
+impl Model {
     fn new() -> Self {
         let disk = PowerDisk::new();
         let sets = [
@@ -60,19 +59,19 @@ impl World {
     }
 
     fn change(&mut self) {
-        // Many changes fail, as they should: names are missing or taken.
-        let _ = Change::any(&mut self.rng).make(&self.bucket);
+        // Many random changes fail, because a name is missing or exists.
+        let _ = Change::random(&mut self.rng).apply(&self.bucket);
     }
 
-    /// What is not closed and committed is no part of a snapshot.
+    /// Syncs first, because a snapshot contains only committed data.
     fn take(&mut self) {
         let root = File::open(&self.bucket).unwrap();
         nix::unistd::syncfs(&root).unwrap();
-        let seen = look(&self.bucket);
+        let entries = scan(&self.bucket);
         let name = format!("snap{}", self.taken);
         self.taken += 1;
         self.sh(&["create", "vol/bucket", &name]);
-        self.recorded.insert(name, seen);
+        self.recorded.insert(name, entries);
     }
 
     fn delete(&mut self) {
@@ -94,20 +93,24 @@ impl World {
     }
 
     fn check(&self, when: &str) {
-        let past = self.bucket.join(".snapshot");
-        let mut names: Vec<_> = fs::read_dir(&past)
+        let snapshot_dir = self.bucket.join(".snapshot");
+        let mut names: Vec<_> = fs::read_dir(&snapshot_dir)
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
             .collect();
         names.sort();
         assert!(names.iter().eq(self.recorded.keys()), "{when}: {names:?}");
-        for (name, seen) in &self.recorded {
-            same(seen, &look(&past.join(name)), &format!("{when}: {name}"));
+        for (name, entries) in &self.recorded {
+            assert_same(
+                entries,
+                &scan(&snapshot_dir.join(name)),
+                &format!("{when}: {name}"),
+            );
         }
     }
 }
 
-/// Bytes that blocks take on the datanode's disk.
+/// Returns the bytes allocated to block files on the datanode.
 fn used(dir: &Path) -> u64 {
     let is_block = |path: &Path| path.extension().is_some_and(|e| e == "block");
     let files = find(&dir.join("datanode-1/data"), &is_block);
@@ -118,32 +121,32 @@ fn used(dir: &Path) -> u64 {
 }
 
 #[test]
-fn snapshots_stay_what_they_were_over_changes_kills_and_power_cuts() {
-    let mut world = World::new();
+fn snapshots_are_immutable_across_changes_kills_and_power_cuts() {
+    let mut model = Model::new();
     for round in 0..number("ROUNDS", 6) {
         for _ in 0..5 {
-            (0..40).for_each(|_| world.change());
-            match world.rng.random_range(0..4) {
-                0 => world.delete(),
-                _ => world.take(),
+            (0..40).for_each(|_| model.change());
+            match model.rng.random_range(0..4) {
+                0 => model.delete(),
+                _ => model.take(),
             }
         }
-        world.check(&format!("round {round}, before"));
-        world.interrupt();
-        world.check(&format!("round {round}, after"));
+        model.check(&format!("round {round}, before"));
+        model.interrupt();
+        model.check(&format!("round {round}, after"));
     }
-    while !world.recorded.is_empty() {
-        world.delete();
+    while !model.recorded.is_empty() {
+        model.delete();
     }
-    for entry in fs::read_dir(&world.bucket).unwrap() {
+    for entry in fs::read_dir(&model.bucket).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() && !path.is_symlink() {
             true => fs::remove_dir_all(path).unwrap(),
             false => fs::remove_file(path).unwrap(),
         }
     }
-    wait_for(FREED_LIMIT, || match used(world.cluster.dir()) {
-        used if used <= PROBE => Ok(()),
-        used => Err(format!("blocks take {used} bytes")),
+    wait_for(RECLAIM_TIMEOUT, || match used(model.cluster.dir()) {
+        used if used <= PROBE_BYTES => Ok(()),
+        used => Err(format!("blocks use {used} bytes")),
     });
 }

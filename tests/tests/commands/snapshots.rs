@@ -1,4 +1,4 @@
-//! Snapshots in the real processes: taken, browsed, compared, deleted, over crashes.
+//! Creating, browsing, diffing and deleting snapshots, across crashes.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -13,18 +13,17 @@ use ozone_tests::shell::{errno, run};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
-/// How long it may take until bytes are freed.
-const FREED_LIMIT: Duration = Duration::from_secs(60);
-/// What a cluster wrote to find out that it is ready, and may keep as long as it runs.
-const PROBE: u64 = 64 << 10;
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
+/// Bytes written by the readiness probe, which may stay allocated while the cluster runs.
+const PROBE_BYTES: u64 = 64 << 10;
 
-/// Bytes that blocks take on the datanode's disk.
+/// Returns the bytes allocated to block files on the datanode.
 fn used(cluster: &Cluster) -> u64 {
     blocks::used(&cluster.dir().join("datanode-1/data"))
 }
 
-/// Some of everything.
-fn plant(bucket: &Path) {
+/// Creates directories, small and large files, and links.
+fn populate(bucket: &Path) {
     fs::create_dir_all(bucket.join("dir/deep")).unwrap();
     fs::write(bucket.join("small"), "small content").unwrap();
     fs::write(bucket.join("dir/large"), vec![7; 3 << 20]).unwrap();
@@ -34,8 +33,8 @@ fn plant(bucket: &Path) {
     fs::set_permissions(bucket.join("small"), fs::Permissions::from_mode(0o640)).unwrap();
 }
 
-/// Checksums of all files, and what stat says of everything but numbers.
-fn picture(dir: &Path) -> String {
+/// Lists the checksums of all files and the attributes of all entries, except inode numbers.
+fn fingerprint(dir: &Path) -> String {
     let files = run(
         dir,
         "sh",
@@ -56,12 +55,12 @@ fn picture(dir: &Path) -> String {
 }
 
 #[test]
-fn a_snapshot_shows_what_was_there_whatever_happens_to_it_later() {
+fn a_snapshot_is_unaffected_by_later_changes() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
-    cluster.alone(&bucket);
-    plant(&bucket);
-    let before = picture(&bucket);
+    cluster.await_delegation(&bucket);
+    populate(&bucket);
+    let before = fingerprint(&bucket);
     assert_eq!(cluster.sh("snapshot create vol/bucket first"), "");
     fs::write(bucket.join("small"), "other").unwrap();
     let mut large = File::options()
@@ -73,19 +72,22 @@ fn a_snapshot_shows_what_was_there_whatever_happens_to_it_later() {
     fs::rename(bucket.join("dir/deep"), bucket.join("moved")).unwrap();
     fs::remove_file(bucket.join("dir/link")).unwrap();
     cluster.sh("snapshot create vol/bucket second");
-    let second = picture(&bucket);
+    let second = fingerprint(&bucket);
     fs::remove_dir_all(bucket.join("dir")).unwrap();
 
-    let past = bucket.join(".snapshot");
-    let names: Vec<_> = run(&past, "ls", &[]).lines().map(str::to_owned).collect();
+    let snapshot_dir = bucket.join(".snapshot");
+    let names: Vec<_> = run(&snapshot_dir, "ls", &[])
+        .lines()
+        .map(str::to_owned)
+        .collect();
     assert_eq!(names, ["first", "second"]);
-    assert_eq!(picture(&past.join("first")), before);
-    assert_eq!(picture(&past.join("second")), second);
+    assert_eq!(fingerprint(&snapshot_dir.join("first")), before);
+    assert_eq!(fingerprint(&snapshot_dir.join("second")), second);
     assert!(
         !run(&bucket, "ls", &["-a"]).contains(".snapshot"),
-        "it is not listed"
+        ".snapshot must not be listed"
     );
-    let (old, live) = (past.join("first/small"), bucket.join("small"));
+    let (old, live) = (snapshot_dir.join("first/small"), bucket.join("small"));
     let (old, live) = (fs::metadata(old).unwrap(), fs::metadata(live).unwrap());
     assert_ne!(old.ino(), live.ino());
     assert_eq!(
@@ -100,9 +102,9 @@ fn a_snapshot_shows_what_was_there_whatever_happens_to_it_later() {
 
     cluster.kill9();
     cluster.restart();
-    assert_eq!(picture(&past.join("first")), before);
-    assert_eq!(picture(&past.join("second")), second);
-    // What was lost is copied back.
+    assert_eq!(fingerprint(&snapshot_dir.join("first")), before);
+    assert_eq!(fingerprint(&snapshot_dir.join("second")), second);
+    // Restore the deleted directory from the snapshot.
     run(&bucket, "cp", &["-a", ".snapshot/first/dir", "dir"]);
     assert_eq!(
         fs::read(bucket.join("dir/large")).unwrap(),
@@ -111,25 +113,25 @@ fn a_snapshot_shows_what_was_there_whatever_happens_to_it_later() {
 }
 
 #[test]
-fn a_snapshot_that_waits_for_no_mount_leaves_the_bucket_to_the_one_that_has_it() {
+fn a_no_flush_snapshot_does_not_recall_the_bucket_delegation() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let mut round = 0;
-    // A mount that is held up for a second loses the bucket by itself.
-    wait_for(FREED_LIMIT, || {
+    // Retry, because the delegation also expires if the mount stalls for a second.
+    wait_for(RECLAIM_TIMEOUT, || {
         round += 1;
         let sent = bucket.join(format!("sent-{round}"));
         write_durably(&sent, b"content").unwrap();
-        cluster.alone(&bucket);
+        cluster.await_delegation(&bucket);
         let calls = cluster.om_requests("Create");
         let line = format!("snapshot create vol/bucket no-flush-{round} --no-flush");
         assert_eq!(cluster.sh(&line), "");
         fs::create_dir(bucket.join(format!("held-back-{round}"))).unwrap();
-        let past = format!(".snapshot/no-flush-{round}/sent-{round}");
-        assert_eq!(fs::read(bucket.join(past)).unwrap(), b"content");
+        let snapshot_dir = format!(".snapshot/no-flush-{round}/sent-{round}");
+        assert_eq!(fs::read(bucket.join(snapshot_dir)).unwrap(), b"content");
         match cluster.om_requests("Create") - calls {
             0 => Ok(()),
-            calls => Err(format!("{calls} creates were calls")),
+            calls => Err(format!("{calls} creates were not buffered")),
         }
     });
 }
@@ -138,49 +140,55 @@ fn a_snapshot_that_waits_for_no_mount_leaves_the_bucket_to_the_one_that_has_it()
 fn nothing_in_a_snapshot_can_be_changed() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
-    plant(&bucket);
+    populate(&bucket);
     cluster.sh("snapshot create vol/bucket s1x");
-    let past = bucket.join(".snapshot/s1x");
+    let snapshot_dir = bucket.join(".snapshot/s1x");
     let refusals = [
-        errno(fs::write(past.join("small"), "x")),
-        errno(fs::write(past.join("new"), "x")),
-        errno(fs::create_dir(past.join("new"))),
-        errno(fs::remove_file(past.join("small"))),
-        errno(fs::remove_dir(past.join("dir/deep"))),
-        errno(fs::rename(past.join("small"), past.join("s"))),
-        errno(fs::hard_link(past.join("small"), past.join("s"))),
+        errno(fs::write(snapshot_dir.join("small"), "x")),
+        errno(fs::write(snapshot_dir.join("new"), "x")),
+        errno(fs::create_dir(snapshot_dir.join("new"))),
+        errno(fs::remove_file(snapshot_dir.join("small"))),
+        errno(fs::remove_dir(snapshot_dir.join("dir/deep"))),
+        errno(fs::rename(
+            snapshot_dir.join("small"),
+            snapshot_dir.join("s"),
+        )),
+        errno(fs::hard_link(
+            snapshot_dir.join("small"),
+            snapshot_dir.join("s"),
+        )),
         errno(fs::set_permissions(
-            past.join("small"),
+            snapshot_dir.join("small"),
             fs::Permissions::from_mode(0o600),
         )),
         errno(fs::create_dir(bucket.join(".snapshot/new"))),
         errno(fs::remove_dir(bucket.join(".snapshot"))),
         errno(fs::remove_dir(bucket.join(".snapshot/s1x"))),
         errno(fs::rename(bucket.join("dir"), bucket.join(".snapshot"))),
-        errno(symlink("x", past.join("new"))),
+        errno(symlink("x", snapshot_dir.join("new"))),
     ];
     for (at, refusal) in refusals.iter().enumerate() {
         assert_eq!(*refusal, Errno::EROFS, "change {at}");
     }
-    for path in [past.clone(), past.join("small")] {
+    for path in [snapshot_dir.clone(), snapshot_dir.join("small")] {
         File::open(path).unwrap().sync_all().unwrap();
     }
     let exists = fs::create_dir(bucket.join(".snapshot"));
     assert_eq!(errno(exists), Errno::EEXIST);
-    let across = fs::rename(past.join("small"), bucket.join("s"));
+    let across = fs::rename(snapshot_dir.join("small"), bucket.join("s"));
     assert!(matches!(errno(across), Errno::EROFS | Errno::EXDEV));
     assert_eq!(
-        fs::read_to_string(past.join("small")).unwrap(),
+        fs::read_to_string(snapshot_dir.join("small")).unwrap(),
         "small content"
     );
     let put = cluster.sh_refused("key put vol/bucket/.snapshot/s1x/k /etc/hostname");
     assert!(put.contains("INVALID_KEY_NAME"), "{put}");
-    // What is not in the root of a bucket may have the name.
+    // The name is reserved only in the bucket root.
     fs::create_dir(bucket.join("dir/.snapshot")).unwrap();
 }
 
 #[test]
-fn what_a_snapshot_alone_sees_is_given_back_when_it_is_deleted() {
+fn deleting_a_snapshot_frees_its_exclusive_blocks() {
     let mut cluster = Cluster::start(ClusterOptions {
         sets: [
             "ozone.block.deleting.service.interval=200ms",
@@ -202,9 +210,15 @@ fn what_a_snapshot_alone_sees_is_given_back_when_it_is_deleted() {
     assert!(used(&cluster) >= 8 << 20);
     cluster.kill9();
     cluster.restart();
-    let past = bucket.join(".snapshot");
-    assert_eq!(fs::read(past.join("one/0")).unwrap(), vec![0; 2 << 20]);
-    assert_eq!(fs::read(past.join("two/1")).unwrap(), vec![1; 2 << 20]);
+    let snapshot_dir = bucket.join(".snapshot");
+    assert_eq!(
+        fs::read(snapshot_dir.join("one/0")).unwrap(),
+        vec![0; 2 << 20]
+    );
+    assert_eq!(
+        fs::read(snapshot_dir.join("two/1")).unwrap(),
+        vec![1; 2 << 20]
+    );
     let held = cluster.sh_refused("bucket delete vol/bucket");
     assert!(
         held.contains("BUCKET_NOT_EMPTY") || held.contains("CONTAINS_SNAPSHOT"),
@@ -212,26 +226,29 @@ fn what_a_snapshot_alone_sees_is_given_back_when_it_is_deleted() {
     );
 
     cluster.sh("snapshot delete vol/bucket one");
-    wait_for(FREED_LIMIT, || match used(&cluster) {
+    wait_for(RECLAIM_TIMEOUT, || match used(&cluster) {
         used if used < 7 << 20 => Ok(()),
-        used => Err(format!("blocks take {used} bytes")),
+        used => Err(format!("blocks use {used} bytes")),
     });
     assert!(
         used(&cluster) >= 6 << 20,
-        "the second one still sees the rest"
+        "blocks of the second snapshot were freed"
     );
-    assert_eq!(fs::read(past.join("two/1")).unwrap(), vec![1; 2 << 20]);
+    assert_eq!(
+        fs::read(snapshot_dir.join("two/1")).unwrap(),
+        vec![1; 2 << 20]
+    );
     cluster.sh("snapshot delete vol/bucket two");
     for n in 2..4 {
         fs::remove_file(bucket.join(n.to_string())).unwrap();
     }
-    wait_for(FREED_LIMIT, || match used(&cluster) {
-        used if used <= PROBE => Ok(()),
-        used => Err(format!("blocks take {used} bytes")),
+    wait_for(RECLAIM_TIMEOUT, || match used(&cluster) {
+        used if used <= PROBE_BYTES => Ok(()),
+        used => Err(format!("blocks use {used} bytes")),
     });
     let checkpoints = cluster.dir().join("om/data/om.db/snapshots");
     assert!(checkpoints.is_dir());
-    wait_for(FREED_LIMIT, || {
+    wait_for(RECLAIM_TIMEOUT, || {
         match fs::read_dir(&checkpoints).unwrap().count() {
             0 => Ok(()),
             left => Err(format!("{left} checkpoints are left")),
@@ -240,10 +257,10 @@ fn what_a_snapshot_alone_sees_is_given_back_when_it_is_deleted() {
 }
 
 #[test]
-fn a_difference_tells_what_was_created_deleted_modified_and_renamed() {
+fn a_diff_reports_creates_deletes_modifications_and_renames() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
-    plant(&bucket);
+    populate(&bucket);
     cluster.sh("snapshot create vol/bucket from");
     fs::write(bucket.join("new"), "new").unwrap();
     fs::write(bucket.join("dir/deep/kept"), "modified").unwrap();
@@ -281,7 +298,7 @@ fn a_difference_tells_what_was_created_deleted_modified_and_renamed() {
 }
 
 #[test]
-fn wrong_requests_about_snapshots_are_refused_with_what_would_be_right() {
+fn invalid_snapshot_requests_return_specific_errors() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     cluster.bucket("vol", "other");
@@ -326,7 +343,29 @@ fn wrong_requests_about_snapshots_are_refused_with_what_would_be_right() {
         listed.contains("taken") && listed.contains("later"),
         "{listed}"
     );
-    // Without a name, it gets one made of the time.
-    let made = cluster.sh("snapshot create vol/bucket --verbose");
-    assert!(made.starts_with("Created snapshot 's20"), "{made}");
+    // The default name is a timestamp.
+    let created = cluster.sh("snapshot create vol/bucket --verbose");
+    assert!(created.starts_with("Created snapshot 's20"), "{created}");
+}
+
+#[test]
+fn only_root_lists_trusted_attributes_in_live_files_and_snapshots() {
+    const LIST: &str = "
+import os, sys
+fd = os.open(sys.argv[1], os.O_RDONLY)
+os.setuid(int(sys.argv[2]))
+print(*sorted(os.listxattr(fd)))
+";
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    fs::write(bucket.join("file"), "").unwrap();
+    for name in ["trusted.a", "user.b"] {
+        run(&bucket, "setfattr", &["-n", name, "-v", "value", "file"]);
+    }
+    cluster.sh("snapshot create vol/bucket first");
+    for path in ["file", ".snapshot/first/file"] {
+        let list = |uid| run(&bucket, "python3", &["-c", LIST, path, uid]);
+        assert_eq!(list("0").trim(), "trusted.a user.b", "{path}");
+        assert_eq!(list("1000").trim(), "user.b", "{path}");
+    }
 }

@@ -1,4 +1,4 @@
-//! Writes with `O_DIRECT` beside programs that read the same file through the page cache.
+//! `O_DIRECT` writes concurrent with reads through the page cache.
 
 use ozone_tests::shell::run;
 use ozone_tests::{Cluster, ClusterOptions};
@@ -29,7 +29,7 @@ sys.exit(f"{stale} of 300 reads returned old data" if stale else 0)
 "#;
 
 #[test]
-fn readers_see_what_was_written_asynchronously_past_the_page_cache() {
+fn readers_see_asynchronous_direct_writes() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let path = bucket.join("image");

@@ -1,6 +1,5 @@
-//! A file larger than any buffer: the same through the mount and through `ozone sh`, in little memory;
-//! and changing a little of it writes a little.
-//! `MIB=2048` makes a soak of it.
+//! Files larger than any buffer: copies through the mount and `ozone sh` use bounded memory, and small overwrites have
+//! low write amplification. Set `MIB=2048` for a soak test.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write};
@@ -17,16 +16,15 @@ use ozone_tests::{Cluster, ClusterOptions};
 use rand::Rng;
 
 const MIB: usize = 1 << 20;
-/// What a cluster in one process may hold while nobody uses it, and what a copy may add to it: less than the file has.
+/// Bounds both the idle cluster's memory and its growth during a copy. Smaller than the file.
 const MEMORY_KIB: u64 = 300 << 10;
-/// Size of one random write, and how many are made.
+/// Size and number of the random writes.
 const PIECE: usize = 4 << 10;
 const PIECES: usize = 256;
-/// How long what rides in the OM's log may take to its block.
-const FOLD_LIMIT: Duration = Duration::from_secs(120);
+const PACKING_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Makes a file whose every mebibyte is another.
-fn make(path: &Path, len: usize) {
+/// Creates a file in which every MiB is different.
+fn create_file(path: &Path, len: usize) {
     let mut file = BufWriter::new(File::create_new(path).unwrap());
     for at in (0..len).step_by(MIB) {
         let piece = bytes(at as u64, MIB.min(len - at));
@@ -35,7 +33,7 @@ fn make(path: &Path, len: usize) {
     file.into_inner().unwrap().sync_all().unwrap();
 }
 
-fn same(a: &Path, b: &Path) {
+fn assert_same(a: &Path, b: &Path) {
     let [a, b] = [a, b].map(|path| path.to_str().unwrap());
     run(Path::new("/"), "cmp", &[a, b]);
 }
@@ -45,8 +43,8 @@ fn shell(cluster: &Cluster, args: &[&str]) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Runs `copy`, which must not make the cluster hold much more than before.
-fn in_little_memory(cluster: &Cluster, what: &str, copy: impl FnOnce()) {
+/// Runs `copy` and asserts that the cluster's memory growth is bounded.
+fn assert_bounded_memory(cluster: &Cluster, what: &str, copy: impl FnOnce()) {
     let pid = cluster.pid();
     reset_peak(pid);
     let before = resident_kib(pid);
@@ -59,7 +57,7 @@ fn in_little_memory(cluster: &Cluster, what: &str, copy: impl FnOnce()) {
     );
 }
 
-/// A cluster as `ozone up` starts it, which nobody uses.
+/// Starts a cluster with the defaults of `ozone up`, and checks its idle memory.
 fn idle_cluster() -> Cluster {
     let cluster = Cluster::start(ClusterOptions {
         datanodes: 3,
@@ -67,53 +65,53 @@ fn idle_cluster() -> Cluster {
     });
     let idle = resident_kib(cluster.pid());
     println!("idle: {idle} KiB");
-    assert!(idle < MEMORY_KIB, "{idle} KiB while nobody uses it");
+    assert!(idle < MEMORY_KIB, "{idle} KiB while idle");
     cluster
 }
 
-/// Takes `source` in through the mount and out through the shell.
+/// Writes `source` through the mount and reads it back through the shell.
 fn mount_to_shell(source: &Path) {
     let cluster = idle_cluster();
     let bucket = cluster.bucket("vol", "large");
     let got = cluster.scratch().join("got");
     let [local, fetched] = [source, &got].map(|path| path.to_str().unwrap());
-    in_little_memory(&cluster, "cp onto the mount", || {
+    assert_bounded_memory(&cluster, "cp onto the mount", || {
         run(&bucket, "cp", &[local, "file"]);
         File::open(bucket.join("file")).unwrap().sync_all().unwrap();
     });
-    in_little_memory(&cluster, "ozone sh key get", || {
+    assert_bounded_memory(&cluster, "ozone sh key get", || {
         shell(&cluster, &["get", "/vol/large/file", fetched]);
     });
-    same(source, &got);
+    assert_same(source, &got);
 }
 
-/// Takes `source` in through the shell and out through the mount.
+/// Writes `source` through the shell and reads it back through the mount.
 fn shell_to_mount(source: &Path) {
     let cluster = idle_cluster();
     let bucket = cluster.bucket("vol", "large");
     let local = source.to_str().unwrap();
-    in_little_memory(&cluster, "ozone sh key put", || {
+    assert_bounded_memory(&cluster, "ozone sh key put", || {
         shell(&cluster, &["put", "/vol/large/file", local]);
     });
-    in_little_memory(&cluster, "reading on the mount", || {
-        same(source, &bucket.join("file"));
+    assert_bounded_memory(&cluster, "reading on the mount", || {
+        assert_same(source, &bucket.join("file"));
     });
 }
 
-/// Each way in a cluster of its own, so that the disk holds three copies at a time and no more.
+/// Each direction uses a new cluster, so that the disk holds only three replicas at a time.
 #[test]
-fn a_large_file_is_the_same_both_ways_and_takes_little_memory() {
+fn a_large_file_round_trips_in_bounded_memory() {
     let scratch = tempfile::tempdir().unwrap();
     for len in [4 << 10, number("MIB", 512) * MIB] {
         let source = scratch.path().join(format!("source-{len}"));
-        make(&source, len);
+        create_file(&source, len);
         mount_to_shell(&source);
         shell_to_mount(&source);
     }
 }
 
 #[test]
-fn a_random_write_costs_what_it_writes() {
+fn random_writes_have_bounded_write_amplification() {
     let disk = PowerDisk::new();
     let mut cluster = Cluster::start(ClusterOptions {
         dir: Some(disk.path().join("data")),
@@ -121,10 +119,13 @@ fn a_random_write_costs_what_it_writes() {
     });
     let path = cluster.bucket("vol", "random").join("file");
     let len = 128 * MIB;
-    make(&path, len);
+    create_file(&path, len);
     let in_blocks = || cluster.metric("datanode_write_bytes_total", &[]);
-    let before = (in_blocks(), disk.written());
-    assert!(before.0 >= len as u64, "{} bytes", before.0);
+    // A short tail that was committed alone stays inline until it is packed.
+    let before = wait_for(PACKING_TIMEOUT, || match in_blocks() {
+        stored if stored >= len as u64 => Ok((stored, disk.written())),
+        stored => Err(format!("{stored} of {len} bytes are in blocks")),
+    });
     let file = OpenOptions::new().write(true).open(&path).unwrap();
     let mut rng = rng();
     for n in 0..PIECES {
@@ -133,11 +134,11 @@ fn a_random_write_costs_what_it_writes() {
             .unwrap();
         file.sync_data().unwrap();
     }
-    // Stopping waits for those who have files open.
+    // Shutdown waits for open files.
     drop(file);
     let wrote = (PIECES * PIECE) as u64;
-    // At the latest now all of it is in blocks; pieces that were overwritten are not.
-    let moved = wait_for(FOLD_LIMIT, || {
+    // Wait for inline packing, which skips overwritten pieces.
+    let moved = wait_for(PACKING_TIMEOUT, || {
         let moved = in_blocks() - before.0;
         match moved > wrote / 2 {
             true => Ok(moved),
@@ -148,6 +149,6 @@ fn a_random_write_costs_what_it_writes() {
     let on_disk = disk.written() - before.1;
     println!("{wrote} bytes: {moved} in blocks, {on_disk} on disk");
     assert!(on_disk < 16 * wrote, "{on_disk} bytes on disk for {wrote}");
-    // Before the disk under it goes away.
+    // Stop before the disk is unmounted.
     cluster.stop();
 }

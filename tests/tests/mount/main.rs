@@ -1,21 +1,26 @@
-//! The FUSE mount, as programs use it.
+//! End-to-end tests of the FUSE mount.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod as_user;
+mod applications;
 mod coherence;
 mod direct_writes;
-mod folding;
+mod file_servers;
+mod inline_packing;
 mod large_files;
+mod large_inodes;
+mod locks;
 mod many_files;
-mod one_inode;
 mod outage;
-mod owners;
+mod page_cache_bypass;
 mod passthrough;
-mod past_pages;
+mod passthrough_inode;
+mod permissions;
 mod posix;
-mod programs;
-mod real_input;
+mod shared_content;
+mod shared_names;
 mod short_circuit;
+mod source_trees;
 mod tree_model;
+mod unprivileged;
 mod write_back;

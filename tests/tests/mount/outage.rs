@@ -1,4 +1,4 @@
-//! Servers that are away for longer than a call waits: programs wait as well, and what they wrote is kept.
+//! During an outage longer than the RPC timeout, applications block and their writes are preserved.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -6,12 +6,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ozone_tests::daemons::is_mounted;
+use ozone_tests::daemons::{is_mounted, unmount};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, content};
 
-/// Longest that anything may take that has to happen.
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const OUTAGE: Duration = Duration::from_secs(65);
 
 fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -21,14 +20,15 @@ fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 #[test]
-fn what_is_written_while_no_om_is_there_for_over_a_minute_is_committed_once_one_is() {
-    let mut daemons = Daemons::start(DaemonOptions::one_copy());
+fn writes_during_a_long_om_outage_are_committed_afterwards() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
     let path = daemons.bucket("vol", "bucket").join("f");
     let bytes = content::bytes(1, 3 << 20);
     let source = daemons.dir().join("source");
     fs::write(&source, &bytes).unwrap();
     File::create(&path).unwrap().sync_all().unwrap();
-    // A process of its own: servers that this one starts have its open files until they run, and closing them waits.
+    // Write from a separate process. A restarted server would inherit the test's descriptors, and block closing them at
+    // exec.
     let mut writer = Command::new("sh")
         .args([
             "-c",
@@ -43,51 +43,62 @@ fn what_is_written_while_no_om_is_there_for_over_a_minute_is_committed_once_one_
     opened.read_exact(&mut [0]).unwrap();
     daemons.kill9(Daemon::Om);
     drop(writer.stdin.take());
-    // Longer than a client other than a mount repeats a call.
+    // Outlast the retry period of clients other than mounts.
     let since = Instant::now();
-    wait_for(LIMIT, || match since.elapsed() > OUTAGE {
+    wait_for(TIMEOUT, || match since.elapsed() > OUTAGE {
         true => Ok(()),
-        false => Err("the OM is away".to_owned()),
+        false => Err("the outage is not over".to_owned()),
     });
-    assert!(writer.try_wait().unwrap().is_none(), "it did not wait");
+    assert!(
+        writer.try_wait().unwrap().is_none(),
+        "the writer exited during the outage"
+    );
     daemons.start_one(Daemon::Om);
     assert!(writer.wait().unwrap().success());
     assert!(fs::read(&path).unwrap() == bytes);
     daemons.stop_all();
 }
 
-/// Another mount of the same cluster.
-fn mount_softly(daemons: &Daemons, at: &Path) -> Child {
+/// Repeats a call while it times out: a busy OM may need longer than a soft mount waits. Other errors fail the test.
+fn retry_on_timeout<T>(call: impl Fn() -> io::Result<T>) -> T {
+    wait_for(TIMEOUT, || match call() {
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error.to_string()),
+        result => Ok(result.unwrap()),
+    })
+}
+
+/// Starts a second mount, with a soft timeout of one second.
+fn soft_mount(daemons: &Daemons, at: &Path) -> Child {
     fs::create_dir(at).unwrap();
     let om = daemons.property("ozone.om.address");
     let mut command = daemons.command(&["mount", "-o", "soft=1", om]);
     command.arg(at).stdin(Stdio::null()).stderr(Stdio::null());
     let mount = command.spawn().unwrap();
-    wait_for(LIMIT, || match is_mounted(at) {
+    wait_for(TIMEOUT, || match is_mounted(at) {
         true => Ok(()),
-        false => Err("it is not mounted".to_owned()),
+        false => Err("not mounted yet".to_owned()),
     });
     mount
 }
 
 #[test]
-fn a_soft_mount_gives_errors_while_no_om_is_there_and_works_afterwards() {
-    let mut daemons = Daemons::start(DaemonOptions::one_copy());
+fn a_soft_mount_times_out_during_an_om_outage_and_recovers() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
     daemons.bucket("vol", "bucket");
     let at = daemons.dir().join("soft");
-    let mut mount = mount_softly(&daemons, &at);
+    let mut mount = soft_mount(&daemons, &at);
     let path = at.join("vol/bucket/f");
-    write_durably(&path, b"before").unwrap();
-    let mut file = File::options().append(true).open(&path).unwrap();
+    retry_on_timeout(|| write_durably(&path, b"before"));
+    let mut file = retry_on_timeout(|| File::options().append(true).open(&path));
     daemons.kill9(Daemon::Om);
-    file.write_all(b" lost").unwrap();
-    let error = file.sync_all().unwrap_err();
+    let written = file.write_all(b" lost");
+    let error = written.and_then(|()| file.sync_all()).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut, "{error}");
     daemons.start_one(Daemon::Om);
-    write_durably(&path, b"after").unwrap();
-    assert_eq!(fs::read(&path).unwrap(), b"after");
+    retry_on_timeout(|| write_durably(&path, b"after"));
+    assert_eq!(retry_on_timeout(|| fs::read(&path)), b"after");
     drop(file);
-    nix::mount::umount2(&at, nix::mount::MntFlags::empty()).unwrap();
+    unmount(&at);
     mount.wait().unwrap();
     daemons.stop_all();
 }

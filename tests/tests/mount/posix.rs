@@ -1,4 +1,4 @@
-//! What POSIX promises, on the mount of a real cluster.
+//! POSIX semantics of the mount.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -78,14 +78,14 @@ fn a_hole_reads_as_zeros() {
     }
 }
 
-/// The same operations on a file of the mount and on a file of the local disk.
-struct Twins {
+/// Applies the same operations to a file on the mount and to a local file.
+struct FilePair {
     rng: StdRng,
     paths: [std::path::PathBuf; 2],
     files: [File; 2],
 }
 
-impl Twins {
+impl FilePair {
     fn new(bucket: &Bucket, local: &Path) -> Self {
         let paths = [bucket.at("f"), local.join("f")];
         let open = |path| read_write().create_new(true).open(path).unwrap();
@@ -153,21 +153,21 @@ impl Twins {
 }
 
 #[test]
-fn random_operations_do_what_a_local_file_does() {
+fn random_operations_match_a_local_file() {
     for bucket in Bucket::both("random") {
         let local = tempfile::tempdir().unwrap();
-        let mut twins = Twins::new(&bucket, local.path());
+        let mut pair = FilePair::new(&bucket, local.path());
         for step in 0..500 {
-            match twins.rng.random_range(0..100) {
-                0..40 => twins.write(),
-                40..50 => twins.append(),
-                50..85 => twins.read(),
-                85..90 => twins.resize(),
-                90..95 => twins.reopen(),
-                _ => twins.files[0].sync_all().unwrap(),
+            match pair.rng.random_range(0..100) {
+                0..40 => pair.write(),
+                40..50 => pair.append(),
+                50..85 => pair.read(),
+                85..90 => pair.resize(),
+                90..95 => pair.reopen(),
+                _ => pair.files[0].sync_all().unwrap(),
             }
             if step % 50 == 49 {
-                twins.compare();
+                pair.compare();
             }
         }
     }
@@ -187,12 +187,12 @@ fn rename_replaces_the_target_and_keeps_the_source() {
         assert_eq!(fs::metadata(&b).unwrap().ino(), inode);
         let mut text = String::new();
         old.read_to_string(&mut text).unwrap();
-        assert_eq!(text, "old", "what was replaced while open");
+        assert_eq!(text, "old", "the open descriptor of the replaced file");
     }
 }
 
 #[test]
-fn a_directory_moves_with_all_below_it() {
+fn renaming_a_directory_moves_its_subtree() {
     for bucket in Bucket::both("rename-dir") {
         fs::create_dir_all(bucket.at("a/b/c")).unwrap();
         fs::create_dir(bucket.at("other")).unwrap();
@@ -261,7 +261,7 @@ fn an_unlinked_file_lives_until_it_is_closed() {
 }
 
 #[test]
-fn truncate_cuts_and_extends_with_zeros() {
+fn truncate_shrinks_and_extends_with_zeros() {
     for bucket in Bucket::both("truncate") {
         let path = bucket.at("f");
         fs::write(&path, bytes(1, 100_000)).unwrap();
@@ -373,7 +373,7 @@ fn names_have_up_to_255_bytes() {
 }
 
 #[test]
-fn a_directory_that_is_not_empty_stays() {
+fn a_non_empty_directory_cannot_be_removed_or_replaced() {
     for bucket in Bucket::both("not-empty") {
         fs::create_dir_all(bucket.at("d/inner")).unwrap();
         fs::create_dir(bucket.at("e")).unwrap();
@@ -407,7 +407,7 @@ fn rename_and_link_across_buckets_are_exdev() {
 }
 
 #[test]
-fn statfs_tells_space_and_the_longest_name() {
+fn statfs_reports_space_and_the_name_limit() {
     for bucket in Bucket::both("statfs") {
         let found = statvfs(bucket.path()).unwrap();
         assert_eq!(found.name_max(), 255);

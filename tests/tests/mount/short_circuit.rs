@@ -1,5 +1,5 @@
-//! Long streams on the machine of their only datanode go straight into the files of blocks, and are read from them:
-//! the same promises hold as for bytes that go through the datanode.
+//! Short-circuit I/O: a client on the host of the only datanode writes and reads long streams directly in the block
+//! files, with the same guarantees as through the datanode.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
@@ -12,41 +12,41 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, content, corrupt};
 
 const MIB: usize = 1 << 20;
-/// What a datanode stores by itself of a block.
-const BEGINNING: usize = 32 * MIB;
-/// No whole number of pages.
+/// The first bytes of each block, which always go through the datanode.
+const RPC_PREFIX: usize = 32 * MIB;
+/// Not page-aligned.
 const LENGTH: usize = 100 * MIB + 1234;
-/// A datanode that is slow to lend a file is passed by, and the next attempt finds it faster.
-const LIMIT: Duration = Duration::from_secs(120);
+/// For retries: the client falls back to RPCs if the datanode is slow to share a block file.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn placed(cluster: &Cluster) -> u64 {
-    cluster.metric("datanode_placed_bytes_total", &[])
+fn short_circuit_written(cluster: &Cluster) -> u64 {
+    cluster.metric("datanode_short_circuit_write_bytes_total", &[])
 }
 
-fn read_in_place(cluster: &Cluster) -> u64 {
-    cluster.metric("datanode_read_in_place_bytes_total", &[])
+fn short_circuit_read(cluster: &Cluster) -> u64 {
+    cluster.metric("datanode_short_circuit_read_bytes_total", &[])
 }
 
-/// Repeats `work` until the count that `counted` gives has grown by `least`.
-fn until_grown<T>(counted: impl Fn() -> u64, least: usize, mut work: impl FnMut() -> T) -> T {
-    wait_for(LIMIT, || {
+/// Repeats `work` until one run increases `counted` by `min` or more.
+fn until_grown<T>(counted: impl Fn() -> u64, min: usize, mut work: impl FnMut() -> T) -> T {
+    wait_for(TIMEOUT, || {
         let before = counted();
         let done = work();
         match (counted() - before) as usize {
-            grown if grown >= least => Ok(done),
-            grown => Err(format!("{grown} bytes of at least {least}")),
+            grown if grown >= min => Ok(done),
+            grown => Err(format!("{grown} bytes of at least {min}")),
         }
     })
 }
 
-/// Writes as programs do, a piece at a time.
+/// Writes 1 MiB at a time.
 fn write(file: &mut File, bytes: &[u8]) {
     for piece in bytes.chunks(MIB) {
         file.write_all(piece).unwrap();
     }
 }
 
-fn written(path: &Path, seed: u64) -> Vec<u8> {
+fn create_synced(path: &Path, seed: u64) -> Vec<u8> {
     let bytes = content::bytes(seed, LENGTH);
     let mut file = File::create(path).unwrap();
     write(&mut file, &bytes);
@@ -54,9 +54,9 @@ fn written(path: &Path, seed: u64) -> Vec<u8> {
     bytes
 }
 
-/// Without megabytes of output when they differ.
+/// Asserts equality without printing megabytes on failure.
 #[track_caller]
-fn same(left: &[u8], right: &[u8]) {
+fn assert_same(left: &[u8], right: &[u8]) {
     let differs = left.iter().zip(right).position(|(a, b)| a != b);
     let from = differs.map(|at| &left[at..left.len().min(at + 16)]);
     assert_eq!((left.len(), differs), (right.len(), None), "{from:?}");
@@ -67,50 +67,54 @@ fn is_block(path: &Path) -> bool {
 }
 
 #[test]
-fn a_long_stream_goes_into_the_file_of_its_block_and_is_read_from_there() {
+fn a_long_stream_is_written_and_read_by_short_circuit() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let path = cluster.bucket("vol", "bucket").join("f");
-    let expected = LENGTH - BEGINNING;
-    let write_it = || written(&path, 1);
-    let bytes = until_grown(|| placed(&cluster), expected * 3 / 4, write_it);
-    wait_for(LIMIT, || {
+    let expected = LENGTH - RPC_PREFIX;
+    let write_it = || create_synced(&path, 1);
+    let bytes = until_grown(
+        || short_circuit_written(&cluster),
+        expected * 3 / 4,
+        write_it,
+    );
+    wait_for(TIMEOUT, || {
         cluster.kill9();
         cluster.restart();
-        same(&fs::read(&path).unwrap(), &bytes);
-        match read_in_place(&cluster) as usize {
+        assert_same(&fs::read(&path).unwrap(), &bytes);
+        match short_circuit_read(&cluster) as usize {
             read if read >= LENGTH / 2 => Ok(()),
             read => Err(format!("{read} bytes")),
         }
     });
-    // It goes on where it ended, and again.
+    // Append repeatedly at the unaligned end.
     for round in 0..3 {
         let more = content::bytes(100 + round, 40 * MIB + 77);
         let mut file = OpenOptions::new().append(true).open(&path).unwrap();
         write(&mut file, &more);
         drop(file);
         let read = fs::read(&path).unwrap();
-        same(&read[read.len() - more.len()..], &more);
+        assert_same(&read[read.len() - more.len()..], &more);
     }
-    same(&fs::read(&path).unwrap()[..LENGTH], &bytes);
+    assert_same(&fs::read(&path).unwrap()[..LENGTH], &bytes);
 }
 
 #[test]
-fn a_stream_goes_in_place_whatever_its_writes_are_cut_into() {
+fn short_circuit_writes_work_with_any_write_size() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     for piece in [10 << 10, 100_000, MIB - 48, 3 * MIB + 1] {
         let path = bucket.join(format!("f{piece}"));
-        // More than a mount holds in memory: it is committed on the way.
+        // Exceeds the mount's dirty-data limit, which forces commits mid-stream.
         let bytes = content::bytes(piece as u64, 2 * LENGTH);
-        let expected = bytes.len() - BEGINNING;
+        let expected = bytes.len() - RPC_PREFIX;
         until_grown(
-            || placed(&cluster),
+            || short_circuit_written(&cluster),
             expected / 2,
             || {
                 let mut file = File::create(&path).unwrap();
                 for (n, part) in bytes.chunks(piece).enumerate() {
                     file.write_all(part).unwrap();
-                    // As when another thread of a program starts a process: a descriptor is closed, and the stream goes on.
+                    // Close a duplicate descriptor mid-stream, as happens when another thread spawns a process.
                     if n == bytes.len() / piece / 2 {
                         drop(file.try_clone().unwrap());
                     }
@@ -118,12 +122,12 @@ fn a_stream_goes_in_place_whatever_its_writes_are_cut_into() {
                 file.sync_all().unwrap();
             },
         );
-        same(&fs::read(&path).unwrap(), &bytes);
+        assert_same(&fs::read(&path).unwrap(), &bytes);
     }
 }
 
 #[test]
-fn bytes_that_were_fsynced_in_place_survive_power_cuts() {
+fn fsynced_short_circuit_writes_survive_power_cuts() {
     let disk = PowerDisk::new();
     let mut cluster = Cluster::start(ClusterOptions {
         dir: Some(disk.path().join("data")),
@@ -134,7 +138,7 @@ fn bytes_that_were_fsynced_in_place_survive_power_cuts() {
     for round in 0..3 {
         let path = bucket.join(format!("f-{round}"));
         let mut file = until_grown(
-            || placed(&cluster),
+            || short_circuit_written(&cluster),
             1,
             || {
                 let mut file = File::create(&path).unwrap();
@@ -149,22 +153,22 @@ fn bytes_that_were_fsynced_in_place_survive_power_cuts() {
         cluster.restart();
         let read = fs::read(&path).unwrap();
         assert!(read.len() >= LENGTH, "{} bytes are left", read.len());
-        same(&read, &bytes[..read.len()]);
-        // What was not committed is written over by what comes now.
+        assert_same(&read, &bytes[..read.len()]);
+        // The append overwrites the uncommitted tail.
         let mut file = OpenOptions::new().append(true).open(&path).unwrap();
         write(&mut file, &bytes[read.len()..]);
         drop(file);
-        same(&fs::read(&path).unwrap(), &bytes);
+        assert_same(&fs::read(&path).unwrap(), &bytes);
     }
-    // Before the disk under it goes away.
+    // Stop before the disk is unmounted.
     cluster.stop();
 }
 
 #[test]
-fn damage_is_never_read_in_place() {
+fn short_circuit_reads_detect_corruption() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let path = cluster.bucket("vol", "bucket").join("f");
-    let bytes = written(&path, 3);
+    let bytes = create_synced(&path, 3);
     cluster.stop();
     let blocks = corrupt::find(cluster.dir(), &is_block);
     let longest = blocks
@@ -176,9 +180,9 @@ fn damage_is_never_read_in_place() {
     let (mut read, mut piece) = (0, vec![0; MIB]);
     let error = loop {
         match file.read(&mut piece) {
-            Ok(0) => panic!("the damage was read"),
+            Ok(0) => panic!("the corrupt block was read without an error"),
             Ok(length) => {
-                same(&piece[..length], &bytes[read..read + length]);
+                assert_same(&piece[..length], &bytes[read..read + length]);
                 read += length;
             }
             Err(error) => break error,
@@ -187,8 +191,8 @@ fn damage_is_never_read_in_place() {
     assert_eq!(error.raw_os_error(), Some(nix::libc::EIO), "{error}");
 }
 
-/// Appends to a file until that fails, and prints why. In a process of its own: a descriptor of this one is copied into
-/// each process that another test starts, and closed there, which is told the failure instead.
+/// Appends to a file until that fails, and prints the errno. Runs in a separate process: another test's child could
+/// inherit a descriptor of the test process, and consume the error by closing it.
 const FILL: &str = "
 import errno, os, sys
 path, source = sys.argv[1:]
@@ -207,7 +211,7 @@ except OSError as error:
 ";
 
 #[test]
-fn a_disk_that_fills_up_under_a_stream_keeps_what_was_fsynced() {
+fn enospc_during_a_stream_preserves_fsynced_data() {
     let disk = PowerDisk::sized(700 << 20);
     let mut cluster = Cluster::start(ClusterOptions {
         dir: Some(disk.path().join("data")),
@@ -215,7 +219,7 @@ fn a_disk_that_fills_up_under_a_stream_keeps_what_was_fsynced() {
         ..ClusterOptions::default()
     });
     let path = cluster.bucket("vol", "bucket").join("f");
-    let bytes = written(&path, 4);
+    let bytes = create_synced(&path, 4);
     let more = content::bytes(5, MIB);
     let source = cluster.scratch().join("more");
     fs::write(&source, &more).unwrap();
@@ -226,14 +230,14 @@ fn a_disk_that_fills_up_under_a_stream_keeps_what_was_fsynced() {
         &["-c", FILL, paths[0], paths[1]],
     );
     assert_eq!(errno.trim(), "ENOSPC");
-    same(&fs::read(&path).unwrap()[..LENGTH], &bytes);
+    assert_same(&fs::read(&path).unwrap()[..LENGTH], &bytes);
     cluster.kill9();
     cluster.restart();
     let read = fs::read(&path).unwrap();
-    same(&read[..LENGTH], &bytes);
+    assert_same(&read[..LENGTH], &bytes);
     for piece in read[LENGTH..].chunks(MIB) {
-        same(piece, &more[..piece.len()]);
+        assert_same(piece, &more[..piece.len()]);
     }
-    // Before the disk under it goes away.
+    // Stop before the disk is unmounted.
     cluster.stop();
 }

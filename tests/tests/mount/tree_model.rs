@@ -1,5 +1,5 @@
-//! Random changes of a tree, made on the mount and on a local directory: both look the same, from this
-//! mount, from another one, and after a restart.
+//! Applies random changes to the mount and to a local directory. The trees must match on this mount, on a second mount,
+//! and after a restart.
 
 use std::{fs, io};
 
@@ -9,7 +9,7 @@ use ozone_tests::{Cluster, ClusterOptions};
 use rand::Rng;
 
 #[test]
-fn random_changes_of_a_tree_look_the_same_to_everybody() {
+fn random_tree_changes_match_a_local_directory_on_all_mounts() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let here = cluster.bucket("vol", "bucket");
     let second = cluster.mount_again();
@@ -18,20 +18,20 @@ fn random_changes_of_a_tree_look_the_same_to_everybody() {
     fs::create_dir(&local).unwrap();
     let mut rng = rng();
     for step in 0..number("STEPS", 1500) {
-        let change = Change::any(&mut rng);
-        let (expected, found) = (change.make(&local), change.make(&here));
+        let change = Change::random(&mut rng);
+        let (expected, found) = (change.apply(&local), change.apply(&here));
         let kind = |result: &io::Result<()>| result.as_ref().err().map(io::Error::raw_os_error);
         let what = format!(
             "step {step}: {} {:?} {:?}",
             change.kind, change.path, change.other
         );
         assert_eq!(kind(&expected), kind(&found), "{what}");
-        // Long stretches alone, in which the mount makes things in memory, and looks by others.
+        // Compare rarely, so that the mount buffers changes under its delegation for long stretches.
         match rng.random_range(0..400) {
             0 => compare(&local, &there, &format!("{what}, there")),
             1 => compare(&local, &here, &format!("{what}, here")),
             2 => {
-                cluster.alone(&here);
+                cluster.await_delegation(&here);
             }
             _ => {}
         }

@@ -1,5 +1,4 @@
-//! What a mount makes in memory while it has a bucket to itself: durable when fsync says so, and never
-//! to be missed by anybody who looks.
+//! Write-back under a bucket delegation: buffered changes are durable after fsync, and always visible to other clients.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -18,8 +17,8 @@ use ozone_tests::content::rounds;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
-/// How long what was closed may wait until it is committed.
-const COMMIT_LIMIT: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Threads that create files.
 const WRITERS: usize = 4;
 
@@ -27,8 +26,8 @@ fn content(n: usize) -> String {
     format!("content of {n}")
 }
 
-/// Makes files with some content, without fsync.
-fn make(dir: &Path, files: usize) {
+/// Creates a directory of small files, without fsync.
+fn populate(dir: &Path, files: usize) {
     fs::create_dir(dir).unwrap();
     for n in 0..files {
         fs::write(dir.join(n.to_string()), content(n)).unwrap();
@@ -52,7 +51,7 @@ fn check(dir: &Path, files: usize) {
 }
 
 #[test]
-fn what_is_made_in_memory_costs_few_calls_and_is_all_there_after_a_restart() {
+fn buffered_changes_need_few_calls_and_survive_a_restart() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let calls = |cluster: &Cluster| {
@@ -60,12 +59,12 @@ fn what_is_made_in_memory_costs_few_calls_and_is_all_there_after_a_restart() {
         ops.iter().map(|op| cluster.om_requests(op)).sum::<u64>()
     };
     let old = TimeSpec::new(1_000_000_000, 123);
-    // On a machine that stands still for a second the mount loses the bucket, and the next directory tells.
+    // Retry in a new directory, because the delegation expires if the machine stalls for a second.
     let mut dirs = (0..).map(|n| bucket.join(format!("dir{n}")));
-    let dir = wait_for(COMMIT_LIMIT, || {
-        cluster.alone(&bucket);
+    let dir = wait_for(RETRY_TIMEOUT, || {
+        cluster.await_delegation(&bucket);
         let (dir, before) = (dirs.next().unwrap(), calls(&cluster));
-        make(&dir, 500);
+        populate(&dir, 500);
         for n in 0..500 {
             let path = dir.join(n.to_string());
             fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
@@ -74,7 +73,7 @@ fn what_is_made_in_memory_costs_few_calls_and_is_all_there_after_a_restart() {
         }
         match calls(&cluster) - before {
             ..100 => Ok(dir),
-            made => Err(format!("{made} calls for 500 small files")),
+            count => Err(format!("{count} calls for 500 small files")),
         }
     });
     std::os::unix::fs::symlink(dir.join("1"), bucket.join("link")).unwrap();
@@ -95,20 +94,20 @@ fn what_is_made_in_memory_costs_few_calls_and_is_all_there_after_a_restart() {
 }
 
 #[test]
-fn another_mount_and_the_command_line_see_at_once_what_one_made_in_memory() {
+fn buffered_changes_are_immediately_visible_to_other_clients() {
     let cluster = Cluster::start(ClusterOptions::default());
     let here = cluster.bucket("vol", "bucket");
     let second = cluster.mount_again();
     let there = second.path().join("vol/bucket");
     for round in 0..3 {
-        // The other one believes that there is nothing.
+        // Cache a negative entry on the second mount.
         let name = format!("dir{round}");
         assert!(!there.join(&name).exists());
-        cluster.alone(&here);
-        make(&here.join(&name), 50);
+        cluster.await_delegation(&here);
+        populate(&here.join(&name), 50);
         check(&there.join(&name), 50);
 
-        cluster.alone(&here);
+        cluster.await_delegation(&here);
         let key = format!("key{round}");
         fs::write(here.join(&key), content(round)).unwrap();
         let out = cluster.ozone(&["sh", "key", "cat", &format!("/vol/bucket/{key}")]);
@@ -117,22 +116,23 @@ fn another_mount_and_the_command_line_see_at_once_what_one_made_in_memory() {
 }
 
 #[test]
-fn what_was_closed_is_committed_soon_though_nobody_asks() {
+fn closed_files_are_committed_in_the_background() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
-    cluster.alone(&bucket);
-    let uncommitted = || cluster.metric("fs_uncommitted_bytes", &[]);
-    // One that waits a while is seen to; on a machine that stands still for a second, the next one.
+    cluster.await_delegation(&bucket);
+    let uncommitted = || cluster.metric("fs_dirty_bytes", &[]);
+    // Write files until one is observed buffered. On a stalled machine, a file may be committed before the metric is
+    // read.
     let mut files = 0;
-    wait_for(COMMIT_LIMIT, || {
+    wait_for(COMMIT_TIMEOUT, || {
         fs::write(bucket.join(files.to_string()), content(files)).unwrap();
         files += 1;
         match uncommitted() {
-            0 => Err(format!("none of {files} files waits")),
+            0 => Err(format!("none of {files} files was seen buffered")),
             _ => Ok(()),
         }
     });
-    wait_for(COMMIT_LIMIT, || match uncommitted() {
+    wait_for(COMMIT_TIMEOUT, || match uncommitted() {
         0 => Ok(()),
         bytes => Err(format!("{bytes} bytes are not committed")),
     });
@@ -146,7 +146,7 @@ fn replacing_a_file_by_renaming_leaves_the_old_content_or_the_new() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     for round in 0..5 {
-        cluster.alone(&bucket);
+        cluster.await_delegation(&bucket);
         for n in 0..20 {
             fs::write(bucket.join("new"), content(n)).unwrap();
             fs::rename(bucket.join("new"), bucket.join("config")).unwrap();
@@ -159,31 +159,32 @@ fn replacing_a_file_by_renaming_leaves_the_old_content_or_the_new() {
 }
 
 #[test]
-fn fsync_of_a_directory_tells_each_handle_once_of_a_name_that_was_lost() {
+fn directory_fsync_reports_a_lost_create_once_per_handle() {
     let cluster = Cluster::start(ClusterOptions::default());
     let here = cluster.bucket("vol", "bucket");
     let second = cluster.mount_again();
     let there = second.path().join("vol/bucket");
     let pid = Pid::from_raw(second.pid().try_into().unwrap());
-    // Made there in memory, and here while that mount is cut off; unless it was committed meanwhile.
+    // The second mount buffers a mkdir, and the first creates the same name while the second is paused. Retry if the
+    // buffered mkdir was committed first.
     let (handles, name) = (0..10)
         .find_map(|n| {
             let name = format!("name{n}");
-            cluster.alone(&there);
+            cluster.await_delegation(&there);
             let handles = [&there, &there].map(|dir| File::open(dir).unwrap());
             fs::create_dir(there.join(&name)).unwrap();
             kill(pid, Signal::SIGSTOP).unwrap();
-            let made = fs::create_dir(here.join(&name));
+            let created = fs::create_dir(here.join(&name));
             kill(pid, Signal::SIGCONT).unwrap();
-            match made {
+            match created {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => None,
-                made => made.map(|()| Some((handles, name))).unwrap(),
+                created => created.map(|()| Some((handles, name))).unwrap(),
             }
         })
-        .expect("a name that waits to be committed");
+        .expect("a buffered mkdir");
     for handle in &handles {
-        let told = handle.sync_all().unwrap_err().raw_os_error();
-        assert_eq!(told, Some(Errno::EEXIST as i32));
+        let errno = handle.sync_all().unwrap_err().raw_os_error();
+        assert_eq!(errno, Some(Errno::EEXIST as i32));
         handle.sync_all().unwrap();
     }
     assert_eq!(
@@ -192,7 +193,7 @@ fn fsync_of_a_directory_tells_each_handle_once_of_a_name_that_was_lost() {
     );
 }
 
-/// Creates files with fsync until the cluster is gone; says which.
+/// Creates and fsyncs files until the cluster is killed. Sends each durable path to `done`.
 fn create_durably(dir: &Path, writer: usize, done: &mpsc::Sender<PathBuf>) {
     for n in 0.. {
         let path = dir.join(format!("{writer}-{n}"));
@@ -211,7 +212,7 @@ fn fsynced_new_files_survive_kill() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     for round in rounds(3) {
-        cluster.alone(&bucket);
+        cluster.await_delegation(&bucket);
         let dir = bucket.join(format!("round-{round}"));
         fs::create_dir(&dir).unwrap();
         let (sender, files) = mpsc::channel();
@@ -240,13 +241,13 @@ fn fsynced_new_files_survive_kill() {
 }
 
 #[test]
-fn names_made_right_before_everything_stands_still_are_there_afterwards() {
+fn buffered_creates_survive_a_pause_of_the_whole_cluster() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
-    cluster.alone(&bucket);
-    make(&bucket.join("dir"), 200);
-    // Longer than an OM waits for a sign of life of a session.
-    cluster.stand_still(Duration::from_secs(12));
+    cluster.await_delegation(&bucket);
+    populate(&bucket.join("dir"), 200);
+    // Longer than the session timeout.
+    cluster.pause(Duration::from_secs(12));
     check(&bucket.join("dir"), 200);
     assert!(!cluster.log().contains("session is silent"));
 }
@@ -255,8 +256,8 @@ fn names_made_right_before_everything_stands_still_are_there_afterwards() {
 fn fsync_of_the_mount_point_makes_everything_durable() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
-    cluster.alone(&bucket);
-    make(&bucket.join("dir"), 200);
+    cluster.await_delegation(&bucket);
+    populate(&bucket.join("dir"), 200);
     File::open(cluster.mountpoint())
         .unwrap()
         .sync_all()
@@ -267,13 +268,13 @@ fn fsync_of_the_mount_point_makes_everything_durable() {
 }
 
 #[test]
-fn names_that_are_exchanged_keep_the_content_that_was_just_written() {
+fn rename_exchange_preserves_buffered_content() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let at = |name: &str| bucket.join(name);
     fs::write(at("new"), "old").unwrap();
     let mut log = File::create(at("log")).unwrap();
-    cluster.alone(&bucket);
+    cluster.await_delegation(&bucket);
     fs::write(at("conf"), "new").unwrap();
     log.write_all(b"line").unwrap();
     for (from, to) in [("new", "conf"), ("new", "log")] {
@@ -281,11 +282,11 @@ fn names_that_are_exchanged_keep_the_content_that_was_just_written() {
         renameat2(here, &at(from), here, &at(to), RenameFlags::RENAME_EXCHANGE).unwrap();
     }
     drop(log);
-    // Another mount sees what the first has committed, and makes it commit the rest.
+    // Access from a second mount forces the first to commit its buffered changes.
     let second = cluster.mount_again();
     let there = second.path().join("vol/bucket");
     for (name, content) in [("conf", "old"), ("log", "new"), ("new", "line")] {
-        wait_for(COMMIT_LIMIT, || {
+        wait_for(COMMIT_TIMEOUT, || {
             match fs::read_to_string(there.join(name)) {
                 Ok(found) if found == content => Ok(()),
                 other => Err(format!("{name}: {other:?}")),
@@ -295,11 +296,11 @@ fn names_that_are_exchanged_keep_the_content_that_was_just_written() {
 }
 
 #[test]
-fn a_second_name_keeps_what_is_written_after_the_first_was_renamed_over() {
+fn a_hard_link_keeps_writes_after_the_original_name_is_replaced() {
     const ROUNDS: u64 = 200;
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
-    cluster.alone(&bucket);
+    cluster.await_delegation(&bucket);
     let at = |name: &str, n: u64| bucket.join(format!("{name}{n}"));
     let old = vec![b'o'; 30_000];
     for n in 0..ROUNDS {
@@ -309,7 +310,7 @@ fn a_second_name_keeps_what_is_written_after_the_first_was_renamed_over() {
         first.sync_all().unwrap();
         first.write_all_at(&old, 0).unwrap();
         std::thread::scope(|scope| {
-            // Its close is on the way, sooner or later, when the names change.
+            // Race the close against the link and the rename, with a varying delay.
             scope.spawn(move || drop(first));
             std::thread::sleep(Duration::from_micros(n % 20 * 100));
             fs::hard_link(at("name", n), at("link", n)).unwrap();

@@ -1,4 +1,4 @@
-//! S3 as its users know it: boto3, Amazon's command line, s3cmd and rclone against a whole cluster.
+//! Compatibility with boto3, the AWS CLI, s3cmd and rclone.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ const HOSTILE: [&str; 12] = [
     "[a-z]{1}",
     "-rf",
 ];
-/// Bytes of a file that tools send in parts.
+/// In bytes. Large enough for a multipart upload.
 const LARGE: usize = (12 << 20) + 1;
 
 /// A tree with hostile names and a large file.
@@ -38,9 +38,8 @@ fn tree(cluster: &Cluster) -> PathBuf {
     root
 }
 
-/// The tree came back as it went.
 #[track_caller]
-fn same_tree(there: &Path, back: &Path) {
+fn assert_same_tree(there: &Path, back: &Path) {
     let diff = std::process::Command::new("diff")
         .arg("-r")
         .args([there, back])
@@ -50,7 +49,7 @@ fn same_tree(there: &Path, back: &Path) {
     assert!(diff.status.success(), "{text}");
 }
 
-/// What a link answers to who has no secret.
+/// Fetches a presigned URL without credentials.
 fn fetch(link: &str) -> Vec<u8> {
     let script =
         "import sys, urllib.request as r; sys.stdout.buffer.write(r.urlopen(sys.argv[1]).read())";
@@ -70,7 +69,7 @@ fn cluster() -> (Cluster, S3) {
 
 #[test]
 fn boto3_puts_reads_and_deletes_keys() {
-    let cluster = Cluster::start(ClusterOptions::with_trees());
+    let cluster = Cluster::start(ClusterOptions::with_fso_buckets());
     let s3 = S3::of(&cluster, "bilbo");
     s3.script("objects.py");
 }
@@ -94,14 +93,14 @@ fn boto3_uploads_in_parts() {
 }
 
 #[test]
-fn amazons_command_line_copies_trees_there_and_back() {
+fn the_aws_cli_round_trips_a_tree() {
     let (cluster, s3) = cluster();
     let (there, back) = (
         cluster.scratch().join("there"),
         cluster.scratch().join("back"),
     );
     fs::create_dir_all(there.join("sub/dir")).unwrap();
-    // Sent in parts, and as one.
+    // One multipart upload and many single-part uploads.
     let large = bytes(1, 22 << 20);
     fs::write(there.join("large"), &large).unwrap();
     for n in 0..50 {
@@ -126,7 +125,7 @@ fn amazons_command_line_copies_trees_there_and_back() {
 }
 
 #[test]
-fn s3cmd_copies_trees_there_and_back() {
+fn s3cmd_round_trips_a_tree() {
     let (cluster, s3) = cluster();
     let there = tree(&cluster);
     let back = cluster.scratch().join("back");
@@ -142,8 +141,8 @@ fn s3cmd_copies_trees_there_and_back() {
     }
     assert!(s3.s3cmd(&["ls", "s3://tree/copy/"]).contains("DIR"));
     s3.s3cmd(&["sync", "s3://tree/copy/", &local(&back)]);
-    same_tree(&there, &back);
-    // Copied and moved without moving a byte.
+    assert_same_tree(&there, &back);
+    // Server-side copy and move.
     s3.s3cmd(&["cp", "s3://tree/copy/large", "s3://tree/second"]);
     s3.s3cmd(&["mv", "s3://tree/second", "s3://tree/third ü"]);
     let third = s3.s3cmd(&["info", "s3://tree/third ü"]);
@@ -151,7 +150,7 @@ fn s3cmd_copies_trees_there_and_back() {
     let got = back.join("third");
     s3.s3cmd(&["get", "s3://tree/third ü", got.to_str().unwrap()]);
     assert!(fs::read(&got).unwrap() == bytes(1, LARGE));
-    // What is there already of a file is not fetched again.
+    // Resume a partial download.
     fs::write(&got, &bytes(1, LARGE)[..LARGE / 2]).unwrap();
     s3.s3cmd(&[
         "get",
@@ -179,11 +178,11 @@ fn rclone_copies_checks_and_syncs_trees() {
     for name in HOSTILE {
         assert!(listed.contains(name), "{name}: {listed}");
     }
-    // By digests, and by every byte.
+    // Compare by digest, then by content.
     s3.rclone(&["check", local, "s3:tree/copy"]);
     s3.rclone(&["check", "--download", local, "s3:tree/copy"]);
     s3.rclone(&["copy", "s3:tree/copy", returned]);
-    same_tree(&there, &back);
+    assert_same_tree(&there, &back);
     s3.rclone(&["copyto", "s3:tree/copy/large", "s3:tree/second"]);
     s3.rclone(&["moveto", "s3:tree/second", "s3:tree/third ü"]);
     let mut range = s3.rclone_command();
@@ -199,7 +198,7 @@ fn rclone_copies_checks_and_syncs_trees() {
     assert_eq!(range.stdout, bytes(1, LARGE)[5_242_870..5_242_890]);
     let link = s3.rclone(&["link", "--expire", "1m", "s3:tree/copy/hostile/ü/日本 語"]);
     assert_eq!(fetch(&link), "ü/日本 語".as_bytes());
-    // Makes the one as the other is: what is not there goes.
+    // Sync also deletes objects that are missing from the source.
     fs::remove_dir_all(there.join("hostile")).unwrap();
     fs::write(there.join("empty"), "no more").unwrap();
     s3.rclone(&["sync", local, "s3:tree/copy"]);
@@ -208,14 +207,14 @@ fn rclone_copies_checks_and_syncs_trees() {
     assert_eq!(s3.rclone(&["lsd", "s3:"]), "");
 }
 
-/// `KEYS` of the environment, in the long tests.
+/// The soak test raises the `KEYS` environment variable.
 #[test]
 fn every_tool_lists_all_keys_of_a_large_bucket() {
     let (_cluster, s3) = cluster();
-    // It fills the bucket, and leaves it so.
+    // The script leaves the bucket filled.
     s3.script("listing.py");
     let keys = number("KEYS", 2500) + 6;
-    // A tool that does not ask for escaped names cannot be told of this one: XML has no such character.
+    // XML cannot represent this key, so tools that do not request URL encoding cannot list it.
     let mut odd = Request {
         method: "DELETE",
         path: "/many/z%01".to_owned(),

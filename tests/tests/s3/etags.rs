@@ -23,12 +23,12 @@ impl Watched<'_> {
     #[track_caller]
     fn changed(&mut self, by: &str) {
         let path = format!("/{}/key", self.bucket);
-        let got = self.s3.ask("GET", &path, b"");
+        let got = self.s3.call("GET", &path, b"");
         assert_eq!(got.status, 200, "{by}: {}", got.text);
         let etag = got.header("etag").unwrap().to_owned();
-        let head = self.s3.ask("HEAD", &path, b"");
+        let head = self.s3.call("HEAD", &path, b"");
         assert_eq!(head.header("etag"), Some(&*etag), "{by}");
-        let listed = self.s3.ask("GET", &format!("/{}", self.bucket), b"");
+        let listed = self.s3.call("GET", &format!("/{}", self.bucket), b"");
         let in_list = listed.element("ETag").replace("&quot;", "\"");
         assert_eq!(in_list, etag, "{by}: {}", listed.text);
         let last = self.seen.last();
@@ -43,13 +43,13 @@ impl Watched<'_> {
     }
 
     fn put(&mut self, body: &[u8]) {
-        let put = self.s3.ask("PUT", &format!("/{}/key", self.bucket), body);
+        let put = self.s3.call("PUT", &format!("/{}/key", self.bucket), body);
         assert_eq!(put.status, 200, "{}", put.text);
         self.changed("S3");
     }
 }
 
-/// What a mount does in filesystems only.
+/// Applies partial updates, which only filesystem buckets support.
 fn change_parts(key: &mut Watched<'_>) {
     let file = File::options().write(true).open(key.path()).unwrap();
     file.write_all_at(b"MORE", 3).unwrap();
@@ -69,7 +69,7 @@ fn change_parts(key: &mut Watched<'_>) {
 fn every_change_of_content_changes_the_etag() {
     let cluster = Cluster::start(ClusterOptions::default());
     let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.ask("PUT", "/objects", b"").status, 200);
+    assert_eq!(s3.call("PUT", "/objects", b"").status, 200);
     cluster.bucket("s3v", "files");
     for bucket in ["objects", "files"] {
         let mut key = Watched {
@@ -81,7 +81,7 @@ fn every_change_of_content_changes_the_etag() {
         key.put(b"one");
         key.put(b"two");
         fs::write(key.path(), "tri").unwrap();
-        key.changed("a program that writes anew");
+        key.changed("an overwrite");
         key.put(b"one");
         let file = File::options().append(true).open(key.path()).unwrap();
         file.write_all_at(b"more", 3).unwrap();

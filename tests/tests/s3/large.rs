@@ -1,4 +1,5 @@
-//! Large objects by every tool, in parts: `MIB` of the environment, 5120 of them in the long tests.
+//! Multipart transfers of large objects with every tool. The `MIB` environment variable sets the size (5120 in the soak
+//! test).
 
 use std::fs::File;
 use std::io::{BufWriter, Read, Write};
@@ -19,11 +20,11 @@ struct Large {
     mib: usize,
 }
 
-/// A bucket, and a file whose size is no multiple of a part's.
+/// Creates a bucket, and a local file whose size is not a multiple of the part size.
 fn large() -> Large {
     let cluster = Cluster::start(ClusterOptions::default());
     let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.ask("PUT", "/large", b"").status, 200);
+    assert_eq!(s3.call("PUT", "/large", b"").status, 200);
     let (file, mib) = (cluster.scratch().join("file"), number("MIB", 24));
     let mut out = BufWriter::new(File::create(&file).unwrap());
     (0..mib).for_each(|n| out.write_all(&bytes(n as u64, MIB)).unwrap());
@@ -42,7 +43,7 @@ impl Large {
         self.file.to_str().unwrap()
     }
 
-    /// Runs `work`, and tells how fast it was.
+    /// Runs `work` and prints its throughput.
     fn timed(&self, what: &str, work: impl FnOnce()) {
         let start = Instant::now();
         work();
@@ -50,8 +51,8 @@ impl Large {
         println!("{what} of {} MiB: {rate:.0} MiB/s", self.mib);
     }
 
-    /// What a program prints is the file, byte by byte, and is never held as a whole.
-    fn prints_the_file(&self, command: &mut Command) {
+    /// Asserts that a command's stdout equals the file, without buffering either in full.
+    fn assert_prints_file(&self, command: &mut Command) {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let mut printed = child.stdout.take().unwrap();
         let mut file = File::open(&self.file).unwrap();
@@ -61,7 +62,7 @@ impl Large {
             let came = fill(&mut printed, &mut found);
             assert!(
                 found[..came] == wanted[..length],
-                "{command:?} printed other bytes"
+                "{command:?} printed wrong data"
             );
             if length == 0 {
                 break;
@@ -71,7 +72,7 @@ impl Large {
     }
 }
 
-/// Reads until the buffer is full or the end is there.
+/// Reads until the buffer is full or the input ends.
 fn fill(from: &mut impl Read, buffer: &mut [u8]) -> usize {
     let mut length = 0;
     while length < buffer.len() {
@@ -92,7 +93,7 @@ fn boto3_sends_copies_and_reads_a_large_object() {
 }
 
 #[test]
-fn amazons_command_line_sends_and_reads_a_large_object() {
+fn the_aws_cli_sends_and_reads_a_large_object() {
     let large = large();
     large.timed("aws s3 cp, there", || {
         large
@@ -101,7 +102,7 @@ fn amazons_command_line_sends_and_reads_a_large_object() {
     });
     large.timed("aws s3 cp, back", || {
         let mut back = large.s3.aws_command();
-        large.prints_the_file(back.args(["s3", "cp", "s3://large/aws", "-"]));
+        large.assert_prints_file(back.args(["s3", "cp", "s3://large/aws", "-"]));
     });
     large.timed("aws s3 cp, copied", || {
         large.s3.aws(&[
@@ -114,7 +115,7 @@ fn amazons_command_line_sends_and_reads_a_large_object() {
     });
     large.timed("aws s3 cp, the copy back", || {
         let mut back = large.s3.aws_command();
-        large.prints_the_file(back.args(["s3", "cp", "s3://large/copy", "-"]));
+        large.assert_prints_file(back.args(["s3", "cp", "s3://large/copy", "-"]));
     });
 }
 
@@ -126,7 +127,7 @@ fn s3cmd_sends_and_reads_a_large_object() {
     });
     large.timed("s3cmd get", || {
         let mut back = large.s3.s3cmd_command();
-        large.prints_the_file(back.args(["get", "s3://large/s3cmd", "-"]));
+        large.assert_prints_file(back.args(["get", "s3://large/s3cmd", "-"]));
     });
 }
 
@@ -140,6 +141,6 @@ fn rclone_sends_and_reads_a_large_object() {
     });
     large.timed("rclone cat", || {
         let mut back = large.s3.rclone_command();
-        large.prints_the_file(back.args(["cat", "s3:large/rclone"]));
+        large.assert_prints_file(back.args(["cat", "s3:large/rclone"]));
     });
 }

@@ -2,15 +2,16 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod calls;
 mod clients;
-mod doors;
-mod dropped;
+mod concurrent_replace;
 mod etags;
+mod filesystem_buckets;
+mod interfaces;
+mod interrupted_uploads;
 mod large;
 mod object_store;
+mod om_calls;
 mod refusals;
 mod retries;
-mod s3_doors;
 mod signatures;
 mod snapshots;

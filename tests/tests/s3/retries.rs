@@ -1,4 +1,4 @@
-//! What a client has to know before it repeats a request: whether the first one took effect.
+//! A client can tell whether a request took effect before it retries.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -13,9 +13,9 @@ use ozone_tests::s3::{Request, S3};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
-const LIMIT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A gateway that is a process of its own.
+/// A standalone gateway process.
 struct Gateway {
     child: Child,
     s3: S3,
@@ -38,11 +38,11 @@ impl Gateway {
             secret: secret.to_owned(),
         };
         let gateway = Self { child, s3 };
-        wait_for(LIMIT, || {
+        wait_for(TIMEOUT, || {
             gateway
                 .listens()
                 .then_some(())
-                .ok_or_else(|| "it does not listen".to_owned())
+                .ok_or_else(|| "the gateway is not listening".to_owned())
         });
         gateway
     }
@@ -64,7 +64,7 @@ impl Drop for Gateway {
     }
 }
 
-/// A put of which the gateway has asked for the content, and not received it.
+/// A PUT with `Expect: 100-continue`, whose body is sent separately.
 struct Put {
     stream: BufReader<TcpStream>,
     body: Vec<u8>,
@@ -96,7 +96,7 @@ impl Put {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         let mut stream = TcpStream::connect(&s3.endpoint).unwrap();
-        stream.set_read_timeout(Some(LIMIT)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         write!(stream, "{head}\r\n").unwrap();
         Self {
             stream: BufReader::new(stream),
@@ -117,19 +117,19 @@ impl Put {
 }
 
 #[test]
-fn a_gateway_that_is_stopped_responds_to_what_it_has_received() {
-    let mut daemons = Daemons::new(DaemonOptions::one_copy());
+fn shutdown_completes_fully_received_requests() {
+    let mut daemons = Daemons::new(DaemonOptions::single_replica());
     daemons.start_servers();
     let mut gateway = Gateway::start(&daemons);
     let s3 = gateway.s3.clone();
-    assert_eq!(s3.ask("PUT", "/bucket", b"").status, 200);
+    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     let mut put = Put::begin(&s3, "/bucket/key", &[], b"hello");
     let mut unsent = Put::begin(&s3, "/bucket/unsent", &[], b"hello");
     let om = Pid::from_raw(i32::try_from(daemons.pid(Daemon::Om)).unwrap());
     kill(om, Signal::SIGSTOP).unwrap();
     put.finish();
     gateway.signal(Signal::SIGTERM);
-    // The gateway gives up requests that it has not received.
+    // The gateway drops requests whose body has not arrived.
     let mut rest = Vec::new();
     let _ = unsent.stream.read_to_end(&mut rest);
     assert!(rest.is_empty(), "{}", String::from_utf8_lossy(&rest));
@@ -138,30 +138,30 @@ fn a_gateway_that_is_stopped_responds_to_what_it_has_received() {
     assert_eq!(put.line(), "HTTP/1.1 200 OK");
     assert!(gateway.child.wait().unwrap().success());
     let next = Gateway::start(&daemons);
-    assert_eq!(next.s3.ask("GET", "/bucket/key", b"").body, b"hello");
-    assert_eq!(next.s3.ask("GET", "/bucket/unsent", b"").status, 404);
+    assert_eq!(next.s3.call("GET", "/bucket/key", b"").body, b"hello");
+    assert_eq!(next.s3.call("GET", "/bucket/unsent", b"").status, 404);
 }
 
 #[test]
-fn a_refusal_is_read_by_clients_that_send_all_before_and_by_those_that_wait() {
+fn clients_receive_errors_with_and_without_expect_continue() {
     let cluster = Cluster::start(ClusterOptions::default());
     let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.ask("PUT", "/bucket", b"").status, 200);
-    assert_eq!(s3.ask("PUT", "/bucket/there", b"x").status, 200);
-    // More than all buffers on the way hold.
+    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
+    assert_eq!(s3.call("PUT", "/bucket/there", b"x").status, 200);
+    // Larger than all socket buffers.
     let body = bytes(1, 30_000_000);
     let forger = S3 {
         secret: "0".repeat(64),
         ..s3.clone()
     };
     let absent = [("if-none-match", "*")];
-    let all = s3.ask("PUT", "/nothing-there/key", &body);
+    let all = s3.call("PUT", "/nothing-there/key", &body);
     assert_eq!((all.status, all.code()), (404, "NoSuchBucket"));
-    let forged = forger.ask("PUT", "/bucket/key", &body);
+    let forged = forger.call("PUT", "/bucket/key", &body);
     assert_eq!(forged.code(), "SignatureDoesNotMatch");
-    let failed = s3.ask_for(("PUT", "/bucket/there", &[]), &absent, &body);
+    let failed = s3.call_with_headers(("PUT", "/bucket/there", &[]), &absent, &body);
     assert_eq!((failed.status, failed.code()), (412, "PreconditionFailed"));
-    // No content is asked for that is refused.
+    // A rejected request gets no `100 Continue`.
     let mut nowhere = Put::send_head(&s3, "/nothing-there/key", &[], &body);
     assert_eq!(nowhere.line(), "HTTP/1.1 404 Not Found");
     let mut forged = Put::send_head(&forger, "/bucket/key", &[], &body);
@@ -169,25 +169,25 @@ fn a_refusal_is_read_by_clients_that_send_all_before_and_by_those_that_wait() {
     let mut good = Put::begin(&s3, "/bucket/key", &[], &body);
     good.finish();
     assert_eq!(good.line(), "HTTP/1.1 200 OK");
-    assert!(s3.ask("GET", "/bucket/key", b"").body == body);
+    assert!(s3.call("GET", "/bucket/key", b"").body == body);
 }
 
 #[test]
-fn requests_share_the_memory_that_the_gateway_has_for_them() {
+fn concurrent_requests_share_a_small_memory_budget() {
     let cluster = Cluster::start(ClusterOptions {
         sets: vec!["ozone.s3g.memory=2MB".to_owned()],
         ..ClusterOptions::default()
     });
     let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.ask("PUT", "/bucket", b"").status, 200);
+    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     std::thread::scope(|scope| {
         for n in 0..8 {
             let s3 = &s3;
             scope.spawn(move || {
                 let (path, body) = (format!("/bucket/{n}"), bytes(n, 12 << 20));
-                let put = s3.ask("PUT", &path, &body);
+                let put = s3.call("PUT", &path, &body);
                 assert_eq!(put.status, 200, "{}", put.text);
-                assert!(s3.ask("GET", &path, b"").body == body, "{path}");
+                assert!(s3.call("GET", &path, b"").body == body, "{path}");
             });
         }
     });

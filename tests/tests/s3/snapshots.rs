@@ -1,5 +1,5 @@
-//! Uploads in parts, copies and snapshots of one bucket, in random order, over restarts: every snapshot keeps the
-//! bytes that it was taken of, a part that is no key yet is in none, and when everything is deleted no block is left.
+//! A model test of random multipart uploads, copies and snapshots across restarts. Every snapshot keeps its content and
+//! excludes incomplete uploads, and deleting everything frees all blocks.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,15 +16,14 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 const MIB: usize = 1 << 20;
-/// What a cluster wrote to find out that it is ready, and may keep as long as it runs.
-const PROBE: u64 = 64 << 10;
-/// How long it may take until bytes are freed.
-const LIMIT: Duration = Duration::from_secs(90);
+/// Bytes written by the readiness probe, which may stay allocated while the cluster runs.
+const PROBE_BYTES: u64 = 64 << 10;
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// Few, so that they are replaced and copied onto one another.
 const KEYS: [&str; 5] = ["a", "dir/b", "dir/c", "dir/deep/d", "e"];
-/// What small objects, and the last part of large ones, have: none, inline, in a block.
+/// Sizes of small objects and of last parts: empty, inline, and in a block.
 const SIZES: [usize; 4] = [0, 100, 16 << 10, MIB];
-/// The smallest part that is not the last.
+/// Minimum size of every part but the last.
 const PART: usize = 5 * MIB;
 
 type Content = Arc<Vec<u8>>;
@@ -37,7 +36,7 @@ struct Upload {
     parts: BTreeMap<usize, (String, Content)>,
 }
 
-struct World {
+struct Model {
     cluster: Cluster,
     s3: S3,
     rng: StdRng,
@@ -48,22 +47,22 @@ struct World {
     taken: usize,
 }
 
-fn escaped(key: &str) -> String {
+fn object_path(key: &str) -> String {
     format!("/bucket/{key}")
 }
 
-impl World {
+impl Model {
     fn new() -> Self {
         let sets = [
             "ozone.block.deleting.service.interval=300ms",
             "ozone.snapshot.deleting.service.interval=300ms",
             "ozone.om.freed.block.grace=500ms",
         ];
-        let mut options = ClusterOptions::with_trees();
+        let mut options = ClusterOptions::with_fso_buckets();
         options.sets.extend(sets.map(str::to_owned));
         let cluster = Cluster::start(options);
         let s3 = S3::of(&cluster, "bilbo");
-        assert_eq!(s3.ask("PUT", "/bucket", b"").status, 200);
+        assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
         Self {
             cluster,
             s3,
@@ -89,7 +88,7 @@ impl World {
         SIZES[self.rng.random_range(0..SIZES.len())]
     }
 
-    /// A key that there is, if there is any.
+    /// Picks a random existing key.
     fn source(&mut self) -> Option<(String, Content)> {
         let at = self.rng.random_range(0..self.keys.len().max(1));
         let (key, content) = self.keys.iter().nth(at)?;
@@ -98,13 +97,13 @@ impl World {
 
     #[track_caller]
     fn done(&self, method: &'static str, of: (&str, &[(&str, &str)]), body: &[u8]) -> String {
-        let answer = self.s3.ask_with(method, of, body);
-        let done = matches!(answer.status, 200 | 204);
-        assert!(done, "{method} {of:?}: {}", answer.text);
-        answer.text
+        let response = self.s3.call_with_query(method, of, body);
+        let done = matches!(response.status, 200 | 204);
+        assert!(done, "{method} {of:?}: {}", response.text);
+        response.text
     }
 
-    /// A copy of a key, or of some of its bytes, with headers that say of what.
+    /// Copies a key or a byte range of it. Returns the ETag.
     fn copy(
         &self,
         to: (&str, &[(&str, &str)]),
@@ -125,15 +124,15 @@ impl World {
             let name = "x-amz-copy-source-range".to_owned();
             request.headers.push((name, range));
         }
-        // Onto itself it needs a reason.
-        if to.0 == escaped(source) {
+        // S3 allows a self-copy only if it replaces the metadata.
+        if to.0 == object_path(source) {
             let replace = ("x-amz-metadata-directive".to_owned(), "REPLACE".to_owned());
             request.headers.push(replace);
         }
         self.s3.sign(&mut request);
-        let answer = self.s3.send(&request);
-        assert_eq!(answer.status, 200, "{}", answer.text);
-        answer
+        let response = self.s3.send(&request);
+        assert_eq!(response.status, 200, "{}", response.text);
+        response
             .element("ETag")
             .replace("&quot;", "")
             .replace('"', "")
@@ -156,7 +155,7 @@ impl World {
     fn put(&mut self) {
         let (key, size) = (self.key(), self.size());
         let content = self.content(size);
-        self.done("PUT", (&escaped(key), &[]), &content);
+        self.done("PUT", (&object_path(key), &[]), &content);
         self.keys.insert(key.to_owned(), content);
     }
 
@@ -164,40 +163,44 @@ impl World {
         let key = self.key();
         let begun = self
             .s3
-            .ask_with("POST", (&escaped(key), &[("uploads", "")]), b"");
+            .call_with_query("POST", (&object_path(key), &[("uploads", "")]), b"");
         let id = begun.element("UploadId").to_owned();
         assert!(!id.is_empty(), "{}", begun.text);
         let parts = BTreeMap::new();
         self.uploads.push(Upload { key, id, parts });
     }
 
-    /// An upload, and a number for its next part: a new one, or one that there is.
+    /// Picks a random upload, and a new or existing part number.
     fn upload(&mut self) -> Option<(usize, usize)> {
         let at = self.rng.random_range(0..self.uploads.len().max(1));
         let parts = self.uploads.get(at)?.parts.len();
         Some((at, self.rng.random_range(1..=parts + 1)))
     }
 
-    fn place(&self, (at, number): (usize, usize)) -> (String, [(&'static str, String); 2]) {
+    fn part_target(&self, (at, number): (usize, usize)) -> (String, [(&'static str, String); 2]) {
         let upload = &self.uploads[at];
         let query = [
             ("partNumber", number.to_string()),
             ("uploadId", upload.id.clone()),
         ];
-        (escaped(upload.key), query)
+        (object_path(upload.key), query)
     }
 
     fn part(&mut self) {
-        let Some(place) = self.upload() else { return };
+        let Some(part_target) = self.upload() else {
+            return;
+        };
         let content = self.content(PART);
-        let (path, query) = self.place(place);
+        let (path, query) = self.part_target(part_target);
         let query = query
             .each_ref()
             .map(|(name, value)| (*name, value.as_str()));
-        let answer = self.s3.ask_with("PUT", (&path, &query), &content);
-        assert_eq!(answer.status, 200, "{}", answer.text);
-        let etag = answer.header("etag").unwrap().replace('"', "");
-        self.uploads[place.0].parts.insert(place.1, (etag, content));
+        let response = self.s3.call_with_query("PUT", (&path, &query), &content);
+        assert_eq!(response.status, 200, "{}", response.text);
+        let etag = response.header("etag").unwrap().replace('"', "");
+        self.uploads[part_target.0]
+            .parts
+            .insert(part_target.1, (etag, content));
     }
 
     fn copied_part(&mut self) {
@@ -205,29 +208,33 @@ impl World {
         let Some((key, content)) = self.source().filter(large) else {
             return;
         };
-        let Some(place) = self.upload() else { return };
+        let Some(part_target) = self.upload() else {
+            return;
+        };
         let from = self.rng.random_range(0..content.len() - PART);
-        let (path, query) = self.place(place);
+        let (path, query) = self.part_target(part_target);
         let query = query
             .each_ref()
             .map(|(name, value)| (*name, value.as_str()));
         let etag = self.copy((&path, &query), &key, Some((from, from + PART)));
         let content = Arc::new(content[from..from + PART].to_vec());
-        self.uploads[place.0].parts.insert(place.1, (etag, content));
+        self.uploads[part_target.0]
+            .parts
+            .insert(part_target.1, (etag, content));
     }
 
-    /// The last part is small; some of those that are there are left out.
+    /// Completes a random upload with a small last part. May omit an uploaded part.
     fn complete(&mut self) {
         let Some((at, _)) = self.upload() else { return };
         let size = self.size();
         let last = self.content(size);
         let number = self.uploads[at].parts.len() + 1;
-        let (path, query) = self.place((at, number));
+        let (path, query) = self.part_target((at, number));
         let query = query
             .each_ref()
             .map(|(name, value)| (*name, value.as_str()));
-        let answer = self.s3.ask_with("PUT", (&path, &query), &last);
-        let etag = answer.header("etag").unwrap().replace('"', "");
+        let response = self.s3.call_with_query("PUT", (&path, &query), &last);
+        let etag = response.header("etag").unwrap().replace('"', "");
         let mut upload = self.uploads.remove(at);
         if upload.parts.len() > 2 {
             upload.parts.remove(&2);
@@ -251,26 +258,26 @@ impl World {
             return;
         };
         let to = self.key();
-        self.copy((&escaped(to), &[]), &from, None);
+        self.copy((&object_path(to), &[]), &from, None);
         self.keys.insert(to.to_owned(), content);
     }
 
     fn delete(&mut self) {
         let key = self.key();
-        self.done("DELETE", (&escaped(key), &[]), b"");
+        self.done("DELETE", (&object_path(key), &[]), b"");
         self.keys.remove(key);
     }
 
     fn abort(&mut self) {
-        // Seldom: an upload has to get somewhere.
+        // Abort rarely, so that uploads accumulate parts.
         if self.uploads.len() > 3 {
             let upload = self.uploads.remove(0);
-            self.give_up(&upload);
+            self.abort_upload(&upload);
         }
     }
 
-    fn give_up(&self, upload: &Upload) {
-        let of = (escaped(upload.key), [("uploadId", upload.id.as_str())]);
+    fn abort_upload(&self, upload: &Upload) {
+        let of = (object_path(upload.key), [("uploadId", upload.id.as_str())]);
         self.done("DELETE", (&of.0, &of.1), b"");
     }
 
@@ -303,24 +310,24 @@ impl World {
             false => self.cluster.stop(),
         }
         self.cluster.restart();
-        self.s3.follow(&self.cluster);
+        self.s3.update_endpoint(&self.cluster);
     }
 
     fn check(&self, when: &str) {
         let bucket = self.cluster.mountpoint().join("s3v/bucket");
-        same(&self.keys, &bucket, &format!("{when}: now"));
+        assert_same(&self.keys, &bucket, &format!("{when}: now"));
         for (name, tree) in &self.snapshots {
-            let past = bucket.join(".snapshot").join(name);
-            same(tree, &past, &format!("{when}: {name}"));
+            let snapshot_dir = bucket.join(".snapshot").join(name);
+            assert_same(tree, &snapshot_dir, &format!("{when}: {name}"));
         }
         for (key, content) in &self.keys {
-            let got = self.s3.ask("GET", &escaped(key), b"");
+            let got = self.s3.call("GET", &object_path(key), b"");
             assert!(got.body == **content, "{when}: {key} by S3");
         }
     }
 }
 
-/// The files below a directory, and nothing else.
+/// Collects the files under `dir` recursively.
 fn files(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
@@ -332,7 +339,7 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
 }
 
 #[track_caller]
-fn same(tree: &Tree, root: &Path, when: &str) {
+fn assert_same(tree: &Tree, root: &Path, when: &str) {
     let mut found = Vec::new();
     files(root, &mut found);
     found.sort();
@@ -340,41 +347,41 @@ fn same(tree: &Tree, root: &Path, when: &str) {
     assert_eq!(found, wanted, "{when}");
     for (key, content) in tree {
         let read = fs::read(root.join(key)).unwrap_or_else(|e| panic!("{when}: {key}: {e}"));
-        assert!(read == **content, "{when}: {key} has other bytes");
+        assert!(read == **content, "{when}: {key} has wrong data");
     }
 }
 
 #[test]
-fn snapshots_keep_their_bytes_over_parts_copies_and_restarts() {
-    let mut world = World::new();
+fn snapshots_are_immutable_across_uploads_copies_and_restarts() {
+    let mut model = Model::new();
     for round in 0..number("ROUNDS", 4) {
         for _ in 0..4 {
-            (0..10).for_each(|_| world.step());
-            world.take();
+            (0..10).for_each(|_| model.step());
+            model.take();
         }
-        world.check(&format!("round {round}, before"));
-        world.interrupt();
-        world.check(&format!("round {round}, after"));
+        model.check(&format!("round {round}, before"));
+        model.interrupt();
+        model.check(&format!("round {round}, after"));
     }
-    for upload in std::mem::take(&mut world.uploads) {
-        world.give_up(&upload);
+    for upload in std::mem::take(&mut model.uploads) {
+        model.abort_upload(&upload);
     }
     for key in KEYS {
-        world.done("DELETE", (&escaped(key), &[]), b"");
+        model.done("DELETE", (&object_path(key), &[]), b"");
     }
-    world.keys.clear();
-    world.check("when all keys are deleted");
-    for name in world.snapshots.keys() {
-        world.snapshot("delete", name);
+    model.keys.clear();
+    model.check("when all keys are deleted");
+    for name in model.snapshots.keys() {
+        model.snapshot("delete", name);
     }
-    let data = world.cluster.dir().join("datanode-1/data");
-    wait_for(LIMIT, || match blocks::used(&data) {
-        used if used <= PROBE => Ok(()),
-        used => Err(format!("blocks take {used} bytes")),
+    let data = model.cluster.dir().join("datanode-1/data");
+    wait_for(TIMEOUT, || match blocks::used(&data) {
+        used if used <= PROBE_BYTES => Ok(()),
+        used => Err(format!("blocks use {used} bytes")),
     });
-    // A bucket goes when its snapshots are gone, which the background sees to.
-    wait_for(LIMIT, || match world.s3.ask("DELETE", "/bucket", b"") {
-        answer if answer.status == 204 => Ok(()),
-        answer => Err(answer.text),
+    // The bucket can be deleted only after its snapshots are purged in the background.
+    wait_for(TIMEOUT, || match model.s3.call("DELETE", "/bucket", b"") {
+        response if response.status == 204 => Ok(()),
+        response => Err(response.text),
     });
 }

@@ -1,7 +1,6 @@
-//! The servers as processes of their own, from one site file: each may be killed and started again
-//! under a mount that stays, and two of three datanodes carry on reading and writing.
+//! A mount survives the kill and restart of any server process, and I/O continues with two of three datanodes.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -11,23 +10,21 @@ use std::time::Duration;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use ozone_tests::blocks::Location;
+use ozone_tests::blocks::BlockLocation;
 use ozone_tests::content::bytes;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
 const MIB: usize = 1 << 20;
-/// Records of a mebibyte that are written while a server is away, and after how many it goes.
+/// Total number of 1 MiB records, and the number written before the kill.
 const RECORDS: usize = 24;
 const RECORDS_BEFORE: usize = 6;
-/// After this long a small file that was closed has to be committed: the mount promises two seconds.
-const COMMITTED: Duration = Duration::from_secs(3);
-/// How long a datanode may take to fetch what it missed.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(90);
+/// The mount commits a closed small file within two seconds; this adds a margin.
+const WRITE_BACK_DELAY: Duration = Duration::from_secs(3);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A program that is fed what it writes to the cluster. A process of its own, because a server
-/// that this test starts inherits the open files of the test, and an open file of the mount would
-/// have to be flushed to the server before that one runs.
+/// A process that writes its stdin to the cluster. If the test held the file open itself, a restarted server would
+/// inherit the descriptor and deadlock at exec, because the close flushes to that server.
 struct Writer {
     child: Child,
     content: Vec<u8>,
@@ -50,18 +47,18 @@ impl Writer {
         )
     }
 
-    /// Starts it, and gives it the first records.
+    /// Spawns the process and feeds it the first records.
     fn start(mut command: Command, seed: u64) -> Self {
         let child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        let mut child = child.expect("a program that writes");
+        let mut child = child.expect("start the writer");
         let content = bytes(seed, RECORDS * MIB);
         let input = child.stdin.as_mut().unwrap();
         input.write_all(&content[..RECORDS_BEFORE * MIB]).unwrap();
         Self { child, content }
     }
 
-    /// Gives it the other records, while the caller does something else.
-    fn go_on(mut self) -> JoinHandle<Vec<u8>> {
+    /// Feeds the remaining records in the background.
+    fn finish_in_background(mut self) -> JoinHandle<Vec<u8>> {
         std::thread::spawn(move || {
             let mut input = self.child.stdin.take().unwrap();
             let fed = input.write_all(&self.content[RECORDS_BEFORE * MIB..]);
@@ -69,7 +66,7 @@ impl Writer {
             let output = self.child.wait_with_output().unwrap();
             let error = String::from_utf8_lossy(&output.stderr);
             assert!(output.status.success(), "{}: {error}", output.status);
-            fed.expect("bytes that are taken");
+            fed.expect("feed the writer");
             self.content
         })
     }
@@ -88,7 +85,7 @@ fn get(cluster: &Daemons, key: &str) -> Vec<u8> {
     fs::read(target).unwrap()
 }
 
-/// Reads every file both ways, the mount's with a cache that is empty.
+/// Verifies every file through a fresh mount and through the shell.
 fn assert_all_readable(cluster: &mut Daemons, files: &[(PathBuf, Vec<u8>)]) {
     cluster.stop(Daemon::Mount);
     cluster.start_one(Daemon::Mount);
@@ -100,7 +97,7 @@ fn assert_all_readable(cluster: &mut Daemons, files: &[(PathBuf, Vec<u8>)]) {
     }
 }
 
-/// Waits until a datanode has the same bytes of all files as another one.
+/// Waits until datanode `late` has the same data for all files as datanode `other`.
 fn wait_until_caught_up(
     cluster: &Daemons,
     late: usize,
@@ -113,20 +110,20 @@ fn wait_until_caught_up(
             .display()
             .to_string()
     };
-    let places: Vec<_> = files
+    let locations: Vec<_> = files
         .iter()
         .flat_map(|(path, _)| {
-            Location::all_of(&cluster.succeed(&["sh", "key", "info", &key_of(path)]))
+            BlockLocation::parse_all(&cluster.succeed(&["sh", "key", "info", &key_of(path)]))
         })
         .collect();
-    assert!(!places.is_empty(), "no file has blocks");
-    let (late, other) = (cluster.data_of(late), cluster.data_of(other));
-    wait_for(CATCH_UP_LIMIT, || {
-        let missing = places
+    assert!(!locations.is_empty(), "no file has blocks");
+    let (late, other) = (cluster.data_dir(late), cluster.data_dir(other));
+    wait_for(CATCH_UP_TIMEOUT, || {
+        let missing = locations
             .iter()
-            .find(|place| place.read(&late) != place.read(&other));
-        missing.map_or(Ok(()), |place| {
-            Err(format!("{} lacks {place:?}", late.display()))
+            .find(|location| location.read(&late) != location.read(&other));
+        missing.map_or(Ok(()), |location| {
+            Err(format!("{} lacks {location:?}", late.display()))
         })
     });
 }
@@ -142,23 +139,23 @@ fn two_of_three_datanodes_write_and_read_and_the_third_catches_up() {
         let writer = Writer::to_mount(&bucket.join(&file), seed);
         let put = Writer::to_key(&cluster, &format!("vol/bucket/{key}"), 100 + seed);
         cluster.kill9(Daemon::Datanode(victim));
-        let (writing, putting) = (writer.go_on(), put.go_on());
+        let (writing, putting) = (writer.finish_in_background(), put.finish_in_background());
         files.push((
             bucket.join(file),
-            writing.join().expect("the write goes on"),
+            writing.join().expect("the write completes"),
         ));
-        files.push((bucket.join(key), putting.join().expect("the put goes on")));
+        files.push((bucket.join(key), putting.join().expect("the put completes")));
         assert_all_readable(&mut cluster, &files);
         cluster.start_one(Daemon::Datanode(victim));
         wait_until_caught_up(&cluster, victim, victim % 3 + 1, &files);
     }
-    // What was written in its absence is on the last one as well: it is enough to read.
+    // The last datanode has caught up, so it can serve all reads alone.
     cluster.kill9(Daemon::Datanode(1));
     cluster.kill9(Daemon::Datanode(2));
     assert_all_readable(&mut cluster, &files);
 }
 
-/// Writes while `server` is killed and started again, and reads everything after it.
+/// Writes while `server` is killed and restarted, then verifies all files.
 fn outage(cluster: &mut Daemons, server: Daemon) {
     let bucket = cluster.bucket("vol", "bucket");
     let before = bucket.join(format!("before-{server}"));
@@ -166,9 +163,9 @@ fn outage(cluster: &mut Daemons, server: Daemon) {
     let during = bucket.join(format!("during-{server}"));
     let writer = Writer::to_mount(&during, 7);
     cluster.kill9(server);
-    let writing = writer.go_on();
+    let writing = writer.finish_in_background();
     cluster.start_one(server);
-    let content = writing.join().expect("the write goes on");
+    let content = writing.join().expect("the write completes");
     let after = bucket.join(format!("after-{server}"));
     fs::write(&after, bytes(8, MIB)).unwrap();
     let files = [
@@ -176,7 +173,7 @@ fn outage(cluster: &mut Daemons, server: Daemon) {
         (during, content),
         (after, bytes(8, MIB)),
     ];
-    // Through the mount that was there all the time, and through a new one.
+    // Verify through the surviving mount, then through a new one.
     for (path, content) in &files {
         assert_same(
             &fs::read(path).unwrap(),
@@ -199,7 +196,7 @@ fn a_mount_outlives_kills_of_om_and_scm() {
 
 #[test]
 fn mount_and_shell_see_the_same_bytes() {
-    let mut cluster = Daemons::start(DaemonOptions::one_copy());
+    let mut cluster = Daemons::start(DaemonOptions::single_replica());
     let bucket = cluster.bucket("vol", "bucket");
     for (n, size) in [0, 1, 4 << 10, 16 << 10, (16 << 10) + 1, 70 * MIB + 13]
         .into_iter()
@@ -224,7 +221,7 @@ fn mount_and_shell_see_the_same_bytes() {
 
 #[test]
 fn a_second_server_on_the_same_directories_names_the_first() {
-    let mut cluster = Daemons::new(DaemonOptions::one_copy());
+    let mut cluster = Daemons::new(DaemonOptions::single_replica());
     cluster.start_servers();
     for server in [Daemon::Scm, Daemon::Om] {
         let refused = cluster.refused(server);
@@ -240,29 +237,31 @@ fn a_second_server_on_the_same_directories_names_the_first() {
 }
 
 #[test]
-fn small_files_are_committed_while_a_datanode_stands_still() {
-    let mut cluster = Daemons::start(DaemonOptions::one_copy());
+fn small_files_are_committed_while_a_datanode_is_paused() {
+    let mut cluster = Daemons::start(DaemonOptions::single_replica());
     let bucket = cluster.bucket("vol", "bucket");
     let pid = i32::try_from(cluster.pid(Daemon::Datanode(1))).unwrap();
     kill(Pid::from_raw(pid), Signal::SIGSTOP).unwrap();
-    // Nobody can commit this one for now, and the mount tries.
-    let mut large = File::create(bucket.join("large")).unwrap();
-    large.write_all(&bytes(1, 8 * MIB)).unwrap();
-    std::thread::sleep(COMMITTED);
+    // The mount's write-back of this file blocks on the paused datanode.
+    let mut dd = Command::new("dd");
+    dd.args(["bs=1M", "iflag=fullblock"]);
+    dd.arg(format!("of={}", bucket.join("large").display()));
+    let mut large = Writer::start(dd, 1);
+    std::thread::sleep(WRITE_BACK_DELAY);
     fs::write(bucket.join("small"), "content").unwrap();
-    std::thread::sleep(COMMITTED * 4);
+    std::thread::sleep(WRITE_BACK_DELAY * 4);
     cluster.kill9(Daemon::Mount);
     kill(Pid::from_raw(pid), Signal::SIGCONT).unwrap();
-    drop(large);
+    large.child.wait().unwrap();
     umount2(&cluster.mountpoint(), MntFlags::MNT_DETACH).unwrap();
     cluster.start_one(Daemon::Mount);
     assert_eq!(fs::read(bucket.join("small")).unwrap(), b"content");
     cluster.stop_all();
 }
 
-/// Makes files, opens each again at once, and when told to goes on with them without their names, over the seconds in
-/// which a mount says what it has open.
-const OPENED_AGAIN: &str = "\
+/// Creates files and reopens each immediately. After a line on stdin, unlinks and uses them one by one, spanning the
+/// period in which the mount reports its open files to the OM.
+const REOPEN_SCRIPT: &str = "\
 import os, sys, time
 files = []
 for n in range(24):
@@ -280,21 +279,21 @@ for n, file in enumerate(files):
 ";
 
 #[test]
-fn files_that_were_opened_again_right_after_they_were_made_live_on_after_a_restart_of_the_om() {
-    let mut cluster = Daemons::start(DaemonOptions::one_copy());
+fn reopened_new_files_stay_open_across_an_om_restart() {
+    let mut cluster = Daemons::start(DaemonOptions::single_replica());
     let mut program = Command::new("python3")
-        .args(["-c", OPENED_AGAIN])
+        .args(["-c", REOPEN_SCRIPT])
         .current_dir(cluster.bucket("vol", "bucket"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .expect("python3");
-    let mut told = [0; 5];
+    let mut ready = [0; 5];
     program
         .stdout
         .as_mut()
         .unwrap()
-        .read_exact(&mut told)
+        .read_exact(&mut ready)
         .unwrap();
     cluster.kill9(Daemon::Om);
     cluster.start_one(Daemon::Om);

@@ -1,5 +1,4 @@
-//! A full disk is an error that says so. Nothing that was acknowledged is lost, and when there is
-//! room again, writing goes on.
+//! A full disk yields ENOSPC and loses no acknowledged data. Writes resume when space is freed.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -12,18 +11,14 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
 const MIB: u64 = 1 << 20;
-/// Of a disk that holds a cluster and little more.
+/// Barely large enough for a cluster.
 const DISK: u64 = 400 * MIB;
-/// What datanodes leave free on it.
 const RESERVE: &str = "hdds.datanode.volume.min.free.space=96MB";
-/// How long what is deleted stays on it.
 const GRACE: &str = "ozone.om.freed.block.grace=1s";
-/// Left free where a cluster can be started and cannot be written to.
+/// Enough free space to start a cluster, but not to write.
 const NEARLY_FULL: u64 = 48 * MIB;
-/// Of one file.
 const FILE: usize = 4 << 20;
-/// How long a cluster may take to see that there is room again.
-const RECOVERY: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn on_disk(disk: &PowerDisk) -> ClusterOptions {
     ClusterOptions {
@@ -46,13 +41,12 @@ impl Acked {
         Ok(())
     }
 
-    /// Writes until an error comes, which has to come while there is room for no more files than
-    /// the disk has.
+    /// Writes files until one fails, which must happen within the disk's capacity.
     fn fill(&mut self, dir: &Path) -> io::Error {
-        let most = DISK / FILE as u64;
-        (0..most)
+        let max_files = DISK / FILE as u64;
+        (0..max_files)
             .find_map(|_| self.write(dir).err())
-            .expect("a disk that is full")
+            .expect("the disk fills up")
     }
 
     fn check(&self) {
@@ -63,7 +57,7 @@ impl Acked {
     }
 }
 
-fn assert_put_says_that_the_disk_is_full(cluster: &Cluster) {
+fn assert_put_reports_full_disk(cluster: &Cluster) {
     let local = cluster.scratch().join("local");
     fs::write(&local, bytes(1, FILE)).unwrap();
     let output = cluster.ozone(&[
@@ -77,14 +71,11 @@ fn assert_put_says_that_the_disk_is_full(cluster: &Cluster) {
     assert_eq!(output.status.code(), Some(255), "{error}");
     assert!(error.contains("space"), "{error}");
     let output = cluster.ozone(&["sh", "key", "cat", "vol/bucket/put"]);
-    assert!(
-        !output.status.success(),
-        "a key that was never acknowledged"
-    );
+    assert!(!output.status.success(), "the failed put created a key");
 }
 
 #[test]
-fn a_full_disk_is_enospc_and_writing_goes_on_when_there_is_room() {
+fn a_full_disk_returns_enospc_until_space_is_freed() {
     let disk = PowerDisk::sized(DISK);
     disk.take(150 * MIB);
     let mut cluster = Cluster::start(on_disk(&disk));
@@ -93,38 +84,42 @@ fn a_full_disk_is_enospc_and_writing_goes_on_when_there_is_room() {
     let error = acked.fill(&bucket);
     assert_eq!(error.kind(), ErrorKind::StorageFull, "{error}");
     assert!(!acked.0.is_empty(), "no file fitted");
-    assert_put_says_that_the_disk_is_full(&cluster);
+    assert_put_reports_full_disk(&cluster);
     acked.check();
     disk.free();
-    wait_for(RECOVERY, || acked.write(&bucket).map_err(|e| e.to_string()));
+    wait_for(RECOVERY_TIMEOUT, || {
+        acked.write(&bucket).map_err(|e| e.to_string())
+    });
     cluster.stop();
     cluster.restart();
     acked.check();
     acked.write(&bucket).unwrap();
-    // Before the disk under it goes away.
+    // Stop before the disk is unmounted.
     cluster.stop();
 }
 
 #[test]
-fn a_disk_that_others_fill_stops_writes_and_loses_nothing() {
+fn an_externally_filled_disk_stops_writes_without_data_loss() {
     let disk = PowerDisk::sized(DISK);
     let mut cluster = Cluster::start(on_disk(&disk));
     let bucket = cluster.bucket("vol", "bucket");
     let mut acked = Acked::default();
     acked.write(&bucket).unwrap();
     disk.take(DISK);
-    // Small files need no datanode, but a log.
+    // Small files need no datanode, but do need space in the Raft log.
     let small = |n| write_durably(&bucket.join(format!("small-{n}")), &bytes(n, 4 << 10));
     let error = (0..10_000).find_map(|n| small(n).err());
-    let error = error.expect("a disk that is full");
+    let error = error.expect("the disk fills up");
     assert_eq!(error.kind(), ErrorKind::StorageFull, "{error}");
     acked.check();
-    // What gives room back goes on.
+    // Renames and deletes still work, so that space can be freed.
     fs::rename(bucket.join("file-0"), bucket.join("moved")).unwrap();
     fs::remove_file(bucket.join("moved")).unwrap();
     acked.0.clear();
     disk.free();
-    wait_for(RECOVERY, || acked.write(&bucket).map_err(|e| e.to_string()));
+    wait_for(RECOVERY_TIMEOUT, || {
+        acked.write(&bucket).map_err(|e| e.to_string())
+    });
     cluster.kill9();
     cluster.restart();
     acked.check();
@@ -132,7 +127,7 @@ fn a_disk_that_others_fill_stops_writes_and_loses_nothing() {
 }
 
 #[test]
-fn a_cluster_that_finds_its_disk_nearly_full_starts_and_deleting_makes_room() {
+fn a_cluster_starts_on_a_nearly_full_disk_and_deletes_free_space() {
     let disk = PowerDisk::sized(DISK);
     let mut cluster = Cluster::start(on_disk(&disk));
     let bucket = cluster.bucket("vol", "bucket");
@@ -141,7 +136,7 @@ fn a_cluster_that_finds_its_disk_nearly_full_starts_and_deleting_makes_room() {
         acked.write(&bucket).unwrap();
     }
     cluster.stop();
-    disk.leave(NEARLY_FULL);
+    disk.fill_until_free(NEARLY_FULL);
     cluster.restart();
     let summary = cluster.summary().join("\n");
     let first = "Ozone is up for reading and deleting in ";
@@ -155,7 +150,7 @@ fn a_cluster_that_finds_its_disk_nearly_full_starts_and_deleting_makes_room() {
         fs::remove_file(path).unwrap();
     }
     let mut attempts = 0;
-    let written = wait_for(RECOVERY, || {
+    let written = wait_for(RECOVERY_TIMEOUT, || {
         attempts += 1;
         let file = bucket.join(format!("after-{attempts}"));
         let written = write_durably(&file, &bytes(attempts, FILE));
@@ -166,11 +161,11 @@ fn a_cluster_that_finds_its_disk_nearly_full_starts_and_deleting_makes_room() {
 }
 
 #[test]
-fn a_new_cluster_on_a_full_disk_is_refused_with_the_disk_that_is_full() {
+fn a_new_cluster_on_a_full_disk_fails_and_names_the_directory() {
     let disk = PowerDisk::sized(DISK);
     let mut cluster = Cluster::new(on_disk(&disk));
     for left in [0, NEARLY_FULL] {
-        disk.leave(left);
+        disk.fill_until_free(left);
         let refused = cluster.try_start().expect_err("a refusal");
         assert_eq!(refused.code, Some(255), "{}", refused.text);
         let text = refused.text.to_lowercase();

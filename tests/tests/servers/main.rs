@@ -2,19 +2,20 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod bad_disks;
+mod corrupt_logs;
 mod daemons;
+mod diagnostics;
 mod durability;
 mod full_disk;
 mod layouts;
-mod leaving;
 mod monitoring;
+mod mount_shutdown;
 mod operator;
+mod paused_datanode;
 mod paused_scm;
 mod preconditions;
 mod reclaim;
 mod security;
-mod standing_still;
-mod starting;
-mod stopping;
-mod unread_logs;
-mod waiting;
+mod shutdown;
+mod startup;

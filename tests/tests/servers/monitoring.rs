@@ -1,8 +1,8 @@
-//! What an operator asks a cluster about itself: version, configuration, health, numbers.
+//! Version, configuration, health and metrics output.
 
 use ozone_tests::{Daemon, DaemonOptions, Daemons, http};
 
-/// Names in the text that Prometheus reads; every line has to be one that it understands.
+/// Validates the Prometheus text format and returns the metric names.
 fn metrics(text: &str) -> Vec<&str> {
     let lines = text.lines().filter(|line| !line.is_empty());
     let mut names = Vec::new();
@@ -15,8 +15,8 @@ fn metrics(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn every_server_tells_its_health_and_its_numbers() {
-    let cluster = Daemons::start(DaemonOptions::one_copy());
+fn every_server_exports_health_and_metrics() {
+    let cluster = Daemons::start(DaemonOptions::single_replica());
     std::fs::write(cluster.bucket("vol", "bucket").join("file"), "content").unwrap();
     let servers = [
         (Daemon::Scm, "scm_"),
@@ -29,14 +29,28 @@ fn every_server_tells_its_health_and_its_numbers() {
         assert_eq!(status, 200, "{server}: {body}");
         let (status, text) = http::get(port, "/prom").unwrap();
         assert_eq!(status, 200, "{server}: {text}");
+        assert_eq!(
+            text.matches("# HELP").count(),
+            text.matches("# TYPE").count(),
+            "{text}"
+        );
         let own = metrics(&text);
         assert!(
             own.iter().any(|name| name.starts_with(prefix)),
-            "{server} tells {own:?}"
+            "{server} exports {own:?}"
         );
         let (status, _) = http::get(port, "/no-such-page").unwrap();
         assert_eq!(status, 404, "{server}");
     }
+}
+
+#[test]
+fn the_servers_under_test_check_their_assertions() {
+    let version = Daemons::new(DaemonOptions::default()).succeed(&["version"]);
+    assert!(
+        version.contains("Debug assertions: on"),
+        "run `make test-binaries`: {version}"
+    );
 }
 
 #[test]
@@ -48,15 +62,15 @@ fn version_and_configuration_are_printed() {
     let value = cluster.property(key);
     let printed = cluster.succeed(&["getconf", "confKey", key]);
     assert_eq!(printed.trim(), value);
-    // The command line wins over the file.
+    // The command line overrides the file.
     let set = format!("{key}=localhost:1");
     let printed = cluster.succeed(&["--set", &set, "getconf", "-confKey", key]);
     assert_eq!(printed.trim(), "localhost:1");
     let all = cluster.succeed(&["getconf", "list"]);
     let line = format!("{key}={value}");
     assert!(all.lines().any(|printed| printed == line), "{all}");
-    for who in ["ozonemanagers", "storagecontainermanagers"] {
-        assert_eq!(cluster.succeed(&["getconf", who]).trim(), "127.0.0.1");
+    for role in ["ozonemanagers", "storagecontainermanagers"] {
+        assert_eq!(cluster.succeed(&["getconf", role]).trim(), "127.0.0.1");
     }
     let missing = cluster.ozone(&["getconf", "confKey", "no.such.key"]);
     assert!(!missing.status.success());

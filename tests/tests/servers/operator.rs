@@ -1,6 +1,5 @@
-//! What an operator meets: names and addresses that are refused with what would be right, ports and
-//! mount points that are taken, a machine without FUSE, directories that cannot be written, and
-//! stopping.
+//! Errors that operators meet: invalid names and addresses, busy ports and mount points, missing FUSE, and read-only
+//! directories. Also covers shutdown.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -18,8 +17,7 @@ use ozone_tests::shell::{errno, run};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, Refused};
 
-/// How long a process may take to stop.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn refused(output: &Output, words: &[&str]) {
     assert_refused(&Refused::from(output), words);
@@ -77,7 +75,7 @@ fn bad_names_and_addresses_are_refused_by_shell_and_mount_alike() {
 
     let mount = cluster.mountpoint();
     assert_eq!(errno(fs::create_dir(mount.join("UPPER"))), Errno::EINVAL);
-    // A program has a bare errno; the rule is in the log.
+    // The application gets only an errno, so the mount logs the violated rule.
     assert!(cluster.log().contains("upper-case"), "{}", cluster.log());
     assert_eq!(
         errno(fs::create_dir(mount.join("vol/no_good"))),
@@ -96,7 +94,7 @@ fn bad_names_and_addresses_are_refused_by_shell_and_mount_alike() {
     fs::write(bucket.join("other"), "other").unwrap();
     let rename = ["sh", "key", "rename", "/vol/bucket", "other", "exists"];
     refused(&cluster.ozone(&rename), &["KEY_ALREADY_EXISTS"]);
-    // Nothing of it was done.
+    // The rejected requests had no effect.
     let names: Vec<_> = fs::read_dir(&bucket)
         .unwrap()
         .map(|e| e.unwrap().file_name())
@@ -107,7 +105,7 @@ fn bad_names_and_addresses_are_refused_by_shell_and_mount_alike() {
 }
 
 #[test]
-fn a_taken_port_is_named() {
+fn a_port_in_use_is_reported() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     for key in [
@@ -125,7 +123,7 @@ fn a_taken_port_is_named() {
 }
 
 #[test]
-fn a_fuse_that_is_forbidden_is_named_with_what_to_do() {
+fn an_inaccessible_dev_fuse_is_reported_with_a_remedy() {
     assert_root();
     let cluster = Cluster::new(ClusterOptions::default());
     let up = cluster.up();
@@ -163,7 +161,7 @@ fn a_mount_point_that_is_mounted_already_is_refused() {
 }
 
 #[test]
-fn without_dev_fuse_the_message_says_what_to_do() {
+fn a_missing_dev_fuse_is_reported_with_a_remedy() {
     assert_root();
     let cluster = Cluster::new(ClusterOptions::default());
     let up = cluster.up();
@@ -178,12 +176,12 @@ fn without_dev_fuse_the_message_says_what_to_do() {
     refused(&output, &["/dev/fuse does not exist", "modprobe fuse"]);
     assert!(
         Path::new("/dev/fuse").exists(),
-        "the test took it from everybody"
+        "the test hid /dev/fuse outside its namespace"
     );
 }
 
 #[test]
-fn a_directory_that_cannot_be_written_is_named() {
+fn a_read_only_directory_is_reported() {
     assert_root();
     let disk = tempfile::tempdir().unwrap();
     run(
@@ -227,8 +225,8 @@ fn a_directory_that_cannot_be_written_is_named() {
 }
 
 #[test]
-fn servers_on_a_read_only_disk_say_so_and_are_well_once_it_is_not() {
-    let mut cluster = Daemons::start(DaemonOptions::one_copy());
+fn servers_report_a_read_only_disk_and_start_once_it_is_writable() {
+    let mut cluster = Daemons::start(DaemonOptions::single_replica());
     let file = cluster.bucket("vol", "bucket").join("f");
     fs::write(&file, "content").unwrap();
     cluster.stop_all();
@@ -260,7 +258,7 @@ fn ctrl_c_and_sigterm_stop_cleanly_and_unmount() {
         fs::write(&file, content).unwrap();
         assert!(is_mounted(&cluster.mountpoint()));
         cluster.signal(signal);
-        cluster.wait_for_end();
+        cluster.wait_for_exit();
         assert!(!is_mounted(&cluster.mountpoint()));
         assert!(fs::read_dir(cluster.mountpoint()).unwrap().next().is_none());
         cluster.restart();
@@ -270,10 +268,10 @@ fn ctrl_c_and_sigterm_stop_cleanly_and_unmount() {
 }
 
 #[test]
-fn a_mount_in_use_is_taken_from_its_users_when_told_twice() {
+fn a_second_signal_detaches_a_busy_mount() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
-    // A shell that sits in the mount until its input ends.
+    // The shell keeps the mount busy until it reads a line.
     let mut shell = Command::new("sh");
     shell
         .args(["-c", "echo ready; read line"])
@@ -292,15 +290,18 @@ fn a_mount_in_use_is_taken_from_its_users_when_told_twice() {
         .unwrap();
     fs::write(bucket.join("f"), "content").unwrap();
     cluster.signal(Signal::SIGTERM);
-    wait_for(STOP_LIMIT, || {
+    wait_for(STOP_TIMEOUT, || {
         match cluster.errors().contains("stopping once more") {
             true => Ok(()),
-            false => Err(format!("no word about the mount: {}", cluster.errors())),
+            false => Err(format!(
+                "no message about the busy mount: {}",
+                cluster.errors()
+            )),
         }
     });
     assert!(is_mounted(&cluster.mountpoint()));
     cluster.signal(Signal::SIGINT);
-    cluster.wait_for_end();
+    cluster.wait_for_exit();
     assert!(!is_mounted(&cluster.mountpoint()));
     shell.stdin.take().unwrap().write_all(b"\n").unwrap();
     shell.wait().unwrap();

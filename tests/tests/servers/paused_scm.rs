@@ -1,4 +1,4 @@
-//! An SCM that was stopped for a while hears of nobody meanwhile, and blames nobody for it.
+//! SCM does not count its own pause as missed datanode heartbeats.
 
 use std::fs;
 use std::time::Duration;
@@ -7,20 +7,26 @@ use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
-/// How long SCM may take to go on.
-const LIMIT: Duration = Duration::from_secs(60);
-/// Longer than datanodes of these clusters may be silent before they are given up.
-const PAUSE: Duration = Duration::from_secs(12);
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than the dead node interval.
+const PAUSE: Duration = Duration::from_secs(22);
 
 #[test]
-fn pipelines_stay_open_when_scm_was_stopped_for_longer_than_datanodes_may_be_silent() {
-    let mut cluster = Daemons::start(DaemonOptions::default());
+fn pipelines_stay_open_after_an_scm_pause_beyond_the_dead_node_interval() {
+    let mut cluster = Daemons::start(DaemonOptions {
+        // Long enough for the heartbeats of an overloaded machine.
+        properties: vec![
+            ("ozone.scm.stale.node.interval", "10s"),
+            ("ozone.scm.dead.node.interval", "20s"),
+        ],
+        ..DaemonOptions::default()
+    });
     let bucket = cluster.bucket("vol", "bucket");
     let content = bytes(1, 1 << 20);
     write_durably(&bucket.join("before"), &content).unwrap();
     let before = cluster.log(Daemon::Scm).len();
-    cluster.stand_still(Daemon::Scm, PAUSE);
-    wait_for(LIMIT, || {
+    cluster.pause(Daemon::Scm, PAUSE);
+    wait_for(TIMEOUT, || {
         let log = cluster.log(Daemon::Scm);
         match log[before..].contains("SCM was paused") {
             true => Ok(()),
@@ -34,7 +40,7 @@ fn pipelines_stay_open_when_scm_was_stopped_for_longer_than_datanodes_may_be_sil
     let log = cluster.log(Daemon::Scm);
     let closed = log[before..]
         .lines()
-        .filter(|l| l.contains("pipeline closes"));
+        .filter(|l| l.contains("closing pipeline"));
     assert_eq!(closed.collect::<Vec<_>>(), [""; 0]);
     cluster.stop_all();
 }

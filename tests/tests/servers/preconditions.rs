@@ -1,5 +1,4 @@
-//! What has to be right before a cluster starts: its directories, its addresses, its settings. What is wrong is
-//! named, and nothing is lost by trying.
+//! Startup checks of directories, addresses and settings. A failed check names the problem and loses no data.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -11,7 +10,7 @@ use ozone_tests::refused::assert_refused;
 use ozone_tests::{Cluster, ClusterOptions, Refused};
 
 #[test]
-fn a_cluster_whose_namespace_is_gone_refuses_to_start_until_it_is_back() {
+fn a_missing_om_database_prevents_startup_until_it_is_restored() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let path = cluster.bucket("vol", "bucket").join("f");
     fs::write(&path, "content").unwrap();
@@ -32,7 +31,7 @@ fn a_cluster_whose_namespace_is_gone_refuses_to_start_until_it_is_back() {
 }
 
 #[test]
-fn http_is_served_to_this_machine_alone_without_security() {
+fn http_is_restricted_to_loopback_without_security() {
     for key in ["ozone.om.http-address", "ozone.scm.http-address"] {
         let mut cluster = Cluster::new(ClusterOptions::default());
         cluster.set(&format!("{key}=0.0.0.0:0"));
@@ -42,10 +41,10 @@ fn http_is_served_to_this_machine_alone_without_security() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_told_before_anything_is_made() {
+fn a_port_in_use_is_reported_before_formatting() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    // One of the well-known ones: whoever else has it, it is taken.
+    // A default port. If the bind fails, another process holds the port, which serves as well.
     let _taken = TcpListener::bind("127.0.0.1:9860");
     let output = Command::new(binary())
         .args(["up", "--dir", data.to_str().unwrap()])
@@ -54,13 +53,13 @@ fn a_port_that_is_taken_is_told_before_anything_is_made() {
         .unwrap();
     let words = ["cannot listen on 127.0.0.1", "--auto-ports"];
     assert_refused(&Refused::from(&output), &words);
-    for made in ["scm", "om", "datanode-1"] {
-        assert!(!data.join(made).exists(), "{made}");
+    for created in ["scm", "om", "datanode-1"] {
+        assert!(!data.join(created).exists(), "{created}");
     }
 }
 
 #[test]
-fn a_mount_that_cannot_be_is_refused_before_anything_is_made() {
+fn invalid_mount_arguments_are_refused_before_formatting() {
     let dir = tempfile::tempdir().unwrap();
     let (data, busy) = (dir.path().join("data"), dir.path().join("busy"));
     fs::create_dir_all(busy.join("precious")).unwrap();
@@ -78,8 +77,8 @@ fn a_mount_that_cannot_be_is_refused_before_anything_is_made() {
             .output()
             .unwrap();
         assert_refused(&Refused::from(&output), &[words]);
-        for made in ["scm", "om", "datanode-1"] {
-            assert!(!Path::new(data).join(made).exists(), "{made}");
+        for created in ["scm", "om", "datanode-1"] {
+            assert!(!Path::new(data).join(created).exists(), "{created}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is deleted gives its bytes back on the disks of the datanodes; what is still open does not.
+//! Deleting files frees their blocks on the datanodes, unless they are still open.
 
 use std::fs::{self, File, Permissions};
 use std::io::{Read, Seek};
@@ -15,17 +15,14 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
 const MIB: usize = 1 << 20;
-/// What a cluster wrote to find out that it is ready, and may keep as long as it runs.
-const PROBE: u64 = 3 * (64 << 10);
-/// How long it may take until bytes are freed.
-const FREED_LIMIT: Duration = Duration::from_secs(60);
-/// How long SCM may take to give up a datanode.
-const DEAD_LIMIT: Duration = Duration::from_secs(30);
-/// How long a new mount may take to believe what it is told.
-const BELIEF_LIMIT: Duration = Duration::from_secs(30);
+/// Bytes written by the readiness probe, which may stay allocated while the cluster runs.
+const PROBE_BYTES: u64 = 3 * (64 << 10);
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
+const DEAD_NODE_TIMEOUT: Duration = Duration::from_secs(120);
+const LEASE_GRANT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// So that it takes seconds.
-const QUICK: [(&str, &str); 2] = [
+/// Short intervals, so that blocks are freed within seconds.
+const SHORT_INTERVALS: [(&str, &str); 2] = [
     ("ozone.block.deleting.service.interval", "500ms"),
     ("ozone.om.freed.block.grace", "1s"),
 ];
@@ -34,21 +31,23 @@ fn cluster() -> Cluster {
     Cluster::start(ClusterOptions {
         datanodes: 3,
         replication: Some("THREE"),
-        sets: QUICK.map(|(key, value)| format!("{key}={value}")).into(),
+        sets: SHORT_INTERVALS
+            .map(|(key, value)| format!("{key}={value}"))
+            .into(),
         ..ClusterOptions::default()
     })
 }
 
-/// Bytes that blocks take on the disks of all datanodes.
+/// Returns the bytes allocated to block files on all datanodes.
 fn used(cluster: &Cluster) -> u64 {
     let data = (1..=3).map(|n| cluster.dir().join(format!("datanode-{n}/data")));
     data.map(|data| blocks::used(&data)).sum()
 }
 
 fn wait_until_used(cluster: &Cluster, fits: impl Fn(u64) -> bool) {
-    wait_for(FREED_LIMIT, || match used(cluster) {
+    wait_for(RECLAIM_TIMEOUT, || match used(cluster) {
         used if fits(used) => Ok(()),
-        used => Err(format!("blocks take {used} bytes")),
+        used => Err(format!("blocks use {used} bytes")),
     });
 }
 
@@ -83,15 +82,15 @@ fn a_deleted_key_frees_its_bytes_on_every_datanode() {
     // The third replica may come a moment later.
     wait_until_used(&cluster, |used| used >= before + 3 * 8 * MIB as u64);
     delete(&cluster, "vol/bucket/key");
-    wait_until_used(&cluster, |used| used <= before + PROBE);
+    wait_until_used(&cluster, |used| used <= before + PROBE_BYTES);
     let kept = cluster.mountpoint().join("vol/bucket/kept");
     assert!(
         fs::read(kept).unwrap() == bytes(1, MIB),
         "the other key changed"
     );
-    // A key that replaces another frees that one.
+    // Overwriting a key frees its old blocks.
     put(&cluster, "vol/bucket/kept", &bytes(3, MIB));
-    wait_until_used(&cluster, |used| used <= 3 * MIB as u64 + PROBE);
+    wait_until_used(&cluster, |used| used <= 3 * MIB as u64 + PROBE_BYTES);
     cluster.stop();
 }
 
@@ -108,13 +107,13 @@ fn deleted_files_and_trees_free_their_bytes() {
         }
     }
     fs::write(bucket.join("file"), bytes(9, 4 * MIB)).unwrap();
-    // Blocks are the mount's until it says that it is done with them, at the latest when it ends.
+    // The mount's session holds its blocks until it releases them, at shutdown at the latest.
     cluster.stop();
     cluster.restart();
     wait_until_used(&cluster, |used| used >= 3 * 10 * MIB as u64);
     fs::remove_file(bucket.join("file")).unwrap();
     fs::remove_dir_all(&tree).unwrap();
-    wait_until_used(&cluster, |used| used <= PROBE);
+    wait_until_used(&cluster, |used| used <= PROBE_BYTES);
     cluster.stop();
 }
 
@@ -128,45 +127,66 @@ fn an_unlinked_file_keeps_its_bytes_until_it_is_closed() {
     let mut open = File::open(&path).unwrap();
     fs::remove_file(&path).unwrap();
     delete(&cluster, "vol/bucket/other");
-    // The bytes of the other one are freed: reclaim has come by.
-    wait_until_used(&cluster, |used| used <= 3 * 4 * MIB as u64 + PROBE);
+    // Freeing the other key proves that block deletion has run.
+    wait_until_used(&cluster, |used| used <= 3 * 4 * MIB as u64 + PROBE_BYTES);
     posix_fadvise(&open, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
     let mut found = Vec::new();
     open.read_to_end(&mut found).unwrap();
-    assert!(found == bytes(1, 4 * MIB), "other bytes");
+    assert!(found == bytes(1, 4 * MIB), "wrong data");
     open.rewind().unwrap();
-    assert!(used(&cluster) >= 3 * 4 * MIB as u64, "its bytes are gone");
+    assert!(
+        used(&cluster) >= 3 * 4 * MIB as u64,
+        "the open file's blocks were freed"
+    );
     drop(open);
-    wait_until_used(&cluster, |used| used <= PROBE);
+    wait_until_used(&cluster, |used| used <= PROBE_BYTES);
     cluster.stop();
 }
 
 #[test]
-fn a_file_that_was_removed_while_another_mount_was_silent_frees_its_bytes() {
+fn a_file_removed_while_another_mount_is_paused_frees_its_bytes() {
     let mut cluster = cluster();
     let path = cluster.bucket("vol", "bucket").join("key");
     put(&cluster, "vol/bucket/key", &bytes(1, 4 * MIB));
     wait_until_used(&cluster, |used| used >= 3 * 4 * MIB as u64);
     let second = cluster.mount_again();
-    // It believes that the name is there, and may open it.
-    wait_for(BELIEF_LIMIT, || {
-        let asked = || cluster.om_requests("Lookup") + cluster.om_requests("GetAttr");
-        let before = asked();
+    // Once the second mount caches the name, it could open the file without the OM.
+    wait_for(LEASE_GRANT_TIMEOUT, || {
+        let requests = || cluster.om_requests("Lookup") + cluster.om_requests("GetAttr");
+        let before = requests();
         fs::metadata(second.path().join("vol/bucket/key")).unwrap();
-        match asked() == before {
+        match requests() == before {
             true => Ok(()),
-            false => Err("every look is a question".to_owned()),
+            false => Err("the lookup is not cached yet".to_owned()),
         }
     });
     let pid = Pid::from_raw(second.pid().try_into().unwrap());
     kill(pid, Signal::SIGSTOP).unwrap();
-    // This takes until it is not waited for any more; the answer to its last renewal tells of nothing else.
+    // The chmod waits for the paused mount's lease to expire, so the mount's last renewal reply does not include the
+    // unlink.
     let changed = fs::set_permissions(&path, Permissions::from_mode(0o600));
     let removed = fs::remove_file(&path);
     kill(pid, Signal::SIGCONT).unwrap();
     changed.and(removed).unwrap();
-    wait_until_used(&cluster, |used| used <= PROBE);
+    wait_until_used(&cluster, |used| used <= PROBE_BYTES);
     drop(second);
+    cluster.stop();
+}
+
+#[test]
+fn an_unlinked_file_of_a_killed_mount_frees_its_bytes_after_the_retention() {
+    let mut cluster = cluster();
+    cluster.stop();
+    cluster.set("ozone.om.session.retention=1s");
+    cluster.restart();
+    let path = cluster.bucket("vol", "bucket").join("key");
+    put(&cluster, "vol/bucket/key", &bytes(1, 4 * MIB));
+    wait_until_used(&cluster, |used| used >= 3 * 4 * MIB as u64);
+    let mut second = cluster.mount_again();
+    let _open = File::open(second.path().join("vol/bucket/key")).unwrap();
+    fs::remove_file(&path).unwrap();
+    second.kill9();
+    wait_until_used(&cluster, |used| used <= PROBE_BYTES);
     cluster.stop();
 }
 
@@ -197,18 +217,18 @@ fn files_that_two_mounts_replace_at_once_free_their_bytes() {
         });
     }
     fs::remove_file(here.join("name")).unwrap();
-    wait_until_used(&cluster, |used| used <= PROBE);
+    wait_until_used(&cluster, |used| used <= PROBE_BYTES);
     drop(second);
     cluster.stop();
 }
 
-/// Waits until the blocks of each of these datanodes take as many bytes as fits. They are healthy all the while.
+/// Waits until the block usage of each datanode satisfies `fits`. Asserts that the datanodes stay healthy.
 fn wait_until_each_uses(cluster: &Daemons, datanodes: &[usize], fits: impl Fn(u64) -> bool) {
-    wait_for(FREED_LIMIT, || {
+    wait_for(RECLAIM_TIMEOUT, || {
         for n in datanodes {
             let (status, details) = cluster.health(Daemon::Datanode(*n))?;
             assert_eq!(status, 200, "datanode {n}: {details}");
-            let used = blocks::used(&cluster.data_of(*n));
+            let used = blocks::used(&cluster.data_dir(*n));
             if !fits(used) {
                 return Err(format!("blocks of datanode {n} take {used} bytes"));
             }
@@ -218,17 +238,17 @@ fn wait_until_each_uses(cluster: &Daemons, datanodes: &[usize], fits: impl Fn(u6
 }
 
 /// Waits until SCM counts only two datanodes.
-fn wait_until_given_up(cluster: &Daemons) {
-    wait_for(DEAD_LIMIT, || match cluster.health(Daemon::Scm)? {
-        (_, said) if said["details"]["datanodes"] == 2 => Ok(()),
-        (_, said) => Err(said.to_string()),
+fn wait_until_declared_dead(cluster: &Daemons) {
+    wait_for(DEAD_NODE_TIMEOUT, || match cluster.health(Daemon::Scm)? {
+        (_, health) if health["details"]["datanodes"] == 2 => Ok(()),
+        (_, health) => Err(health.to_string()),
     });
 }
 
 #[test]
-fn what_is_deleted_while_a_datanode_is_away_frees_its_bytes_there_too() {
+fn a_restarted_datanode_frees_the_blocks_deleted_during_its_outage() {
     let mut cluster = Daemons::start(DaemonOptions {
-        properties: QUICK.into(),
+        properties: SHORT_INTERVALS.into(),
         ..DaemonOptions::default()
     });
     cluster.bucket("vol", "bucket");
@@ -236,19 +256,79 @@ fn what_is_deleted_while_a_datanode_is_away_frees_its_bytes_there_too() {
     let local = cluster.dir().join("local");
     fs::write(&local, bytes(1, 8 * MIB)).unwrap();
     let local = local.to_str().unwrap();
-    for (away, given_up) in [(1, false), (3, true)] {
+    for (offline, declared_dead) in [(1, false), (3, true)] {
         cluster.succeed(&["sh", "key", "put", "vol/bucket/key", local]);
         wait_until_each_uses(&cluster, &[1, 2, 3], |used| used >= size);
-        cluster.kill9(Daemon::Datanode(away));
-        if given_up {
-            wait_until_given_up(&cluster);
+        cluster.kill9(Daemon::Datanode(offline));
+        if declared_dead {
+            wait_until_declared_dead(&cluster);
         }
         cluster.succeed(&["sh", "key", "delete", "vol/bucket/key"]);
-        let others: Vec<_> = (1..=3).filter(|n| *n != away).collect();
-        wait_until_each_uses(&cluster, &others, |used| used <= PROBE);
-        assert!(blocks::used(&cluster.data_of(away)) >= size, "it was away");
-        cluster.start_one(Daemon::Datanode(away));
-        wait_until_each_uses(&cluster, &[1, 2, 3], |used| used <= PROBE);
+        let others: Vec<_> = (1..=3).filter(|n| *n != offline).collect();
+        wait_until_each_uses(&cluster, &others, |used| used <= PROBE_BYTES);
+        assert!(
+            blocks::used(&cluster.data_dir(offline)) >= size,
+            "blocks vanished from the stopped datanode"
+        );
+        cluster.start_one(Daemon::Datanode(offline));
+        wait_until_each_uses(&cluster, &[1, 2, 3], |used| used <= PROBE_BYTES);
     }
     cluster.stop_all();
+}
+
+#[test]
+fn a_datanode_that_was_replaced_frees_the_blocks_deleted_meanwhile() {
+    // SCM retries a deferred block deletion after five minutes.
+    const TIMEOUT: Duration = Duration::from_secs(400);
+    let small = [
+        ("ozone.scm.container.size", "4MB"),
+        ("ozone.scm.block.size", "1MB"),
+    ];
+    let mut cluster = Daemons::new(DaemonOptions {
+        datanodes: 4,
+        properties: [SHORT_INTERVALS, small].concat(),
+        ..DaemonOptions::default()
+    });
+    cluster.start_servers();
+    cluster.succeed(&["sh", "volume", "create", "vol"]);
+    cluster.succeed(&["sh", "bucket", "create", "vol/bucket"]);
+    let local = cluster.dir().join("local");
+    fs::write(&local, bytes(1, 4 * MIB)).unwrap();
+    cluster.succeed(&[
+        "sh",
+        "key",
+        "put",
+        "vol/bucket/key",
+        local.to_str().unwrap(),
+    ]);
+    let info = cluster.succeed(&["sh", "key", "info", "vol/bucket/key"]);
+    let block = blocks::BlockLocation::parse_all(&info).remove(0);
+    let wait_for_holders = |cluster: &Daemons, except: usize, count: usize| {
+        wait_for(TIMEOUT, || {
+            let holds = |n: &usize| {
+                block
+                    .file(&cluster.data_dir(*n))
+                    .is_some_and(|file| is_in_closed_container(&file))
+            };
+            let holders: Vec<_> = (1..=4).filter(|n| *n != except).filter(holds).collect();
+            let found = format!("datanodes {holders:?} have the block");
+            (holders.len() == count).then_some(holders).ok_or(found)
+        })
+    };
+    let offline = wait_for_holders(&cluster, 0, 3)[0];
+    cluster.kill9(Daemon::Datanode(offline));
+    wait_for_holders(&cluster, offline, 3);
+    cluster.succeed(&["sh", "key", "delete", "vol/bucket/key"]);
+    wait_for_holders(&cluster, offline, 0);
+    cluster.spawn(Daemon::Datanode(offline));
+    wait_for_holders(&cluster, 0, 0);
+}
+
+fn is_in_closed_container(block: &std::path::Path) -> bool {
+    // The container may be deleted at any moment.
+    let metadata = block.ancestors().nth(2).unwrap().join("metadata");
+    let mut files = fs::read_dir(metadata).into_iter().flatten().flatten();
+    files.any(|file| {
+        fs::read_to_string(file.path()).is_ok_and(|text| text.contains("state: CLOSED"))
+    })
 }

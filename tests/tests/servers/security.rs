@@ -1,12 +1,11 @@
-//! Who is let in: certificates from SCM, mutual TLS, block tokens; and the id by which one operation is
-//! followed through the processes.
+//! Certificates, mutual TLS, block tokens, and request id propagation.
 
 use std::fs;
 use std::process::Output;
 use std::time::{Duration, Instant};
 
-use ozone_tests::blocks::Location;
-use ozone_tests::content::bytes;
+use ozone_tests::blocks::BlockLocation;
+use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::credentials::{assert_keys_and_certificates, own_certificates};
 use ozone_tests::refused::{Refused, assert_refused};
 use ozone_tests::wait::wait_for;
@@ -15,22 +14,21 @@ use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 const SECURE: (&str, &str) = ("ozone.security.enabled", "true");
 const CLIENT_FILE: &str = "ozone.security.client.certificate.file";
 const JOIN_FILE: &str = "ozone.security.join.certificate.file";
-/// Where OM's directories and the datanode's are, under the cluster's.
+/// Relative to the cluster's directory.
 const OM: &str = "metadata/om";
 const DATANODE: &str = "datanode-1/metadata";
-/// Longest that anything may take that has to happen.
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A cluster of which nothing runs yet.
+/// Creates a cluster without starting it.
 fn daemons(properties: &[(&'static str, &'static str)]) -> Daemons {
     Daemons::new(DaemonOptions {
         properties: properties.to_vec(),
         log_requests: true,
-        ..DaemonOptions::one_copy()
+        ..DaemonOptions::single_replica()
     })
 }
 
-/// SCM runs, with security on.
+/// Starts SCM with security enabled.
 fn secure_scm(more: &[(&'static str, &'static str)]) -> Daemons {
     let mut daemons = daemons(&[&[SECURE], more].concat());
     daemons.succeed(&["scm", "--init"]);
@@ -38,7 +36,7 @@ fn secure_scm(more: &[(&'static str, &'static str)]) -> Daemons {
     daemons
 }
 
-/// SCM, OM and datanode run; a client may ask.
+/// Starts SCM, the OM and a datanode with security enabled, and issues `client.pem`.
 fn secure_daemons(more: &[(&'static str, &'static str)]) -> Daemons {
     let mut daemons = secure_scm(more);
     let join = file(&daemons, "join.pem");
@@ -47,12 +45,12 @@ fn secure_daemons(more: &[(&'static str, &'static str)]) -> Daemons {
     daemons.succeed(&["om", "--init"]);
     daemons.start_one(Daemon::Om);
     daemons.start_one(Daemon::Datanode(1));
-    certify(&daemons, "root", &file(&daemons, "client.pem"));
+    issue_client_cert(&daemons, "root", &file(&daemons, "client.pem"));
     daemons
 }
 
-/// Has a bundle made with which a client is `user`.
-fn certify(daemons: &Daemons, user: &str, file: &str) {
+/// Issues a client certificate bundle for `user`.
+fn issue_client_cert(daemons: &Daemons, user: &str, file: &str) {
     daemons.succeed(&["admin", "cert", "client", user, file]);
 }
 
@@ -67,36 +65,36 @@ fn with_client<'a>(file: &'a str, args: &[&'a str]) -> Vec<String> {
     start.into_iter().chain(args).collect()
 }
 
-/// Asks with the certificate in `bundle`.
-fn ask(daemons: &Daemons, bundle: &str, args: &[&str]) -> Output {
+/// Runs `ozone` with the certificate in `bundle`.
+fn run_with_cert(daemons: &Daemons, bundle: &str, args: &[&str]) -> Output {
     let bundle = file(daemons, bundle);
     let args = with_client(&bundle, args);
     let args: Vec<_> = args.iter().map(String::as_str).collect();
     daemons.ozone(&args)
 }
 
-fn must_ask(daemons: &Daemons, args: &[&str]) {
-    let output = ask(daemons, "client.pem", args);
+fn run_as_root(daemons: &Daemons, args: &[&str]) {
+    let output = run_with_cert(daemons, "client.pem", args);
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{args:?}: {text}");
 }
 
-fn assert_no(output: &Output, words: &[&str]) {
+fn assert_failed(output: &Output, words: &[&str]) {
     assert_refused(&Refused::from(output), words);
 }
 
 #[test]
-fn daemons_with_security_serve_those_whom_they_know_and_no_others() {
+fn secure_daemons_serve_only_authenticated_clients() {
     let daemons = secure_daemons(&[]);
-    must_ask(&daemons, &["sh", "volume", "create", "vol"]);
-    must_ask(&daemons, &["sh", "bucket", "create", "vol/bucket"]);
-    let (there, back) = (file(&daemons, "file"), file(&daemons, "back"));
-    fs::write(&there, bytes(7, 3 << 20)).unwrap();
-    must_ask(&daemons, &["sh", "key", "put", "vol/bucket/key", &there]);
-    must_ask(&daemons, &["sh", "key", "get", "vol/bucket/key", &back]);
-    assert_eq!(fs::read(there).unwrap(), fs::read(back).unwrap());
+    run_as_root(&daemons, &["sh", "volume", "create", "vol"]);
+    run_as_root(&daemons, &["sh", "bucket", "create", "vol/bucket"]);
+    let (source, fetched) = (file(&daemons, "file"), file(&daemons, "back"));
+    fs::write(&source, bytes(7, 3 << 20)).unwrap();
+    run_as_root(&daemons, &["sh", "key", "put", "vol/bucket/key", &source]);
+    run_as_root(&daemons, &["sh", "key", "get", "vol/bucket/key", &fetched]);
+    assert_eq!(fs::read(source).unwrap(), fs::read(fetched).unwrap());
 
-    // Keys and certificates lie where the documents say, and their numbers are written down.
+    // Keys and certificates are at their documented paths, and the serial numbers are recorded.
     let (om, datanode) = (daemons.dir().join(OM), daemons.dir().join(DATANODE));
     assert_keys_and_certificates(&om);
     assert_keys_and_certificates(&datanode.join("dn"));
@@ -110,11 +108,11 @@ fn daemons_with_security_serve_those_whom_they_know_and_no_others() {
     let id = fs::read_to_string(datanode.join("datanode.id")).unwrap();
     assert!(id.contains("certSerialId"), "{id}");
 
-    // A client that names no file, one that speaks plaintext, and one of another cluster.
-    certify(&secure_scm(&[]), "root", &file(&daemons, "stranger.pem"));
+    // Three clients: without a certificate, without TLS, and from another cluster.
+    issue_client_cert(&secure_scm(&[]), "root", &file(&daemons, "stranger.pem"));
     let started = Instant::now();
-    let nameless = daemons.ozone(&["sh", "volume", "info", "vol"]);
-    assert_no(&nameless, &[CLIENT_FILE, "ozone admin cert client"]);
+    let anonymous = daemons.ozone(&["sh", "volume", "info", "vol"]);
+    assert_failed(&anonymous, &[CLIENT_FILE, "ozone admin cert client"]);
     let off = [
         "--set",
         "ozone.security.enabled=false",
@@ -123,41 +121,41 @@ fn daemons_with_security_serve_those_whom_they_know_and_no_others() {
         "list",
     ];
     let plaintext = daemons.ozone(&off);
-    assert_no(&plaintext, &["speaks TLS", "ozone.security.enabled"]);
-    let refused = ask(&daemons, "stranger.pem", &["sh", "volume", "list"]);
-    assert_no(&refused, &["root certificate that this side trusts"]);
+    assert_failed(&plaintext, &["speaks TLS", "ozone.security.enabled"]);
+    let refused = run_with_cert(&daemons, "stranger.pem", &["sh", "volume", "list"]);
+    assert_failed(&refused, &["root certificate that this side trusts"]);
     assert!(
         started.elapsed() < Duration::from_secs(50),
-        "refusals are quick"
+        "the rejected clients kept retrying"
     );
 
-    // A user asks for nobody else, and a bundle for joining is good for nothing else.
-    certify(&daemons, "bilbo", &file(&daemons, "bilbo.pem"));
-    let refused = ask(&daemons, "bilbo.pem", &["sh", "volume", "create", "other"]);
-    assert_no(&refused, &["PERMISSION_DENIED"]);
-    let refused = ask(&daemons, "join.pem", &["sh", "volume", "list"]);
-    assert_no(&refused, &["may not ask this"]);
+    // A user's certificate grants only that user's rights, and a join bundle allows only joining.
+    issue_client_cert(&daemons, "bilbo", &file(&daemons, "bilbo.pem"));
+    let refused = run_with_cert(&daemons, "bilbo.pem", &["sh", "volume", "create", "other"]);
+    assert_failed(&refused, &["PERMISSION_DENIED"]);
+    let refused = run_with_cert(&daemons, "join.pem", &["sh", "volume", "list"]);
+    assert_failed(&refused, &["is not authorized for this call"]);
 }
 
 #[test]
-fn small_files_move_into_blocks_with_security_on_too() {
+fn inline_packing_works_with_security_enabled() {
     let cluster = Cluster::start(ClusterOptions {
         sets: vec![format!("{}={}", SECURE.0, SECURE.1)],
         ..ClusterOptions::default()
     });
     let small = cluster.bucket("vol", "bucket").join("small");
     let content = bytes(7, 5000);
-    fs::write(&small, &content).unwrap();
+    write_durably(&small, &content).unwrap();
     let client = cluster.dir().join("client.pem").display().to_string();
     let info = with_client(&client, &["sh", "key", "info", "/vol/bucket/small"]);
     let on = [&format!("--set={}={}", SECURE.0, SECURE.1)];
     let info: Vec<_> = on.into_iter().chain(&info).map(String::as_str).collect();
-    wait_for(LIMIT, || {
+    wait_for(TIMEOUT, || {
         let output = cluster.ozone(&info);
         assert!(output.status.success(), "{output:?}");
         let info = String::from_utf8(output.stdout).unwrap();
-        match Location::all_of(&info).is_empty() {
-            true => Err("it is in no block".to_owned()),
+        match BlockLocation::parse_all(&info).is_empty() {
+            true => Err("the file is still inline".to_owned()),
             false => Ok(()),
         }
     });
@@ -165,13 +163,13 @@ fn small_files_move_into_blocks_with_security_on_too() {
 }
 
 #[test]
-fn one_request_id_is_found_in_the_logs_of_every_process_that_took_part() {
+fn a_request_id_appears_in_the_logs_of_all_involved_servers() {
     let daemons = secure_daemons(&[]);
-    must_ask(&daemons, &["sh", "volume", "create", "vol"]);
-    must_ask(&daemons, &["sh", "bucket", "create", "vol/bucket"]);
-    let there = file(&daemons, "file");
-    fs::write(&there, bytes(7, 3 << 20)).unwrap();
-    must_ask(&daemons, &["sh", "key", "put", "vol/bucket/key", &there]);
+    run_as_root(&daemons, &["sh", "volume", "create", "vol"]);
+    run_as_root(&daemons, &["sh", "bucket", "create", "vol/bucket"]);
+    let source = file(&daemons, "file");
+    fs::write(&source, bytes(7, 3 << 20)).unwrap();
+    run_as_root(&daemons, &["sh", "key", "put", "vol/bucket/key", &source]);
     let committed = daemons.request_ids(Daemon::Om, "CommitKey");
     assert_eq!(committed.len(), 1, "{committed:?}");
     for (server, op) in [
@@ -192,33 +190,33 @@ fn one_request_id_is_found_in_the_logs_of_every_process_that_took_part() {
 #[test]
 fn certificates_are_renewed_while_the_cluster_runs() {
     let mut daemons = secure_daemons(&[("hdds.x509.default.duration", "40s")]);
-    must_ask(&daemons, &["sh", "volume", "create", "vol"]);
+    run_as_root(&daemons, &["sh", "volume", "create", "vol"]);
     let dirs = [OM.into(), format!("{DATANODE}/dn")].map(|dir| daemons.dir().join(dir));
     let certificates = || dirs.each_ref().map(|dir| own_certificates(dir));
     let first = certificates();
-    let born = Instant::now();
-    // Until the first ones are over, and the client's as well: certificates count in seconds.
-    wait_for(LIMIT, || {
+    let issued_at = Instant::now();
+    // Wait until the initial server and client certificates have expired. Validity has a granularity of seconds.
+    wait_for(TIMEOUT, || {
         daemons.assert_running();
         let now = certificates();
         let renewed = now.iter().zip(&first).all(|(now, first)| now != first);
-        match renewed && born.elapsed() > Duration::from_secs(42) {
+        match renewed && issued_at.elapsed() > Duration::from_secs(42) {
             true => Ok(()),
             false => Err(format!("{now:?} after {first:?}")),
         }
     });
-    let refused = ask(&daemons, "client.pem", &["sh", "volume", "list"]);
-    assert_no(&refused, &["does not accept this side's certificate"]);
-    certify(&daemons, "root", &file(&daemons, "client.pem"));
-    must_ask(&daemons, &["sh", "volume", "info", "vol"]);
-    must_ask(&daemons, &["sh", "bucket", "create", "vol/bucket"]);
-    let there = file(&daemons, "file");
-    fs::write(&there, bytes(7, 1 << 20)).unwrap();
-    must_ask(&daemons, &["sh", "key", "put", "vol/bucket/key", &there]);
+    let refused = run_with_cert(&daemons, "client.pem", &["sh", "volume", "list"]);
+    assert_failed(&refused, &["does not accept this side's certificate"]);
+    issue_client_cert(&daemons, "root", &file(&daemons, "client.pem"));
+    run_as_root(&daemons, &["sh", "volume", "info", "vol"]);
+    run_as_root(&daemons, &["sh", "bucket", "create", "vol/bucket"]);
+    let source = file(&daemons, "file");
+    fs::write(&source, bytes(7, 1 << 20)).unwrap();
+    run_as_root(&daemons, &["sh", "key", "put", "vol/bucket/key", &source]);
 }
 
 #[test]
-fn a_server_that_cannot_prove_anything_is_told_what_it_lacks() {
+fn a_server_without_a_join_certificate_fails_with_a_remedy() {
     let mut daemons = secure_scm(&[]);
     for refused in [
         Refused::from(&daemons.ozone(&["om", "--init"])),
@@ -226,12 +224,12 @@ fn a_server_that_cannot_prove_anything_is_told_what_it_lacks() {
     ] {
         assert_refused(&refused, &[JOIN_FILE, "ozone admin cert join"]);
     }
-    // A bundle for datanodes makes no OM.
+    // A datanode join bundle cannot enrol an OM.
     let join = file(&daemons, "join.pem");
     daemons.succeed(&["admin", "cert", "join", &join, "--as", "datanode"]);
     daemons.set(JOIN_FILE, &join);
     let refused = daemons.ozone(&["om", "--init"]);
-    assert_no(&refused, &["may not ask for a certificate of OM"]);
+    assert_failed(&refused, &["may not request a certificate for OM"]);
     let own = own_certificates(&daemons.dir().join(OM));
     assert_eq!(own, Vec::<String>::new());
 }
@@ -242,7 +240,7 @@ fn without_security_nothing_but_loopback_is_served() {
     daemons.succeed(&["scm", "--init"]);
     let open = ["--set", "ozone.scm.client.address=0.0.0.0:0", "scm"];
     let refused = daemons.ozone(&open);
-    assert_no(&refused, &["0.0.0.0", "ozone.security.enabled"]);
+    assert_failed(&refused, &["0.0.0.0", "ozone.security.enabled"]);
 }
 
 #[test]
@@ -253,15 +251,15 @@ fn security_can_be_switched_on_and_off_for_a_cluster_that_has_data() {
     });
     let om = cluster.dir().join("om/ozone-metadata/om");
     let datanode = cluster.dir().join("datanode-1/ozone-metadata/dn");
-    // Without security the trees are there all the same.
-    wait_for(LIMIT, || {
+    // Servers get certificates even with security disabled.
+    wait_for(TIMEOUT, || {
         match [&om, &datanode].map(|dir| own_certificates(dir).len()) {
             [1, 1] => Ok(()),
             found => Err(format!("{found:?} certificates")),
         }
     });
     assert_keys_and_certificates(&om);
-    let unproven = own_certificates(&om);
+    let unauthenticated = own_certificates(&om);
     let content = bytes(9, 1 << 20);
     fs::write(cluster.bucket("vol", "bucket").join("f"), &content).unwrap();
     cluster.stop();
@@ -269,8 +267,8 @@ fn security_can_be_switched_on_and_off_for_a_cluster_that_has_data() {
     cluster.restart();
     assert_ne!(
         own_certificates(&om),
-        unproven,
-        "what proved nothing is replaced"
+        unauthenticated,
+        "the certificate issued without authentication must be replaced"
     );
     let file = cluster.mountpoint().join("vol/bucket/f");
     assert_eq!(fs::read(&file).unwrap(), content);

@@ -32,7 +32,7 @@ fn features(selection: &[&str]) -> Features {
     found
 }
 
-/// What a build of `part` would compile anew after a build of `whole`.
+/// Returns the libraries that building `part` would recompile after a build of `whole`.
 fn differing(whole: &Features, part: &Features) -> Vec<String> {
     let mut found = Vec::new();
     for (package, sets) in part {
@@ -47,7 +47,7 @@ fn differing(whole: &Features, part: &Features) -> Vec<String> {
 }
 
 #[test]
-fn each_crate_alone_uses_the_libraries_as_the_workspace_builds_them() {
+fn each_crate_resolves_the_same_features_as_the_workspace() {
     let whole = features(&["--workspace"]);
     let mut found = Vec::new();
     for name in super::layers::dependencies().keys() {
@@ -70,7 +70,7 @@ fn each_crate_has_a_profile_of_its_own() {
         // `features` has no code.
         assert!(
             manifest.contains(&section) || name == "ozone-features",
-            "Cargo.toml lacks {section}: the crate would be built as a library of others, without overflow checks"
+            "Cargo.toml lacks {section}: the crate would be built as a third-party dependency, without overflow checks"
         );
     }
 }

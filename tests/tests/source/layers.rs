@@ -11,7 +11,7 @@ const ANYTHING: &[&str] = &["ozone", "tests-wire"];
 /// Crates of this workspace that `name` may depend on; `None` when any.
 fn allowed(name: &str) -> Option<&'static [&'static str]> {
     match name {
-        "features" | "proto" | "common" => Some(&[]),
+        "features" | "proto" | "common" | "lease-model" => Some(&[]),
         "kv" => Some(&["common"]),
         "rpc" => Some(&["proto", "common"]),
         "raft" => Some(&["common", "rpc"]),
@@ -19,7 +19,7 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         "om" | "scm" | "datanode" => Some(FOUNDATIONS),
         "client" => Some(&["proto", "common", "rpc", "security"]),
         "fs" | "cli" | "s3" => Some(&["client", "common"]),
-        // The tests of the binary take long to compile: no change of another crate compiles them again.
+        // The end-to-end tests are slow to compile, so changes to other crates must not rebuild them.
         "tests" => Some(&[]),
         // Measures the binary from outside, as the tests do, and the Raft log by itself.
         "bench" => Some(&["tests", "raft", "common"]),
@@ -28,12 +28,12 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
     }
 }
 
-/// Crates that may name a library which only they wrap.
+/// Returns the only crates that may depend on a wrapped library.
 fn owners(library: &str) -> Option<&'static [&'static str]> {
     match library {
         "rocksdb" => Some(&["kv"]),
         "openraft" => Some(&["raft"]),
-        // The floor that the mount is measured against is a FUSE filesystem too.
+        // The benchmark's baseline is also a FUSE filesystem.
         "fuser" => Some(&["fs", "bench"]),
         _ => None,
     }
@@ -75,7 +75,7 @@ fn short(name: &str) -> &str {
     name.strip_prefix("ozone-").unwrap_or(name)
 }
 
-/// What the rules forbid of `uses`.
+/// Returns the dependencies in `uses` that break the rules.
 fn violations(crate_name: &str, uses: &[String], ours: &[String]) -> Vec<String> {
     let mut found = Vec::new();
     // Every crate names `features`, which has no code.

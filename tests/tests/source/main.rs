@@ -1,7 +1,35 @@
-//! The source text of the workspace: these tests start no server and no command of ours.
+//! Checks on the workspace's source text. These tests do not run the `ozone` binary.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod config_keys;
+mod docs;
 mod features;
 mod layers;
+mod metrics;
+mod mount_router;
+mod om_dispatch;
+mod phrases;
+
+use std::fs;
+use std::path::Path;
+
+use ozone_tests::corrupt::find;
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+/// Concatenates the Rust files under `src/` of all crates except `tests`. `include` filters by relative path.
+fn product_sources(include: &dyn Fn(&str) -> bool) -> String {
+    let wanted = |path: &Path| {
+        let path = path.strip_prefix(root()).unwrap().to_str().unwrap();
+        path.ends_with(".rs") && include(path)
+    };
+    let crates = fs::read_dir(root()).unwrap().map(|e| e.unwrap().path());
+    let crates = crates.filter(|dir| dir.join("Cargo.toml").exists() && !dir.ends_with("tests"));
+    let files = crates.flat_map(|dir| find(&dir.join("src"), &wanted));
+    files
+        .map(|file| fs::read_to_string(file).unwrap())
+        .collect()
+}

@@ -1,182 +1,186 @@
-//! One block that is being written, and its pipeline.
+//! Writes one block to its pipeline.
 //!
-//! Chunks go to one member, which passes them on; `PutBlock` goes to the pipeline's leader and makes
-//! them durable on a majority. Until then a chunk is unproven and kept here. A member that fails is
-//! replaced by another while a majority is left; else the block is lost and its unproven chunks are
-//! given back to be written elsewhere.
+//! Chunks go to one member, which forwards them. `PutBlock` goes to the pipeline's leader and commits them: they are
+//! then durable on a quorum. The client keeps each chunk in memory until then. When a member fails, the write continues
+//! through another one as long as a quorum remains. Otherwise the block is abandoned, and the file writer sends its
+//! uncommitted chunks to a new block.
 
 mod put;
 mod requests;
-mod short_circuit;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_proto::hdds::datanode::container_command_response_proto::Body as Answer;
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as ResponseBody;
 use ozone_proto::hdds::datanode::{ContainerCommandResponseProto as Response, Result as Code};
 use ozone_proto::namespace::Extent;
 use ozone_rpc::liveness::Liveness;
 
 use super::DataEnv;
-use super::gather::Chunk;
-use super::node::Pending;
-use super::place::{Member, Place};
+use super::block_location::{LocatedBlock, Member};
+use super::chunk_builder::Chunk;
+use super::node::PendingCall;
+use super::short_circuit::write::{LocalWrite, ShortCircuit};
 use crate::{ClientError, Result};
 use put::{Put, PutState};
-use short_circuit::{Placing, ShortCircuit};
 
 #[derive(Debug)]
 pub(super) struct OpenBlock {
     env: Arc<DataEnv>,
-    place: Arc<Place>,
+    location: Arc<LocatedBlock>,
     /// Members that failed, by index.
     dead: Vec<bool>,
-    /// Whether members stand still, by index. Empty when one has no valid address.
+    /// Liveness of the members, by index. Empty if any member has an invalid address.
     liveness: Vec<Arc<Liveness>>,
-    /// The members that get chunks and PutBlocks, by index.
+    /// Indexes of the members that receive `WriteChunk` and `PutBlock`.
     writer: usize,
     leader: usize,
     length: u64,
-    unproven: VecDeque<Sent>,
+    uncommitted: VecDeque<SentChunk>,
     put: Option<Put>,
-    /// Takes no more chunks.
+    /// The block accepts no more chunks.
     full: bool,
-    /// Not all members store what is written.
+    /// At least one member misses writes.
     degraded: bool,
     short_circuit: ShortCircuit,
 }
 
 #[derive(Debug)]
-struct Sent {
+struct SentChunk {
     chunk: Chunk,
     offset: u64,
-    state: State,
-    /// Not sent: put into the file of the block.
+    state: ChunkState,
+    /// The client writes this chunk directly to the block file (short circuit).
     in_place: bool,
 }
 
 #[derive(Debug)]
-enum State {
-    Placing(Placing),
-    Sending(Pending),
+enum ChunkState {
+    LocalWrite(LocalWrite),
+    Sending(PendingCall),
     Stored,
 }
 
-/// What became of a block.
+/// The outcome of one step of a block write.
 #[derive(Debug)]
 pub(super) enum Progress {
-    /// Something was stored.
+    /// A chunk was stored or a request is being retried. No further bytes are durable.
     Stored,
     /// These bytes are durable.
-    Proven(Vec<Proven>),
-    /// Nothing more can be written to it.
-    Lost(ClientError),
+    Durable(Vec<DurableExtent>),
+    /// The block has failed and accepts no more writes.
+    Failed(ClientError),
 }
 
-/// Durable bytes: what to commit for one run of a chunk.
+/// One durable run of a chunk, ready to be committed to the OM.
 #[derive(Debug)]
-pub(super) struct Proven {
+pub(super) struct DurableExtent {
     pub(super) seq: u64,
     pub(super) extent: Extent,
 }
 
 enum Reply {
     Chunk(usize, Result<Response>),
-    Placed(usize, Result<()>),
+    LocalWrite(usize, Result<()>),
     Put(Result<Response>),
     Retry,
 }
 
 impl OpenBlock {
-    pub(super) fn new(env: Arc<DataEnv>, place: Arc<Place>) -> Self {
-        let avoided = |member: &Member| env.avoid.has_datanode(&member.uuid);
-        let avoided: Vec<bool> = place.members.iter().map(avoided).collect();
-        let degraded = avoided.contains(&true);
-        let liveness = place.members.iter();
+    pub(super) fn new(env: Arc<DataEnv>, location: Arc<LocatedBlock>) -> Self {
+        let excluded = |member: &Member| env.exclude_list.has_datanode(&member.uuid);
+        let excluded: Vec<bool> = location.members.iter().map(excluded).collect();
+        let degraded = excluded.contains(&true);
+        let liveness = location.members.iter();
         let liveness = liveness.map(|member| env.nodes.liveness(member));
         let liveness: Vec<_> = liveness.collect::<Option<_>>().unwrap_or_default();
-        let answering = || liveness.iter().position(|member| !member.is_silent());
-        let first = avoided.iter().position(|avoided| !avoided);
-        let first = first.or_else(answering).unwrap_or(0);
+        let responsive = || liveness.iter().position(|member| !member.is_unresponsive());
+        let first = excluded.iter().position(|excluded| !excluded);
+        let first = first.or_else(responsive).unwrap_or(0);
         Self {
-            dead: vec![false; place.members.len()],
+            dead: vec![false; location.members.len()],
             liveness,
             writer: first,
             leader: first,
             length: 0,
-            unproven: VecDeque::new(),
+            uncommitted: VecDeque::new(),
             put: None,
             full: false,
             degraded,
-            short_circuit: ShortCircuit::new(&place),
+            short_circuit: ShortCircuit::new(&location),
             env,
-            place,
+            location,
         }
     }
 
-    pub(super) fn place(&self) -> &Arc<Place> {
-        &self.place
+    pub(super) fn location(&self) -> &Arc<LocatedBlock> {
+        &self.location
     }
 
-    /// Bytes that were sent to it.
+    /// Returns the number of bytes sent to the block.
     pub(super) fn length(&self) -> u64 {
         self.length
     }
 
-    /// Whether nothing was ever sent to it.
     pub(super) fn is_untouched(&self) -> bool {
         self.length == 0
     }
 
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
-        !self.full && self.length + bytes as u64 <= self.env.config.longest_block
+    pub(super) fn has_capacity(&self, bytes: usize) -> bool {
+        !self.full && self.length + bytes as u64 <= self.env.config.max_block_size
     }
 
-    /// Takes no more chunks.
-    pub(super) fn fill(&mut self) {
+    /// Stops accepting chunks.
+    pub(super) fn seal(&mut self) {
         self.full = true;
     }
 
-    /// Whether it is used up and nothing of it is outstanding.
+    /// Whether the block is full and all its chunks are committed.
     pub(super) fn is_finished(&self) -> bool {
-        self.full && self.unproven.is_empty() && self.put.is_none()
+        self.full && self.uncommitted.is_empty() && self.put.is_none()
     }
 
-    /// Whether another block may reach more members: one has just failed, or one that failed is used again.
+    /// Whether a new block may reach more members, because a member has just failed or has recovered.
     pub(super) fn take_degraded(&mut self) -> bool {
-        let members = self.place.members.iter().zip(&self.dead);
+        let members = self.location.members.iter().zip(&self.dead);
         let mut dead = members.filter(|(_, dead)| **dead);
-        let is_back = dead.any(|(member, _)| !self.env.avoid.has_datanode(&member.uuid));
+        let is_back = dead.any(|(member, _)| !self.env.exclude_list.has_datanode(&member.uuid));
         std::mem::take(&mut self.degraded) || is_back
     }
 
-    /// Whether a chunk has to wait for a commit with which the datanode closes the file: it is to be asked for anew,
-    /// and knows of what is in place after that.
-    pub(super) fn is_ending(&self) -> bool {
+    /// Whether the next chunk must wait for a `PutBlock` with `eof`. The datanode closes the block file with that
+    /// commit, so a short-circuit writer can request the file again only afterwards.
+    pub(super) fn is_closing_file(&self) -> bool {
         let closing = self.put.as_ref().is_some_and(|put| put.eof);
-        let placed = || self.unproven.iter().any(|sent| sent.in_place);
-        closing && (self.short_circuit.is_due(self.length) || placed())
+        let any_in_place = || self.uncommitted.iter().any(|sent| sent.in_place);
+        closing && (self.short_circuit.is_due(self.length) || any_in_place())
     }
 
-    /// To be called before the next chunk is sent. May be dropped and called again.
+    /// Must be called before each [`send`](Self::send). Cancel safe.
     pub(super) async fn prepare(&mut self) {
         self.short_circuit
-            .prepare(&self.env, &self.place, self.length)
+            .prepare(&self.env, &self.location, self.length)
             .await;
     }
 
-    /// Sends the next chunk.
     pub(super) fn send(&mut self, chunk: Chunk) {
         let offset = self.length;
+        debug_assert!(!self.full, "chunk sent to a sealed block");
+        debug_assert!(
+            self.uncommitted
+                .back()
+                .is_none_or(|last| last.offset + last.chunk.data.len() as u64 == offset),
+            "chunks of a block are not contiguous"
+        );
         self.length += chunk.data.len() as u64;
         let file = self.short_circuit.file();
         let in_place = file.is_some();
         let state = match file {
-            Some(file) => State::Placing(file.place(chunk.data.clone(), offset)),
-            None => State::Sending(self.start_chunk(&chunk, offset)),
+            Some(file) => ChunkState::LocalWrite(file.start_write(chunk.data.clone(), offset)),
+            None => ChunkState::Sending(self.start_chunk(&chunk, offset)),
         };
-        self.unproven.push_back(Sent {
+        self.uncommitted.push_back(SentChunk {
             chunk,
             offset,
             state,
@@ -184,101 +188,106 @@ impl OpenBlock {
         });
     }
 
-    /// The number of the first chunk that is not proven. Those of a lost block come behind newer ones.
-    pub(super) fn first_unproven(&self) -> Option<u64> {
-        self.unproven.iter().map(|sent| sent.chunk.seq).min()
+    /// Returns the lowest uncommitted sequence number. Chunks resent from a failed block may follow newer ones.
+    pub(super) fn first_uncommitted(&self) -> Option<u64> {
+        self.uncommitted.iter().map(|sent| sent.chunk.seq).min()
     }
 
-    /// Whether something was sent that is not proven.
-    pub(super) fn owes_proof(&self) -> bool {
-        !self.unproven.is_empty()
+    pub(super) fn uncommitted_bytes(&self) -> usize {
+        self.uncommitted
+            .iter()
+            .map(|sent| sent.chunk.data.len())
+            .sum()
     }
 
-    /// Whether anything is awaited.
+    pub(super) fn has_uncommitted(&self) -> bool {
+        !self.uncommitted.is_empty()
+    }
+
+    /// Whether a request or a local write is in flight.
     pub(super) fn is_waiting(&self) -> bool {
         self.put.is_some()
             || self
-                .unproven
+                .uncommitted
                 .iter()
-                .any(|s| !matches!(s.state, State::Stored))
+                .any(|s| !matches!(s.state, ChunkState::Stored))
     }
 
-    /// Waits for the next answer and takes it in. May be dropped and called again.
+    /// Waits for the next reply and handles it. Cancel safe.
     pub(super) async fn progress(&mut self) -> Progress {
         match self.reply().await {
-            Reply::Chunk(index, Ok(answer)) => self.chunk_stored(index, &answer),
+            Reply::Chunk(index, Ok(response)) => self.chunk_stored(index, &response),
             Reply::Chunk(_, Err(error)) => self.chunk_failed(error),
-            Reply::Placed(index, Ok(())) => {
-                self.unproven[index].state = State::Stored;
+            Reply::LocalWrite(index, Ok(())) => {
+                self.uncommitted[index].state = ChunkState::Stored;
                 Progress::Stored
             }
-            Reply::Placed(_, Err(error)) => {
-                tracing::warn!(block = self.place.name(), %error, "a chunk was not put in its place");
-                self.send_placed();
+            Reply::LocalWrite(_, Err(error)) => {
+                tracing::warn!(block = self.location.name(), %error, "short-circuit write failed: falling back to the network");
+                self.fall_back_to_network();
                 Progress::Stored
             }
-            Reply::Put(Ok(answer)) => self.put_answered(&answer),
+            Reply::Put(Ok(response)) => self.handle_put_response(&response),
             Reply::Put(Err(error)) => self.put_failed(error),
-            Reply::Retry => self.put_again(),
+            Reply::Retry => self.retry_put(),
         }
     }
 
-    /// What was not proven, to be written elsewhere.
-    pub(super) fn into_unproven(self) -> impl Iterator<Item = Chunk> {
-        self.unproven.into_iter().map(|sent| sent.chunk)
+    /// Returns the uncommitted chunks, to be written to another block.
+    pub(super) fn into_uncommitted(self) -> impl Iterator<Item = Chunk> {
+        self.uncommitted.into_iter().map(|sent| sent.chunk)
     }
 
-    /// Whether so many members stand still that nothing can be written.
+    /// Whether too many members are stalled for a quorum.
     pub(super) fn is_stalled(&self) -> bool {
         let silent = (0..self.dead.len()).filter(|index| self.is_silent(*index));
-        silent.count() > self.dead.len() - self.place.majority()
+        silent.count() > self.dead.len() - self.location.quorum()
     }
 
-    /// Whether a member stands still.
     fn is_silent(&self, member: usize) -> bool {
         let liveness = self.liveness.get(member);
-        liveness.is_some_and(|liveness| liveness.is_silent())
+        liveness.is_some_and(|liveness| liveness.is_unresponsive())
     }
 
     async fn reply(&mut self) -> Reply {
         if let Some(put) = &mut self.put {
             return match &mut put.state {
-                PutState::Asking(pending) => {
-                    let answer = pending.next_or_silence(&self.liveness).await;
-                    Reply::Put(answer.and_then(|answer| match answer.result() {
-                        Code::PipelineNotLeader => Ok(answer),
-                        _ => pending.good(answer),
+                PutState::InFlight(pending) => {
+                    let response = pending.next_unless_stalled(&self.liveness).await;
+                    Reply::Put(response.and_then(|response| match response.result() {
+                        Code::PipelineNotLeader => Ok(response),
+                        _ => pending.check_result(response),
                     }))
                 }
-                PutState::Again(at) => {
+                PutState::RetryAt(at) => {
                     tokio::time::sleep_until(*at).await;
                     Reply::Retry
                 }
             };
         }
-        for (index, sent) in self.unproven.iter_mut().enumerate() {
+        for (index, sent) in self.uncommitted.iter_mut().enumerate() {
             match &mut sent.state {
-                State::Placing(placing) => {
-                    let patience = self.env.config.write_timeout;
-                    return Reply::Placed(index, placed(placing, patience).await);
+                ChunkState::LocalWrite(write) => {
+                    let timeout = self.env.config.write_timeout;
+                    return Reply::LocalWrite(index, await_local_write(write, timeout).await);
                 }
-                State::Sending(pending) => {
-                    let answer = pending.next_or_silence(&self.liveness).await;
-                    let answer = answer.and_then(|answer| pending.good(answer));
-                    return Reply::Chunk(index, answer);
+                ChunkState::Sending(pending) => {
+                    let response = pending.next_unless_stalled(&self.liveness).await;
+                    let response = response.and_then(|response| pending.check_result(response));
+                    return Reply::Chunk(index, response);
                 }
-                State::Stored => {}
+                ChunkState::Stored => {}
             }
         }
         std::future::pending().await
     }
 
-    fn chunk_stored(&mut self, index: usize, answer: &Response) -> Progress {
-        let Some(Answer::WriteChunk(answer)) = &answer.body else {
-            return Progress::Lost(self.protocol("no answer to WriteChunk"));
+    fn chunk_stored(&mut self, index: usize, response: &Response) -> Progress {
+        let Some(ResponseBody::WriteChunk(response)) = &response.body else {
+            return Progress::Failed(self.protocol("missing response body for WriteChunk"));
         };
-        let members = &self.place.members;
-        let stored = |uuid: &str| answer.stored.iter().any(|stored| stored == uuid);
+        let members = &self.location.members;
+        let stored = |uuid: &str| response.stored.iter().any(|stored| stored == uuid);
         let missing: Vec<&str> = match members.len() {
             1 => Vec::new(),
             _ => members
@@ -287,73 +296,81 @@ impl OpenBlock {
                 .filter(|uuid| !stored(uuid))
                 .collect(),
         };
-        let enough = members.len() - missing.len() >= self.place.majority();
+        let enough = members.len() - missing.len() >= self.location.quorum();
         let reason = format!("chunk not stored on {}", missing.join(", "));
-        for index in missing.iter().filter_map(|uuid| self.place.index(uuid)) {
-            self.env.avoid_datanode(&members[index]);
-            self.degraded |= !self.dead[index];
-            self.dead[index] = true;
+        for index in missing.iter().filter_map(|uuid| self.location.index(uuid)) {
+            // Do not extend the exclusion of a member that was skipped: it is tried again when its entry expires.
+            if !std::mem::replace(&mut self.dead[index], true) {
+                self.env.exclude_datanode(&members[index]);
+                self.degraded = true;
+            }
         }
         if !enough {
-            return Progress::Lost(ClientError::unavailable(self.what(), reason));
+            return Progress::Failed(ClientError::unavailable(self.description(), reason));
         }
-        self.unproven[index].state = State::Stored;
+        self.uncommitted[index].state = ChunkState::Stored;
+        // Bypass a member that forwards chunks without storing them, as soon as this cannot reorder chunks.
+        if self.dead[self.writer] && !self.is_waiting() {
+            self.writer = self.next_live(self.writer);
+        }
         Progress::Stored
     }
 
     fn chunk_failed(&mut self, error: ClientError) -> Progress {
-        if !self.replace(self.writer, &error) {
-            return Progress::Lost(error);
+        if !self.fail_over(self.writer, &error) {
+            return Progress::Failed(error);
         }
-        // What was on its way through the failed member goes through another one.
-        for index in 0..self.unproven.len() {
-            let sent = &self.unproven[index];
-            if matches!(sent.state, State::Sending(_)) {
+        // Resend the in-flight chunks through another member.
+        for index in 0..self.uncommitted.len() {
+            let sent = &self.uncommitted[index];
+            if matches!(sent.state, ChunkState::Sending(_)) {
                 let pending = self.start_chunk(&sent.chunk, sent.offset);
-                self.unproven[index].state = State::Sending(pending);
+                self.uncommitted[index].state = ChunkState::Sending(pending);
             }
         }
         Progress::Stored
     }
 
-    /// Sends the datanode everything from the first chunk on that is in place, as if nothing was. Whether there
-    /// was one.
-    fn send_placed(&mut self) -> bool {
+    /// Disables the short circuit and sends all chunks from the first locally written one over the network. Returns
+    /// false if no uncommitted chunk was written locally.
+    fn fall_back_to_network(&mut self) -> bool {
         self.short_circuit = ShortCircuit::Never;
-        let Some(first) = self.unproven.iter().position(|sent| sent.in_place) else {
+        let Some(first) = self.uncommitted.iter().position(|sent| sent.in_place) else {
             return false;
         };
         self.put = None;
-        for index in first..self.unproven.len() {
-            let sent = &self.unproven[index];
+        for index in first..self.uncommitted.len() {
+            let sent = &self.uncommitted[index];
             let pending = self.start_chunk(&sent.chunk, sent.offset);
-            let sent = &mut self.unproven[index];
-            (sent.state, sent.in_place) = (State::Sending(pending), false);
+            let sent = &mut self.uncommitted[index];
+            (sent.state, sent.in_place) = (ChunkState::Sending(pending), false);
         }
         true
     }
 
-    /// After a failure of one member: whether the block can go on through others.
-    fn replace(&mut self, member: usize, error: &ClientError) -> bool {
-        let failed = &self.place.members[member];
+    /// Handles the failure of a member. Returns whether the write can continue through the others.
+    fn fail_over(&mut self, member: usize, error: &ClientError) -> bool {
+        let failed = &self.location.members[member];
         if let ClientError::Datanode { result, .. } = error {
             match result {
-                Code::PipelineNotFound => self.env.avoid.pipeline(&self.place.pipeline),
-                // The leader did not find a majority: it is not to blame.
+                Code::PipelineNotFound => {
+                    self.env.exclude_list.add_pipeline(&self.location.pipeline)
+                }
+                // The leader found no quorum, which is not its own failure.
                 Code::IoException if (0..self.dead.len()).any(|index| self.is_silent(index)) => {}
-                // Another block comes with another token.
+                // The next block comes with a new token.
                 Code::BlockTokenVerificationFailed => {}
-                Code::DiskOutOfSpace | Code::IoException => self.env.avoid_datanode(failed),
-                _ => self.env.avoid.container(self.place.container),
+                Code::DiskOutOfSpace | Code::IoException => self.env.exclude_datanode(failed),
+                _ => self.env.exclude_list.add_container(self.location.container),
             }
             return false;
         }
-        tracing::warn!(block = self.place.name(), node = %failed.address, %error, "datanode failed");
-        self.env.avoid_datanode(failed);
+        tracing::warn!(block = self.location.name(), node = %failed.address, %error, "datanode failed");
+        self.env.exclude_datanode(failed);
         self.dead[member] = true;
         self.degraded = true;
         let live = self.dead.iter().filter(|dead| !**dead).count();
-        if live < self.place.majority() {
+        if live < self.location.quorum() {
             return false;
         }
         if self.dead[self.writer] {
@@ -371,25 +388,25 @@ impl OpenBlock {
         others.find(|index| !self.dead[*index]).unwrap_or(after)
     }
 
-    fn what(&self) -> String {
+    fn description(&self) -> String {
         format!(
             "pipeline {} of block {}",
-            self.place.pipeline,
-            self.place.name()
+            self.location.pipeline,
+            self.location.name()
         )
     }
 
     fn protocol(&self, what: &str) -> ClientError {
-        ClientError::protocol(self.what(), what)
+        ClientError::protocol(self.description(), what)
     }
 }
 
-/// Waits until a chunk is in its place. May be dropped and called again.
-async fn placed(placing: &mut Placing, patience: Duration) -> Result<()> {
-    let failed = |reason: String| ClientError::unavailable("the disk of this machine", reason);
-    match tokio::time::timeout(patience, placing).await {
+/// Waits for a short-circuit write. Cancel safe.
+async fn await_local_write(write: &mut LocalWrite, timeout: Duration) -> Result<()> {
+    let failed = |reason: String| ClientError::unavailable("local disk", reason);
+    match tokio::time::timeout(timeout, write).await {
         Ok(Ok(done)) => done.map_err(|error| failed(error.to_string())),
         Ok(Err(error)) => Err(failed(error.to_string())),
-        Err(_) => Err(failed(format!("no answer within {patience:?}"))),
+        Err(_) => Err(failed(format!("write timed out after {timeout:?}"))),
     }
 }

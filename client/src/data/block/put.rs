@@ -1,144 +1,152 @@
-//! Making chunks of a block durable: `PutBlock` at the leader of its pipeline, one at a time.
+//! Commits the chunks of a block: one `PutBlock` at a time, sent to the pipeline's leader.
 
-use ozone_proto::hdds::datanode::container_command_response_proto::Body as Answer;
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as ResponseBody;
 use ozone_proto::hdds::datanode::{ContainerCommandResponseProto as Response, Result as Code};
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::{OpenBlock, Progress, State, requests};
+use super::{ChunkState, OpenBlock, Progress, requests};
 use crate::ClientError;
-use crate::data::node::Pending;
+use crate::data::node::PendingCall;
 
-/// Bytes stored but not proven after which a `PutBlock` is sent without being asked for.
-const PUT_EVERY: usize = 16 << 20;
-/// Pause before a pipeline without a known leader is asked again.
-const ELECTION_PAUSE: Duration = Duration::from_millis(100);
+/// Stored but uncommitted bytes that trigger a `PutBlock` without a flush.
+const PUT_THRESHOLD: usize = 16 << 20;
+/// Retry delay while the pipeline's leader is unknown.
+const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Put {
     pub(super) state: PutState,
-    /// Chunks that it makes durable: the first ones of `unproven`.
+    /// Number of chunks that it commits, from the front of `uncommitted`.
     pub(super) chunks: usize,
-    /// When the first attempt began.
+    /// Start of the first attempt.
     pub(super) since: Instant,
-    /// Leaders followed without a pause.
-    pub(super) hops: usize,
-    /// Nothing more is expected for now: the datanodes may close their files.
+    /// Leader redirects followed since the last delay.
+    pub(super) redirects: usize,
+    /// No more chunks are expected for now, so the datanodes may close the block file.
     pub(super) eof: bool,
 }
 
 #[derive(Debug)]
 pub(super) enum PutState {
-    Asking(Pending),
-    /// Ask again then.
-    Again(Instant),
+    InFlight(PendingCall),
+    RetryAt(Instant),
 }
 
 impl OpenBlock {
-    /// Sends a `PutBlock` when enough is stored; with `all`, when everything is.
+    /// Sends a `PutBlock` once enough bytes are stored. With `all`, also once every chunk is stored.
     pub(in crate::data) fn put_if_due(&mut self, all: bool) {
         if self.put.is_some() {
             return;
         }
         let stored = self
-            .unproven
+            .uncommitted
             .iter()
-            .take_while(|sent| matches!(sent.state, State::Stored));
+            .take_while(|sent| matches!(sent.state, ChunkState::Stored));
         let (chunks, bytes) =
             stored.fold((0, 0), |(n, b), sent| (n + 1, b + sent.chunk.data.len()));
-        let complete = chunks == self.unproven.len() && (all || self.full);
-        if chunks == 0 || !(complete || bytes >= PUT_EVERY.min(self.env.config.write_window / 2)) {
+        let complete = chunks == self.uncommitted.len() && (all || self.full);
+        if chunks == 0
+            || !(complete || bytes >= PUT_THRESHOLD.min(self.env.config.write_window / 2))
+        {
             return;
         }
         if complete {
             self.short_circuit.end();
         }
         self.put = Some(Put {
-            state: PutState::Asking(self.start_put(chunks, complete)),
+            state: PutState::InFlight(self.start_put(chunks, complete)),
             chunks,
             since: Instant::now(),
-            hops: 0,
+            redirects: 0,
             eof: complete,
         });
     }
 
-    pub(super) fn put_answered(&mut self, answer: &Response) -> Progress {
-        if answer.result() == Code::PipelineNotLeader {
-            return self.follow(answer.leader_uuid.as_deref());
+    pub(super) fn handle_put_response(&mut self, response: &Response) -> Progress {
+        if response.result() == Code::PipelineNotLeader {
+            return self.follow_leader(response.leader_uuid.as_deref());
         }
-        let Some(Answer::PutBlock(answer)) = &answer.body else {
-            return Progress::Lost(self.protocol("no answer to PutBlock"));
+        let Some(ResponseBody::PutBlock(response)) = &response.body else {
+            return Progress::Failed(self.protocol("missing response body for PutBlock"));
         };
         let Some(put) = self.put.take() else {
             return Progress::Stored;
         };
-        let bcsid = answer
+        debug_assert!(
+            self.uncommitted
+                .range(..put.chunks)
+                .all(|sent| matches!(sent.state, ChunkState::Stored)),
+            "PutBlock committed a chunk that was not stored"
+        );
+        let bcsid = response
             .committed_block_length
             .block_id
             .block_commit_sequence_id();
-        let member = &self.place.members[self.leader];
-        self.env.avoid.datanode_works(&member.uuid);
-        let place = self.place.clone();
-        let proven = self.unproven.drain(..put.chunks);
-        Progress::Proven(
-            proven
-                .flat_map(|sent| requests::extents(&place, &sent, bcsid))
+        let member = &self.location.members[self.leader];
+        self.env.exclude_list.remove_datanode(&member.uuid);
+        let location = self.location.clone();
+        let durable = self.uncommitted.drain(..put.chunks);
+        Progress::Durable(
+            durable
+                .flat_map(|sent| requests::extents(&location, &sent, bcsid))
                 .collect(),
         )
     }
 
     pub(super) fn put_failed(&mut self, error: ClientError) -> Progress {
-        // The datanode may just have opened the file anew.
+        // The datanode may have reopened the block file.
         if let ClientError::Datanode { result, .. } = &error
             && *result == Code::ChunkFileInconsistency
-            && self.send_placed()
+            && self.fall_back_to_network()
         {
-            tracing::debug!(block = self.place.name(), %error, "chunks in place were refused");
+            tracing::debug!(block = self.location.name(), %error, "datanode rejected short-circuit chunks: resending them over the network");
             return Progress::Stored;
         }
-        if !self.replace(self.leader, &error) {
-            return Progress::Lost(error);
+        if !self.fail_over(self.leader, &error) {
+            return Progress::Failed(error);
         }
-        self.put_again()
+        self.retry_put()
     }
 
-    /// Asks the leader that was named, or another member after a pause.
-    fn follow(&mut self, leader: Option<&str>) -> Progress {
-        let named = leader.and_then(|uuid| self.place.index(uuid));
-        // The others name a leader that stands still until they have elected another.
-        let named = named.filter(|index| !self.is_silent(*index));
+    /// Retries at the suggested leader, or at another member after a delay.
+    fn follow_leader(&mut self, leader: Option<&str>) -> Progress {
+        let suggested = leader.and_then(|uuid| self.location.index(uuid));
+        // Followers keep suggesting a stalled leader until they have elected a new one.
+        let suggested = suggested.filter(|index| !self.is_silent(*index));
         let other = self.next_live(self.leader);
         let Some(put) = &mut self.put else {
             return Progress::Stored;
         };
         if put.since.elapsed() > self.env.config.write_timeout {
-            self.env.avoid.pipeline(&self.place.pipeline);
-            let reason = "the pipeline found no leader";
-            return Progress::Lost(ClientError::unavailable(self.what(), reason));
+            self.env.exclude_list.add_pipeline(&self.location.pipeline);
+            let reason = "the pipeline has no leader";
+            return Progress::Failed(ClientError::unavailable(self.description(), reason));
         }
-        let known = named.filter(|index| *index != self.leader && put.hops < self.dead.len());
+        let known =
+            suggested.filter(|index| *index != self.leader && put.redirects < self.dead.len());
         match known {
             Some(index) => {
-                put.hops += 1;
+                put.redirects += 1;
                 self.leader = index;
-                self.put_again()
+                self.retry_put()
             }
             None => {
-                put.hops = 0;
+                put.redirects = 0;
                 self.leader = other;
-                put.state = PutState::Again(Instant::now() + ELECTION_PAUSE);
+                put.state = PutState::RetryAt(Instant::now() + ELECTION_RETRY_DELAY);
                 Progress::Stored
             }
         }
     }
 
-    pub(super) fn put_again(&mut self) -> Progress {
+    pub(super) fn retry_put(&mut self) -> Progress {
         let Some((chunks, eof)) = self.put.as_ref().map(|put| (put.chunks, put.eof)) else {
             return Progress::Stored;
         };
         let pending = self.start_put(chunks, eof);
         if let Some(put) = &mut self.put {
-            put.state = PutState::Asking(pending);
+            put.state = PutState::InFlight(pending);
         }
         Progress::Stored
     }

@@ -1,4 +1,4 @@
-//! What is sent to the datanodes of a block, and what its proven chunks are as extents.
+//! Builds the datanode requests for a block, and the extents of its committed chunks.
 
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::{
@@ -7,24 +7,24 @@ use ozone_proto::hdds::datanode::{
 };
 use ozone_proto::namespace::{BlockSource, Extent, extent::Source};
 
-use super::{OpenBlock, Proven, Sent};
-use crate::data::gather::Chunk;
-use crate::data::node::{Lane, Pending};
-use crate::data::place::Place;
+use super::{DurableExtent, OpenBlock, SentChunk};
+use crate::data::block_location::LocatedBlock;
+use crate::data::chunk_builder::Chunk;
+use crate::data::node::{Lane, PendingCall};
 
 impl OpenBlock {
-    /// Has the datanodes store a chunk.
-    pub(super) fn start_chunk(&self, chunk: &Chunk, offset: u64) -> Pending {
+    /// Sends a `WriteChunk`, to be forwarded to all other live members.
+    pub(super) fn start_chunk(&self, chunk: &Chunk, offset: u64) -> PendingCall {
         let live =
             |index: &usize| *index != self.writer && !self.dead[*index] && !self.is_silent(*index);
-        let forward = (0..self.place.members.len()).filter(live);
+        let forward = (0..self.location.members.len()).filter(live);
         let body = WriteChunkRequestProto {
-            block_id: self.place.id(0),
+            block_id: self.location.id(0),
             chunk_data: Some(self.chunk_info(chunk, offset)),
             data: Some(chunk.data.clone()),
             container_auto_create: Some(true),
             forward: forward
-                .map(|index| self.place.members[index].details.clone())
+                .map(|index| self.location.members[index].details.clone())
                 .collect(),
             ..Default::default()
         };
@@ -36,14 +36,14 @@ impl OpenBlock {
         )
     }
 
-    pub(super) fn start_put(&self, chunks: usize, eof: bool) -> Pending {
-        let put = self.unproven.iter().take(chunks);
+    pub(super) fn start_put(&self, chunks: usize, eof: bool) -> PendingCall {
+        let put = self.uncommitted.iter().take(chunks);
         let end = put
             .clone()
             .last()
             .map_or(0, |s| s.offset + s.chunk.data.len() as u64);
         let data = BlockData {
-            block_id: self.place.id(0),
+            block_id: self.location.id(0),
             chunks: put
                 .clone()
                 .map(|sent| self.chunk_info(&sent.chunk, sent.offset))
@@ -57,7 +57,7 @@ impl OpenBlock {
             container_auto_create: Some(true),
             sync: Some(true),
             incremental: Some(true),
-            in_place: put.clone().any(|sent| sent.in_place).then_some(true),
+            short_circuit: put.clone().any(|sent| sent.in_place).then_some(true),
         };
         self.start(
             self.leader,
@@ -67,16 +67,16 @@ impl OpenBlock {
         )
     }
 
-    fn start(&self, member: usize, lane: Lane, command: Type, body: Body) -> Pending {
+    fn start(&self, member: usize, lane: Lane, command: Type, body: Body) -> PendingCall {
         let request = Request {
             cmd_type: command.into(),
-            container_id: self.place.container as i64,
-            pipeline_id: Some(self.place.pipeline.clone()),
-            encoded_token: Some(self.place.token.clone()),
+            container_id: self.location.container as i64,
+            pipeline_id: Some(self.location.pipeline.clone()),
+            encoded_token: Some(self.location.token.clone()),
             body: Some(body),
             ..Default::default()
         };
-        let member = &self.place.members[member];
+        let member = &self.location.members[member];
         self.env
             .nodes
             .start(member, lane, request, self.env.config.write_timeout)
@@ -84,7 +84,7 @@ impl OpenBlock {
 
     fn chunk_info(&self, chunk: &Chunk, offset: u64) -> ChunkInfo {
         ChunkInfo {
-            chunk_name: format!("{}_chunk_{offset}", self.place.local),
+            chunk_name: format!("{}_chunk_{offset}", self.location.local),
             offset,
             len: chunk.data.len() as u64,
             metadata: Vec::new(),
@@ -94,17 +94,17 @@ impl OpenBlock {
     }
 }
 
-/// The extents of a proven chunk.
-pub(super) fn extents(place: &Place, sent: &Sent, bcsid: u64) -> Vec<Proven> {
+/// Returns the extents of a committed chunk.
+pub(super) fn extents(location: &LocatedBlock, sent: &SentChunk, bcsid: u64) -> Vec<DurableExtent> {
     let mut offset = sent.offset;
     let runs = sent.chunk.runs.iter().map(|run| {
         let source = BlockSource {
             offset,
             bcsid,
-            ..place.source()
+            ..location.source()
         };
         offset += run.length;
-        Proven {
+        DurableExtent {
             seq: sent.chunk.seq,
             extent: Extent {
                 file_offset: run.file_offset,

@@ -1,4 +1,4 @@
-//! The content of one file: what the disk below has, and what only memory has.
+//! The content of one file: durable data on the underlying disk, plus unsynced changes in memory.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 
 use crate::disk::DiskFile;
 
-/// Bytes that a disk writes whole or not at all.
+/// The unit of atomic writes, in bytes.
 const SECTOR: u64 = 512;
 
 enum Change {
@@ -19,17 +19,17 @@ enum Change {
 
 struct Pending {
     change: Change,
-    /// A failed fsync took it: still readable, never durable.
+    /// Set by a failed fsync: the change stays readable but never becomes durable.
     lost: bool,
 }
 
-/// One file with its changes that are not fsynced, shared by all handles and names of it.
-pub(super) struct Tracked {
+/// A file and its unsynced changes, shared by all its handles and hard links.
+pub(super) struct BufferedFile {
     below: Arc<dyn DiskFile>,
     pending: Mutex<Vec<Pending>>,
 }
 
-impl Tracked {
+impl BufferedFile {
     pub(super) fn new(below: Arc<dyn DiskFile>) -> Self {
         Self {
             below,
@@ -100,7 +100,7 @@ impl Tracked {
         Ok(usize::try_from(left).map_or(buf.len(), |left| left.min(buf.len())))
     }
 
-    /// The fsync that succeeds.
+    /// Simulates a successful fsync.
     pub(super) fn write_pending(&self) -> io::Result<()> {
         let mut pending = self.pending.lock();
         for p in pending.iter().filter(|p| !p.lost) {
@@ -113,14 +113,14 @@ impl Tracked {
         Ok(())
     }
 
-    /// The fsync that fails.
+    /// Simulates a failed fsync.
     pub(super) fn lose_pending(&self) {
         for p in self.pending.lock().iter_mut() {
             p.lost = true;
         }
     }
 
-    /// The power cut: forgets what is pending, or writes a random part of it.
+    /// Simulates a power cut: discards the pending changes, or persists a random subset.
     pub(super) fn cut(&self, rng: &mut Option<StdRng>) -> io::Result<()> {
         let pending = std::mem::take(&mut *self.pending.lock());
         let Some(rng) = rng else { return Ok(()) };
@@ -160,7 +160,7 @@ fn len_after(mut len: u64, pending: &[Pending]) -> u64 {
     len
 }
 
-/// Copies what of `data` (at `data_at` in the file) falls into `buf` (at `buf_at`).
+/// Copies the part of `data` that overlaps `buf`. `data_at` and `buf_at` are their file offsets.
 fn overlay(buf: &mut [u8], buf_at: u64, data: &[u8], data_at: u64) {
     let start = buf_at.max(data_at);
     let end = (buf_at + buf.len() as u64).min(data_at + data.len() as u64);

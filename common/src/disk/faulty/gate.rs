@@ -1,4 +1,4 @@
-//! Fsyncs that do not return before a test lets them: what happens meanwhile can be looked at.
+//! Blocks fsyncs until a test releases them, so that the test can observe the system in between.
 
 use std::time::{Duration, Instant};
 
@@ -6,43 +6,43 @@ use parking_lot::{Condvar, Mutex};
 
 #[derive(Default)]
 pub(super) struct Gate {
-    held: Mutex<Held>,
+    state: Mutex<GateState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Held {
+struct GateState {
     closed: bool,
     waiting: usize,
 }
 
 impl Gate {
     pub(super) fn close(&self) {
-        self.held.lock().closed = true;
+        self.state.lock().closed = true;
     }
 
     pub(super) fn open(&self) {
-        self.held.lock().closed = false;
+        self.state.lock().closed = false;
         self.changed.notify_all();
     }
 
-    /// Returns when the gate is open.
+    /// Blocks while the gate is closed.
     pub(super) fn pass(&self) {
-        let mut held = self.held.lock();
-        held.waiting += 1;
+        let mut state = self.state.lock();
+        state.waiting += 1;
         self.changed.notify_all();
-        self.changed.wait_while(&mut held, |held| held.closed);
-        held.waiting -= 1;
+        self.changed.wait_while(&mut state, |state| state.closed);
+        state.waiting -= 1;
     }
 
-    /// Whether `count` wait at the same time before `limit` is over.
-    pub(super) fn reaches(&self, count: usize, limit: Duration) -> bool {
+    /// Waits until `count` threads are blocked. Returns false if `limit` expires first.
+    pub(super) fn wait_for_blocked(&self, count: usize, limit: Duration) -> bool {
         let end = Instant::now() + limit;
-        let mut held = self.held.lock();
-        let few = |held: &mut Held| held.waiting < count;
+        let mut state = self.state.lock();
+        let few = |state: &mut GateState| state.waiting < count;
         !self
             .changed
-            .wait_while_until(&mut held, few, end)
+            .wait_while_until(&mut state, few, end)
             .timed_out()
     }
 }

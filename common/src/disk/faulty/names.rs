@@ -1,4 +1,4 @@
-//! Names of files and directories that a power cut may take back.
+//! Unsynced directory changes, which a power cut can undo.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,17 +8,17 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::buffered::Tracked;
+use super::buffered::BufferedFile;
 use crate::disk::{Disk, OpenMode};
 
-/// Where removed and replaced things wait until their removal is durable.
+/// Prefix under which removed and replaced entries are kept until their removal is durable.
 const HIDDEN_PREFIX: &str = ".cut-";
 
 pub(super) fn is_hidden(name: &str) -> bool {
     name.starts_with(HIDDEN_PREFIX)
 }
 
-enum Step {
+enum DirChange {
     Created {
         path: PathBuf,
     },
@@ -36,17 +36,17 @@ enum Step {
     },
 }
 
-struct Unsettled {
-    /// Directory whose fsync settles it.
+struct UnsyncedChange {
+    /// The directory whose fsync makes the change durable.
     dir: PathBuf,
-    step: Step,
+    step: DirChange,
 }
 
-/// Open files by path, and the changes of names in the order they were made.
+/// Open files by path, and the unsynced directory changes in order.
 #[derive(Default)]
 pub(super) struct Names {
-    files: BTreeMap<PathBuf, Arc<Tracked>>,
-    unsettled: Vec<Unsettled>,
+    files: BTreeMap<PathBuf, Arc<BufferedFile>>,
+    unsynced: Vec<UnsyncedChange>,
     next_hidden: u64,
 }
 
@@ -54,7 +54,7 @@ fn parent(path: &Path) -> PathBuf {
     path.parent().unwrap_or(path).to_path_buf()
 }
 
-/// Removal of something that may be gone with a directory above it.
+/// Removes `path`, which may already have been removed with an ancestor.
 fn discard(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     match disk.metadata(path) {
         Ok(info) if info.is_dir => disk.remove_dir_all(path),
@@ -65,35 +65,35 @@ fn discard(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 }
 
 impl Names {
-    pub(super) fn tracked(&self, path: &Path) -> Option<&Arc<Tracked>> {
+    pub(super) fn tracked(&self, path: &Path) -> Option<&Arc<BufferedFile>> {
         self.files.get(path)
     }
 
-    /// The file at `path`, shared with all who have it open.
-    pub(super) fn track(&mut self, disk: &dyn Disk, path: &Path) -> io::Result<Arc<Tracked>> {
+    /// Returns the state that all handles of the file at `path` share.
+    pub(super) fn track(&mut self, disk: &dyn Disk, path: &Path) -> io::Result<Arc<BufferedFile>> {
         self.files
             .retain(|_, file| Arc::strong_count(file) > 1 || !file.is_clean());
         if let Some(file) = self.files.get(path) {
             return Ok(file.clone());
         }
-        let file = Arc::new(Tracked::new(disk.open(path, OpenMode::Write)?));
+        let file = Arc::new(BufferedFile::new(disk.open(path, OpenMode::Write)?));
         self.files.insert(path.to_path_buf(), file.clone());
         Ok(file)
     }
 
     pub(super) fn created(&mut self, path: &Path) {
-        self.note(
+        self.record(
             parent(path),
-            Step::Created {
+            DirChange::Created {
                 path: path.to_path_buf(),
             },
         );
     }
 
     pub(super) fn created_dir(&mut self, path: &Path) {
-        self.note(
+        self.record(
             parent(path),
-            Step::CreatedDir {
+            DirChange::CreatedDir {
                 path: path.to_path_buf(),
             },
         );
@@ -106,13 +106,13 @@ impl Names {
         self.created(to);
     }
 
-    fn note(&mut self, dir: PathBuf, step: Step) {
-        self.unsettled.push(Unsettled { dir, step });
+    fn record(&mut self, dir: PathBuf, step: DirChange) {
+        self.unsynced.push(UnsyncedChange { dir, step });
     }
 
-    /// Follows a rename in the table of open files.
+    /// Updates the table of open files after a rename.
     pub(super) fn moved(&mut self, from: &Path, to: &Path) {
-        self.forget(to);
+        self.untrack(to);
         let inside: Vec<PathBuf> = self
             .files
             .keys()
@@ -132,11 +132,11 @@ impl Names {
         }
     }
 
-    pub(super) fn forget(&mut self, path: &Path) {
+    pub(super) fn untrack(&mut self, path: &Path) {
         self.files.retain(|open, _| !open.starts_with(path));
     }
 
-    fn put_away(&mut self, disk: &dyn Disk, path: &Path) -> io::Result<PathBuf> {
+    fn move_to_hidden(&mut self, disk: &dyn Disk, path: &Path) -> io::Result<PathBuf> {
         self.next_hidden += 1;
         let hidden = parent(path).join(format!("{HIDDEN_PREFIX}{}", self.next_hidden));
         disk.rename(path, &hidden)?;
@@ -146,10 +146,10 @@ impl Names {
 
     /// Removes `path` in a way that can be undone.
     pub(super) fn hide(&mut self, disk: &dyn Disk, path: &Path) -> io::Result<()> {
-        let hidden = self.put_away(disk, path)?;
-        self.note(
+        let hidden = self.move_to_hidden(disk, path)?;
+        self.record(
             parent(path),
-            Step::Removed {
+            DirChange::Removed {
                 path: path.to_path_buf(),
                 hidden,
             },
@@ -161,87 +161,87 @@ impl Names {
     pub(super) fn rename(&mut self, disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
         disk.metadata(from)?;
         let replaced = match disk.exists(to)? {
-            true => Some(self.put_away(disk, to)?),
+            true => Some(self.move_to_hidden(disk, to)?),
             false => None,
         };
         disk.rename(from, to)?;
         self.moved(from, to);
-        let step = Step::Renamed {
+        let step = DirChange::Renamed {
             from: from.to_path_buf(),
             to: to.to_path_buf(),
             replaced,
         };
-        self.note(parent(to), step);
+        self.record(parent(to), step);
         Ok(())
     }
 
-    /// The fsync of a directory.
-    pub(super) fn settle(&mut self, disk: &dyn Disk, dir: &Path) -> io::Result<()> {
-        let (settled, rest) = std::mem::take(&mut self.unsettled)
+    /// Simulates the fsync of a directory.
+    pub(super) fn sync_dir(&mut self, disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+        let (synced, rest) = std::mem::take(&mut self.unsynced)
             .into_iter()
             .partition(|u| u.dir == dir);
-        self.unsettled = rest;
-        settled
+        self.unsynced = rest;
+        synced
             .into_iter()
-            .try_for_each(|u: Unsettled| self.make_final(disk, u.step))
+            .try_for_each(|u: UnsyncedChange| self.commit(disk, u.step))
     }
 
-    fn make_final(&mut self, disk: &dyn Disk, step: Step) -> io::Result<()> {
-        let (Step::Removed { hidden, .. }
-        | Step::Renamed {
+    fn commit(&mut self, disk: &dyn Disk, step: DirChange) -> io::Result<()> {
+        let (DirChange::Removed { hidden, .. }
+        | DirChange::Renamed {
             replaced: Some(hidden),
             ..
         }) = step
         else {
             return Ok(());
         };
-        self.forget(&hidden);
+        self.untrack(&hidden);
         discard(disk, &hidden)
     }
 
-    /// The power cut: of each directory the first few changes survive (none without `rng`), the
-    /// later ones are taken back, then the content of files is cut.
+    /// Simulates a power cut. Files lose unsynced data. In each directory a random prefix of the changes survives (none
+    /// without `rng`), and the rest is undone.
     pub(super) fn cut(&mut self, disk: &dyn Disk, rng: &mut Option<StdRng>) -> io::Result<()> {
         for file in std::mem::take(&mut self.files).into_values() {
             file.cut(rng)?;
         }
-        let unsettled = std::mem::take(&mut self.unsettled);
+        let unsynced = std::mem::take(&mut self.unsynced);
         let mut keep: BTreeMap<PathBuf, usize> = BTreeMap::new();
-        for u in &unsettled {
+        for u in &unsynced {
             *keep.entry(u.dir.clone()).or_default() += 1;
         }
         for count in keep.values_mut() {
             *count = rng.as_mut().map_or(0, |rng| rng.random_range(0..=*count));
         }
         let mut undo = Vec::new();
-        for u in unsettled {
+        for u in unsynced {
             match keep.get_mut(&u.dir) {
                 Some(left) if *left > 0 => {
                     *left -= 1;
-                    self.make_final(disk, u.step)?;
+                    self.commit(disk, u.step)?;
                 }
                 _ => undo.push(u.step),
             }
         }
         undo.into_iter()
             .rev()
-            .try_for_each(|step| take_back(disk, step))
+            .try_for_each(|step| undo_change(disk, step))
     }
 }
 
-fn take_back(disk: &dyn Disk, step: Step) -> io::Result<()> {
+fn undo_change(disk: &dyn Disk, step: DirChange) -> io::Result<()> {
     match step {
-        Step::Created { path } | Step::CreatedDir { path } => discard(disk, &path),
-        Step::Removed { path, hidden } => bring_back(disk, &hidden, &path),
-        Step::Renamed { from, to, replaced } => {
-            bring_back(disk, &to, &from)?;
-            replaced.map_or(Ok(()), |hidden| bring_back(disk, &hidden, &to))
+        DirChange::Created { path } | DirChange::CreatedDir { path } => discard(disk, &path),
+        DirChange::Removed { path, hidden } => restore(disk, &hidden, &path),
+        DirChange::Renamed { from, to, replaced } => {
+            restore(disk, &to, &from)?;
+            replaced.map_or(Ok(()), |hidden| restore(disk, &hidden, &to))
         }
     }
 }
 
-/// A rename of something that may be gone with a directory that was taken back.
-fn bring_back(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+/// Renames `from`, unless it disappeared when the creation of an ancestor was undone.
+fn restore(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
     match disk.rename(from, to) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
         done => done,

@@ -27,7 +27,7 @@ fn fsynced_bytes_survive_and_later_ones_do_not() {
     file.write_at(b"LOST and longer", 0).unwrap();
     assert_eq!(disk.read(&path).unwrap(), b"LOST and longer");
     assert_eq!(disk.metadata(&path).unwrap().len, 15);
-    disk.crash(Cut::Clean).unwrap();
+    disk.crash(PowerCut::Clean).unwrap();
     assert!(
         file.len().is_err(),
         "a handle from before the cut must not work"
@@ -36,7 +36,7 @@ fn fsynced_bytes_survive_and_later_ones_do_not() {
 }
 
 #[test]
-fn names_are_taken_back_unless_their_directory_was_fsynced() {
+fn a_power_cut_undoes_unsynced_directory_changes() {
     let (_guard, dir, disk) = disk();
     let [old, new, gone, fresh] = ["old", "new", "gone", "fresh"].map(|n| dir.join(n));
     write_synced(&disk, &old, b"1");
@@ -55,7 +55,7 @@ fn names_are_taken_back_unless_their_directory_was_fsynced() {
         .map(|e| e.name)
         .collect();
     assert_eq!(names, ["fresh", "new"]);
-    disk.crash(Cut::Clean).unwrap();
+    disk.crash(PowerCut::Clean).unwrap();
     let names: Vec<_> = disk
         .list(&dir)
         .unwrap()
@@ -66,13 +66,13 @@ fn names_are_taken_back_unless_their_directory_was_fsynced() {
     assert_eq!(disk.read(&new).unwrap(), b"2");
     disk.rename(&old, &new).unwrap();
     disk.sync_dir(&dir).unwrap();
-    disk.crash(Cut::Clean).unwrap();
+    disk.crash(PowerCut::Clean).unwrap();
     assert_eq!(disk.read(&new).unwrap(), b"1");
     assert!(!disk.exists(&old).unwrap());
 }
 
 #[test]
-fn replaced_file_is_old_or_new_whatever_the_cut() {
+fn replace_file_is_atomic_across_power_cuts() {
     for seed in 0..200 {
         let (_guard, dir, disk) = disk();
         let path = dir.join("f");
@@ -80,7 +80,7 @@ fn replaced_file_is_old_or_new_whatever_the_cut() {
         let new = vec![b'n'; 5000];
         disk.fail_sync(1 + seed % 3);
         let done = replace_file(&*disk, &path, &new).is_ok();
-        disk.crash(Cut::Random(seed)).unwrap();
+        disk.crash(PowerCut::Random(seed)).unwrap();
         let content = disk.read(&path).unwrap();
         assert!(content == b"old" || content == new, "seed {seed}: torn");
         assert!(
@@ -91,7 +91,7 @@ fn replaced_file_is_old_or_new_whatever_the_cut() {
 }
 
 #[test]
-fn what_a_failed_fsync_took_never_becomes_durable() {
+fn writes_before_a_failed_fsync_never_become_durable() {
     let (_guard, dir, disk) = disk();
     let path = dir.join("f");
     write_synced(&disk, &path, b"....");
@@ -101,12 +101,12 @@ fn what_a_failed_fsync_took_never_becomes_durable() {
     assert!(file.sync_data().is_err());
     file.write_at(b"cd", 2).unwrap();
     file.sync_data().unwrap();
-    disk.crash(Cut::Clean).unwrap();
+    disk.crash(PowerCut::Clean).unwrap();
     assert_eq!(disk.read(&path).unwrap(), b"..cd");
 }
 
 #[test]
-fn a_random_cut_keeps_parts_of_what_was_not_fsynced() {
+fn a_random_power_cut_tears_unsynced_writes() {
     let mut torn = 0;
     for seed in 0..50 {
         let (_guard, dir, disk) = disk();
@@ -116,7 +116,7 @@ fn a_random_cut_keeps_parts_of_what_was_not_fsynced() {
             .unwrap()
             .write_at(&vec![1; 8192], 0)
             .unwrap();
-        disk.crash(Cut::Random(seed)).unwrap();
+        disk.crash(PowerCut::Random(seed)).unwrap();
         let content = disk.read(&path).unwrap();
         let ones = content.iter().filter(|b| **b == 1).count();
         torn += usize::from(ones > 0 && ones < 8192);
@@ -128,12 +128,12 @@ fn a_random_cut_keeps_parts_of_what_was_not_fsynced() {
 fn a_full_disk_refuses_and_recovers() {
     let (_guard, dir, disk) = disk();
     let file = disk.open(&dir.join("f"), OpenMode::CreateNew).unwrap();
-    disk.limit_room(Some(10));
+    disk.limit_free_space(Some(10));
     file.write_at(&[1; 10], 0).unwrap();
     let full = file.write_at(&[1], 10).unwrap_err();
     assert_eq!(full.kind(), io::ErrorKind::StorageFull);
     assert_eq!(disk.space(&dir).unwrap().available, 0);
-    disk.limit_room(None);
+    disk.limit_free_space(None);
     file.write_at(&[1], 10).unwrap();
 }
 
@@ -146,17 +146,17 @@ fn a_kill_loses_nothing_until_the_power_is_cut() {
     disk.kill();
     assert!(file.len().is_err(), "a handle of the killed process");
     assert_eq!(disk.read(&path).unwrap(), b"cached");
-    disk.crash(Cut::Clean).unwrap();
+    disk.crash(PowerCut::Clean).unwrap();
     assert!(!disk.exists(&path).unwrap());
 }
 
 #[test]
-fn a_directory_that_a_killed_process_made_is_made_durable_by_the_next() {
+fn create_dir_durably_syncs_an_existing_directory() {
     let (_guard, dir, disk) = disk();
     let made = dir.join("made");
     disk.create_dir_all(&made).unwrap();
     disk.kill();
     create_dir_durably(&*disk, &made).unwrap();
-    disk.crash(Cut::Clean).unwrap();
+    disk.crash(PowerCut::Clean).unwrap();
     assert!(disk.exists(&made).unwrap());
 }

@@ -1,4 +1,4 @@
-//! CloseContainer: no more is written to it.
+//! CloseContainer: stops writes to a container.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! ClosePipeline: leaves a Raft group; its log is removed.
+//! ClosePipeline: leaves a Raft group and removes its log.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! CreatePipeline: takes part in a new Raft group.
+//! CreatePipeline: joins a new Raft group, or updates the addresses of its members.
 
 use std::sync::Arc;
 

@@ -1,10 +1,12 @@
-//! DeleteBlocks: frees blocks, also of containers that are still written. A transaction that is
-//! done is named in the answer; one for a container that is not here has nothing left to do. What may be committed by a
-//! log that is still read again is left for later: SCM asks again.
+//! DeleteBlocks: deletes blocks, including blocks of open containers.
+//!
+//! The status lists the completed transactions; a transaction for an absent container counts as completed. Transactions
+//! whose blocks a pending log replay could still commit are skipped, and SCM retries them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_common::metric;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::DeleteBlocks;
 
@@ -13,12 +15,12 @@ use crate::error::OpResult;
 use crate::io::Lane;
 use crate::node::{Node, on_container};
 
-/// How long a command waits for logs to be read.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a command waits for log replay.
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(node: &Arc<Node>, command: DeleteBlocks) -> OpResult<Outcome> {
     let mut outcome = Outcome::default();
-    let until = node.clock.monotonic() + PATIENCE;
+    let until = node.clock.monotonic() + REPLAY_TIMEOUT;
     for transaction in command.transactions {
         let id = transaction.tx_id;
         let found = node.containers.find(transaction.container_id);
@@ -26,7 +28,7 @@ pub(super) async fn run(node: &Arc<Node>, command: DeleteBlocks) -> OpResult<Out
             .pipelines
             .await_replayed(&*node.clock, until, found.as_deref());
         if let Err(error) = replayed.await {
-            tracing::debug!(transaction = id, %error, "blocks not deleted for now");
+            tracing::debug!(transaction = id, %error, "block deletion deferred until log replay completes");
             continue;
         }
         let Some(container) = found else {
@@ -37,17 +39,17 @@ pub(super) async fn run(node: &Arc<Node>, command: DeleteBlocks) -> OpResult<Out
         let work = move |c: &crate::container::Container| c.delete_blocks(id, &locals);
         match on_container(&container, Lane::Sync, work).await {
             Ok(freed) => {
-                metrics::counter!("datanode_deleted_bytes_total").increment(freed);
+                metrics::counter!(metric::DATANODE_DELETED_BYTES).increment(freed);
                 outcome.deleted_transactions.push(id);
-                node.containers.note_change(container.id());
+                node.containers.mark_changed(container.id());
             }
-            // It was deleted as a whole meanwhile.
+            // The whole container was deleted concurrently.
             Err(error) if error.code == Code::ContainerNotFound => {
                 outcome.deleted_transactions.push(id);
             }
             Err(error) => {
                 let container = container.id();
-                tracing::warn!(container, transaction = id, %error, "blocks not deleted");
+                tracing::warn!(container, transaction = id, %error, "cannot delete blocks");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! DeleteContainer: removes this replica. Fine when it is gone.
+//! DeleteContainer: removes this replica. Idempotent.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Commands of SCM: one file each. They run beside the heartbeats; how they ended goes into the
-//! next one. All of them may come again and do no harm then.
+//! SCM commands, one per file. They run concurrently with heartbeats, and the next heartbeat reports their status. All
+//! commands are safe to retry.
 
 mod close_container;
 mod close_pipeline;
@@ -19,10 +19,10 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::error::OpResult;
 use crate::node::Node;
 
-/// Deletions that run at the same time.
-const DELETIONS: usize = 4;
+/// Concurrency limit for DeleteBlocks commands.
+const MAX_CONCURRENT_DELETIONS: usize = 4;
 
-/// The commands of one SCM.
+/// Runs the commands of one SCM.
 pub(super) struct Commands {
     shared: Arc<Shared>,
     ordered: mpsc::UnboundedSender<Command>,
@@ -32,40 +32,40 @@ struct Shared {
     node: Arc<Node>,
     running: Mutex<HashSet<i64>>,
     done: Mutex<Vec<CommandStatus>>,
-    copies: Semaphore,
+    replications: Semaphore,
     deletions: Semaphore,
 }
 
-/// What a command came to, beside going well.
+/// The result of a successful command.
 #[derive(Debug, Default)]
 struct Outcome {
     deleted_transactions: Vec<i64>,
 }
 
 impl Commands {
-    pub(super) fn new(node: Arc<Node>, copies: usize) -> Self {
+    pub(super) fn new(node: Arc<Node>, replications: usize) -> Self {
         let shared = Arc::new(Shared {
             node,
             running: Mutex::default(),
             done: Mutex::default(),
-            copies: Semaphore::new(copies.max(1)),
-            deletions: Semaphore::new(DELETIONS),
+            replications: Semaphore::new(replications.max(1)),
+            deletions: Semaphore::new(MAX_CONCURRENT_DELETIONS),
         });
         let (ordered, queue) = mpsc::unbounded_channel();
-        tokio::spawn(in_order(shared.clone(), queue));
+        tokio::spawn(run_in_order(shared.clone(), queue));
         Self { shared, ordered }
     }
 
-    /// Starts commands, except those that still run.
+    /// Starts commands, skipping duplicates of running commands.
     pub(super) fn start(&self, commands: Vec<Command>) {
         for command in commands {
             if !self.shared.running.lock().insert(command.id) {
                 continue;
             }
             match &command.body {
-                // A pipeline is closed after the containers that its log still closes.
+                // Keep these in order: a pipeline must outlive the container closes that go through its log.
                 Some(Body::CloseContainer(_) | Body::ClosePipeline(_)) => {
-                    // The queue ends only with the process.
+                    // The queue closes only at shutdown.
                     let _ = self.ordered.send(command);
                 }
                 _ => {
@@ -75,24 +75,24 @@ impl Commands {
         }
     }
 
-    /// How commands ended since the last call.
+    /// Returns the statuses of the commands that finished since the last call.
     pub(super) fn take_statuses(&self) -> Vec<CommandStatus> {
         std::mem::take(&mut *self.shared.done.lock())
     }
 
-    /// SCM did not get these: they are for the next heartbeat.
-    pub(super) fn put_back(&self, statuses: Vec<CommandStatus>) {
+    /// Requeues the statuses of a failed heartbeat.
+    pub(super) fn requeue_statuses(&self, statuses: Vec<CommandStatus>) {
         let mut done = self.shared.done.lock();
         let newer = std::mem::replace(&mut *done, statuses);
         done.extend(newer);
     }
 }
 
-async fn in_order(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<Command>) {
-    let gate = shared.node.gate.clone();
+async fn run_in_order(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<Command>) {
+    let shutdown = shared.node.shutdown.clone();
     loop {
         let next = tokio::select! {
-            () = gate.cancelled() => return,
+            () = shutdown.cancelled() => return,
             next = queue.recv() => next,
         };
         let Some(command) = next else { return };
@@ -105,7 +105,7 @@ impl Shared {
         let id = command.id;
         let outcome = self.execute(command).await;
         if let Err(error) = &outcome {
-            tracing::warn!(command = id, %error, "command of SCM failed");
+            tracing::warn!(command = id, %error, "SCM command failed");
         }
         let success = outcome.is_ok();
         let message = outcome
@@ -120,8 +120,9 @@ impl Shared {
             deleted_transactions,
         };
         self.done.lock().push(status);
-        self.running.lock().remove(&id);
-        self.node.tell_scm();
+        let was_running = self.running.lock().remove(&id);
+        debug_assert!(was_running, "command {id} ran twice concurrently");
+        self.node.trigger_heartbeat();
     }
 
     async fn execute(&self, command: Command) -> OpResult<Outcome> {
@@ -136,13 +137,11 @@ impl Shared {
                 return delete_blocks::run(node, command).await;
             }
             Some(Body::ReplicateContainer(command)) => {
-                let _permit = self.copies.acquire().await;
+                let _permit = self.replications.acquire().await;
                 replicate_container::run(node, command).await?;
             }
             None => {
-                return Err(crate::error::OpError::malformed(
-                    "a command that is unknown here",
-                ));
+                return Err(crate::error::OpError::malformed("unknown SCM command"));
             }
         }
         Ok(Outcome::default())

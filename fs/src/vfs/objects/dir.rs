@@ -1,4 +1,4 @@
-//! readdir in object-store buckets: a page of the listing that S3 has as well, with a slash as the delimiter.
+//! readdir in object-store buckets, based on the S3 listing with `/` as the delimiter.
 
 use std::time::Duration;
 
@@ -6,24 +6,20 @@ use bytes::Bytes;
 use ozone_client::objects::{ListRequest, ListedPage, Page};
 use ozone_client::{ClientError, Objects};
 
-use super::{bucket_name, file_at, shown};
-use crate::attr::{Attr, Known};
+use super::{ObjectTree, bucket_name, file_at, is_valid_name};
+use crate::attr::{Attr, AttrReply};
 use crate::errno::Result;
-use crate::objects::{Handle, Place, SNAPSHOTS};
+use crate::objects::{Handle, ObjectPath};
+use crate::vfs::Caller;
 use crate::vfs::dir::{DirEntry, PAGE, Sink};
-use crate::vfs::{Vfs, Who};
+use crate::vfs::router::SNAPSHOTS;
 use crate::wire::{self, InodeKind, InodeRef, InodeRow};
 
-impl Vfs {
-    pub(crate) fn object_open_dir(&self, place: Place) -> u64 {
-        let cursor = tokio::sync::Mutex::default();
-        self.objects.open(Handle::Directory(place, cursor))
-    }
-
-    /// As [`Vfs::read_dir`], of a directory in an object-store bucket.
-    pub(crate) async fn object_read_dir(
+impl ObjectTree<'_> {
+    /// Implements `Vfs::read_dir`.
+    pub(super) async fn object_read_dir(
         &self,
-        who: &Who,
+        caller: &Caller,
         handle: u64,
         position: u64,
         plus: bool,
@@ -40,73 +36,72 @@ impl Vfs {
         if object_dots(dir, position, sink) {
             return Ok(());
         }
-        let objects = self.callers.objects(who).await;
+        let objects = self.vfs.callers.objects(caller).await;
         let fetch = |after: Bytes| {
-            let (objects, asked) = (objects.clone(), self.inodes.asked());
+            let (objects, issued) = (objects.clone(), self.vfs.inodes.request_epoch());
             async move {
                 let (entries, more) = page(&objects, dir, &after).await?;
-                Ok((entries, more, asked))
+                Ok((entries, more, issued))
             }
         };
-        let give = |entry: &wire::Inode, next, _| self.object_give(dir, entry, next, plus, sink);
-        cursor.walk(position, fetch, give).await
+        let emit = |entry: &wire::Inode, next, _| self.emit_entry(dir, entry, next, plus, sink);
+        cursor
+            .walk(&self.vfs.positions, position, fetch, emit)
+            .await
     }
 
-    fn object_give(
+    fn emit_entry(
         &self,
-        dir: &Place,
+        dir: &ObjectPath,
         entry: &wire::Inode,
         next: u64,
         plus: bool,
         sink: &mut Sink<'_>,
     ) -> Result<bool> {
-        let key = entry.r#ref.as_ref().map(|place| &place.name[..]);
+        let key = entry.r#ref.as_ref().map(|location| &location.name[..]);
         let Some((name, _)) = key.and_then(|key| name_in(dir, key)) else {
             return Ok(false);
         };
-        let place = dir.child(name);
+        let location = dir.child(name);
         let node = match &entry.row {
-            // Without one, it is hidden.
+            // An entry without a row is hidden.
             None => return Ok(false),
-            Some(row) if row.kind() == InodeKind::Directory => self.directory_at(&place, None),
-            Some(_) => file_at(&place, at_home(entry))?,
+            Some(row) if row.kind() == InodeKind::Directory => self.directory_at(&location, None),
+            Some(_) => file_at(&location, without_snapshot_prefix(entry))?,
         };
-        let known = match plus {
-            true => self.object_known(&self.objects.remember(node)),
-            false => Known {
-                attr: node.attr(),
-                valid: Duration::ZERO,
-            },
+        let attrs = match plus {
+            true => self.attr_reply(&self.objects.insert(node)),
+            false => AttrReply::new(node.attr(), Duration::ZERO),
         };
         let full = sink(DirEntry {
             name: name.as_bytes(),
             next,
-            attr: known.attr,
-            valid: known.valid,
+            attr: attrs.attr,
+            valid: attrs.valid,
         });
         if full && plus {
-            self.objects.forget(known.attr.ino, 1);
+            self.objects.forget(attrs.attr.ino, 1);
         }
         Ok(full)
     }
 }
 
-/// The name in `dir` of a key, and whether it is a directory's; `None` if it is not shown.
-fn name_in<'k>(dir: &Place, key: &'k [u8]) -> Option<(&'k str, bool)> {
+/// Returns a key's name in `dir` and whether it is a directory; `None` if the name is invalid.
+fn name_in<'k>(dir: &ObjectPath, key: &'k [u8]) -> Option<(&'k str, bool)> {
     let rest = key.strip_prefix(dir.prefix().as_bytes())?;
     let rest = std::str::from_utf8(rest).ok()?;
     let (name, directory) = match rest.strip_suffix('/') {
         Some(name) => (name, true),
         None => (rest, false),
     };
-    shown(name).then_some((name, directory))
+    is_valid_name(name).then_some((name, directory))
 }
 
-/// The entries of a directory after a key, in the order of keys, each by its key: a directory's with a slash at its
-/// end, and without a row what is not to be shown.
+/// Lists one page of `dir` after the key `after`, and returns whether more follow. Entries are named and sorted by key.
+/// Directories end with a slash, and hidden entries have no row.
 async fn page(
     objects: &Objects,
-    dir: &Place,
+    dir: &ObjectPath,
     after: &[u8],
 ) -> Result<(Vec<wire::Inode>, bool), ClientError> {
     let after = String::from_utf8_lossy(after).into_owned();
@@ -135,11 +130,11 @@ fn entries(page: &ListedPage) -> Vec<wire::Inode> {
     let mut entries: Vec<wire::Inode> = Vec::new();
     for object in &page.objects {
         let row = object.inode.as_ref().and_then(|inode| inode.row.clone());
-        let place = object.inode.as_ref().and_then(|inode| inode.r#ref.clone());
-        // By the name under which it was asked for: in a snapshot it is another than that in its place.
+        let location = object.inode.as_ref().and_then(|inode| inode.r#ref.clone());
+        // Uses the listed key. In a snapshot it has a prefix that the inode's own name lacks.
         let mut entry = named(object.key(), row);
-        if let (Some(entry), Some(place)) = (&mut entry.r#ref, place) {
-            (entry.dir, entry.object_id) = (place.dir, place.object_id);
+        if let (Some(entry), Some(location)) = (&mut entry.r#ref, location) {
+            (entry.dir, entry.object_id) = (location.dir, location.object_id);
         }
         entries.push(entry);
     }
@@ -153,42 +148,42 @@ fn entries(page: &ListedPage) -> Vec<wire::Inode> {
     entries
 }
 
-/// The inode by its name in its own bucket, as it was then.
-fn at_home(entry: &wire::Inode) -> wire::Inode {
+/// Strips `.snapshot/<name>/` from the entry's key.
+fn without_snapshot_prefix(entry: &wire::Inode) -> wire::Inode {
     let mut found = entry.clone();
-    if let Some(place) = &mut found.r#ref {
-        let text = std::str::from_utf8(&place.name).unwrap_or_default();
-        let past = text
+    if let Some(location) = &mut found.r#ref {
+        let text = std::str::from_utf8(&location.name).unwrap_or_default();
+        let in_snapshot = text
             .strip_prefix(SNAPSHOTS)
             .and_then(|rest| rest.strip_prefix('/'));
-        if let Some((_, name)) = past.and_then(|rest| rest.split_once('/')) {
-            place.name = Bytes::copy_from_slice(name.as_bytes());
+        if let Some((_, name)) = in_snapshot.and_then(|rest| rest.split_once('/')) {
+            location.name = Bytes::copy_from_slice(name.as_bytes());
         }
     }
     found
 }
 
 fn named(key: &str, row: Option<InodeRow>) -> wire::Inode {
-    let place = InodeRef {
+    let location = InodeRef {
         name: Bytes::copy_from_slice(key.as_bytes()),
         ..Default::default()
     };
     wire::Inode {
-        r#ref: Some(place),
+        r#ref: Some(location),
         row,
         ..Default::default()
     }
 }
 
 fn key_of(entry: &wire::Inode) -> &[u8] {
-    entry.r#ref.as_ref().map_or(&[], |place| &place.name)
+    entry.r#ref.as_ref().map_or(&[], |location| &location.name)
 }
 
-/// Whether a directory hides the entry, which is a file. It comes later in the order of keys, and so may be on a later
-/// page.
+/// Whether the entry is a file that a directory of the same name hides. The directory sorts later, so it may be on a
+/// later page.
 async fn is_hidden(
     objects: &Objects,
-    dir: &Place,
+    dir: &ObjectPath,
     page: &ListedPage,
     entry: &wire::Inode,
 ) -> Result<bool, ClientError> {
@@ -212,10 +207,10 @@ async fn is_hidden(
     Ok(!found.objects.is_empty())
 }
 
-/// The bucket's snapshots, as directories.
+/// Lists the bucket's snapshots as directories.
 async fn snapshots(
     objects: &Objects,
-    dir: &Place,
+    dir: &ObjectPath,
     after: String,
 ) -> Result<(Vec<wire::Inode>, bool), ClientError> {
     let start = after.strip_prefix(&dir.prefix()).unwrap_or_default();
@@ -237,8 +232,8 @@ async fn snapshots(
     Ok((found.iter().map(|row| entry(row.name())).collect(), more))
 }
 
-/// Gives `.` and `..`; true when the sink is full.
-fn object_dots(dir: &Place, position: u64, sink: &mut Sink<'_>) -> bool {
+/// Emits `.` and `..`. Returns true if the sink is full.
+fn object_dots(dir: &ObjectPath, position: u64, sink: &mut Sink<'_>) -> bool {
     let row = InodeRow {
         kind: InodeKind::Directory.into(),
         ..Default::default()

@@ -1,4 +1,4 @@
-//! Making, removing and renaming in object-store buckets.
+//! Creates, removes and renames entries in object-store buckets.
 
 use std::sync::Arc;
 
@@ -7,55 +7,57 @@ use nix::errno::Errno;
 use nix::libc;
 use ozone_client::objects::{ListRequest, S3Key};
 
-use super::writing::{EMPTY_DIGEST, Writing};
-use super::{check_past, shown};
-use crate::attr::Known;
+use super::upload::{EMPTY_DIGEST, ObjectWriter};
+use super::{ObjectTree, check_writable, is_valid_name};
+use crate::alias::KernelView;
+use crate::attr::AttrReply;
 use crate::errno::Result;
-use crate::objects::{Kind, Node, Place};
+use crate::objects::{Kind, Node, ObjectPath};
 use crate::vfs::create::NewNode;
 use crate::vfs::open::Opened;
-use crate::vfs::{Target, Vfs, Who};
+use crate::vfs::tree::Tree;
+use crate::vfs::{Caller, Target};
 use crate::wire::{InodeKind, RenameRequest};
 
-/// The place of a new name in a directory.
-fn new_place(dir: &Place, name: &[u8]) -> Result<Place> {
+/// Validates a new name and returns its path.
+fn new_path(dir: &ObjectPath, name: &[u8]) -> Result<ObjectPath> {
     let name = std::str::from_utf8(name).map_err(|_| Errno::EILSEQ)?;
-    let place = dir.child(name);
-    check_past(&place)?;
-    match shown(name) {
-        true => Ok(place),
+    let location = dir.child(name);
+    check_writable(&location)?;
+    match is_valid_name(name) {
+        true => Ok(location),
         false => Err(Errno::EINVAL.into()),
     }
 }
 
-/// The place of a name that is there, if it can be.
-fn old_place(dir: &Place, name: &[u8]) -> Result<Place> {
+/// Returns the path of a name to remove or rename. A name that is not UTF-8 cannot exist.
+fn existing_path(dir: &ObjectPath, name: &[u8]) -> Result<ObjectPath> {
     let name = std::str::from_utf8(name).map_err(|_| Errno::ENOENT)?;
-    let place = dir.child(name);
-    check_past(&place)?;
-    Ok(place)
+    let location = dir.child(name);
+    check_writable(&location)?;
+    Ok(location)
 }
 
-impl Vfs {
-    /// As [`Vfs::make`]: a directory is a key with a slash at its end. Nothing but directories and files can be made.
-    pub(crate) async fn object_make(
-        self: &Arc<Self>,
-        who: &Who,
-        dir: &Place,
+impl ObjectTree<'_> {
+    /// Creates an empty object or a directory marker. Fails with EPERM for other file types.
+    pub(super) async fn object_create_node(
+        &self,
+        caller: &Caller,
+        dir: &ObjectPath,
         name: &[u8],
         node: NewNode,
-    ) -> Result<Known> {
-        let place = new_place(dir, name)?;
+    ) -> Result<AttrReply> {
+        let location = new_path(dir, name)?;
         let key = match node.kind {
-            InodeKind::Directory => place.prefix(),
-            InodeKind::File => place.path.clone(),
+            InodeKind::Directory => location.prefix(),
+            InodeKind::File => location.path.clone(),
             _ => return Err(Errno::EPERM.into()),
         };
-        if self.object_at(who, &place).await?.is_some() {
+        if self.object_at(caller, &location).await?.is_some() {
             return Err(Errno::EEXIST.into());
         }
-        let objects = self.callers.objects(who).await;
-        let mut upload = objects.upload(place.named(&key), None);
+        let objects = self.vfs.callers.objects(caller).await;
+        let mut upload = objects.upload(location.named(&key), None);
         upload.set_mode(node.mode);
         let empty = S3Key {
             etag: Some(EMPTY_DIGEST.to_owned()),
@@ -63,119 +65,137 @@ impl Vfs {
             ..Default::default()
         };
         upload.put(empty).await?;
-        let made = self.object_at(who, &place).await?.ok_or(Errno::ENOENT)?;
-        Ok(self.object_known(&self.objects.remember(made)))
+        let created = self
+            .object_at(caller, &location)
+            .await?
+            .ok_or(Errno::ENOENT)?;
+        Ok(self.attr_reply(&self.objects.insert(created)))
     }
 
-    /// As [`Vfs::create`]: the file is in the bucket when it is closed.
-    pub(crate) async fn object_create(
-        self: &Arc<Self>,
-        who: &Who,
-        dir: &Place,
+    /// Implements `Vfs::create`. A new file appears in the bucket when it is closed.
+    pub(super) async fn object_create(
+        &self,
+        caller: &Caller,
+        dir: &ObjectPath,
         name: &[u8],
         (mode, flags): (u32, i32),
-    ) -> Result<(Known, Opened)> {
-        let place = new_place(dir, name)?;
+    ) -> Result<(AttrReply, Opened)> {
+        let location = new_path(dir, name)?;
         let exclusive = flags & libc::O_EXCL != 0;
-        let node = match self.object_at(who, &place).await? {
+        let node = match self.object_at(caller, &location).await? {
             Some(_) if exclusive => return Err(Errno::EEXIST.into()),
             Some(node) => node,
             None => {
-                let ino = self.objects.unborn_ino();
-                let objects = self.callers.objects(who).await;
-                let mut upload = objects.upload(place.key(), None);
+                let ino = self.objects.unpublished_ino();
+                let objects = self.vfs.callers.objects(caller).await;
+                let mut upload = objects.upload(location.key(), None);
                 upload.set_mode(mode);
-                let writing = Writing::new(who, place.clone(), ino, mode, upload, exclusive);
-                return Ok(self.created(Arc::new(writing)));
+                let writer =
+                    ObjectWriter::new(caller, location.clone(), ino, mode, upload, exclusive);
+                writer.owners.add(caller.pid).await;
+                return Ok(self.created(Arc::new(writer)));
             }
         };
-        let node = self.objects.remember(node);
-        match self.object_open(who, node.ino, flags).await {
-            Ok(opened) => Ok((self.object_known(&node), opened)),
+        let node = self.objects.insert(node);
+        match self.object_open(caller, node.ino, flags).await {
+            Ok(opened) => Ok((self.attr_reply(&node), opened)),
             Err(error) => {
-                // The kernel never hears of this lookup.
+                // The kernel does not receive this entry, so it sends no FORGET.
                 self.objects.forget(node.ino, 1);
                 Err(error)
             }
         }
     }
 
-    fn created(&self, writing: Arc<Writing>) -> (Known, Opened) {
-        writing.grown(0, self.clock.wall_ns());
-        self.objects.begin(&writing);
-        let kind = Kind::Unborn(writing.clone());
-        let node = Node::new(writing.place.clone(), kind, writing.row(), writing.ino);
-        let node = self.objects.remember(node);
-        (self.object_known(&node), self.opened_to_write(writing))
+    fn created(&self, writer: Arc<ObjectWriter>) -> (AttrReply, Opened) {
+        writer.record_size(0, self.vfs.clock.wall_ns());
+        self.objects.begin(&writer);
+        let kind = Kind::Unpublished(writer.clone());
+        let node = Node::new(writer.location.clone(), kind, writer.row(), writer.ino);
+        let node = self.objects.insert(node);
+        (self.attr_reply(&node), self.opened_to_write(writer))
     }
 
-    pub(crate) async fn object_unlink(&self, who: &Who, dir: &Place, name: &[u8]) -> Result<()> {
-        let place = old_place(dir, name)?;
-        let writing = self.objects.writing(&place);
-        if let Some(writing) = &writing {
-            writing.unlink();
-            self.objects.end(writing);
+    pub(super) async fn object_unlink(
+        &self,
+        caller: &Caller,
+        dir: &ObjectPath,
+        name: &[u8],
+    ) -> Result<()> {
+        let location = existing_path(dir, name)?;
+        let writer = self.objects.writer(&location);
+        if let Some(writer) = &writer {
+            writer.unlink();
+            self.objects.end(writer);
         }
-        let objects = self.callers.objects(who).await;
-        match objects.delete_object(place.key(), None).await {
-            // It was in memory only.
-            Err(error) if error.is_not_found() && writing.is_some() => {}
+        let objects = self.vfs.callers.objects(caller).await;
+        match objects.delete_object(location.key(), None).await {
+            // The file was never published.
+            Err(error) if error.is_not_found() && writer.is_some() => {}
             deleted => deleted?,
         }
         self.objects.removed_from(dir.directory_ino());
         Ok(())
     }
 
-    /// Removes a directory that has no keys. One that nothing implies any more is gone already.
-    pub(crate) async fn object_rmdir(&self, who: &Who, dir: &Place, name: &[u8]) -> Result<()> {
-        let place = old_place(dir, name)?;
-        let objects = self.callers.objects(who).await;
+    /// Removes an empty directory. Without a marker, there is no key to delete.
+    pub(super) async fn object_rmdir(
+        &self,
+        caller: &Caller,
+        dir: &ObjectPath,
+        name: &[u8],
+    ) -> Result<()> {
+        let location = existing_path(dir, name)?;
+        let objects = self.vfs.callers.objects(caller).await;
         let inside = ListRequest {
-            prefix: place.prefix(),
+            prefix: location.prefix(),
             limit: 2,
             ..Default::default()
         };
-        let (volume, bucket) = (&place.bucket.volume, &place.bucket.name);
+        let (volume, bucket) = (&location.bucket.volume, &location.bucket.name);
         let found = objects.list_objects(volume, bucket, &inside).await?.objects;
-        let marker = place.prefix();
+        let marker = location.prefix();
         let others = found.iter().any(|object| object.key() != marker);
-        if others || self.objects.is_written_below(&place) {
+        if others || self.objects.is_written_below(&location) {
             return Err(Errno::ENOTEMPTY.into());
         }
         if !found.is_empty() {
-            objects.delete_object(place.named(&marker), None).await?;
-        } else if self.objects.emptied(&place).is_none() {
-            let there = self.object_behind(who, &place).await?.is_some();
-            return Err(match there {
+            objects.delete_object(location.named(&marker), None).await?;
+        } else if self.objects.emptied(&location).is_none() {
+            let exists = self.published_object(caller, &location).await?.is_some();
+            return Err(match exists {
                 true => Errno::ENOTDIR.into(),
                 false => Errno::ENOENT.into(),
             });
         }
-        self.objects.removed(place.directory_ino());
+        self.objects.removed(location.directory_ino());
         self.objects.removed_from(dir.directory_ino());
         Ok(())
     }
 
-    /// Renames a file within its bucket, at once for everybody. A directory is as many keys as are in it.
-    pub(crate) async fn object_rename(
+    /// Renames a file atomically within its bucket. Fails with EXDEV for a directory, which may consist of many keys.
+    pub(super) async fn object_rename(
         &self,
-        who: &Who,
-        (from_dir, from_name): (&Place, &[u8]),
-        (to_dir, to_name): (&Place, &[u8]),
+        caller: &Caller,
+        (from_dir, from_name): (&ObjectPath, &[u8]),
+        (to_dir, to_name): (&ObjectPath, &[u8]),
         target: Target,
     ) -> Result<()> {
-        let (from, to) = (old_place(from_dir, from_name)?, new_place(to_dir, to_name)?);
+        let (from, to) = (
+            existing_path(from_dir, from_name)?,
+            new_path(to_dir, to_name)?,
+        );
         if from.bucket != to.bucket {
             return Err(Errno::EXDEV.into());
         }
-        if let Some(writing) = self.objects.writing(&from) {
+        if let Some(writer) = self.objects.writer(&from) {
             tracing::debug!(
-                key = writing.place.path,
-                "is being written, and not renamed"
+                key = writer.location.path,
+                "cannot rename an object during its upload"
             );
             return Err(Errno::EBUSY.into());
         }
-        match self.object_at(who, &from).await? {
+        match self.object_at(caller, &from).await? {
             None => return Err(Errno::ENOENT.into()),
             Some(node) if node.is_directory() => return Err(Errno::EXDEV.into()),
             Some(_) => {}
@@ -185,18 +205,25 @@ impl Vfs {
             from_name: Bytes::from(from.path.clone()),
             to_dir: Some(to.bucket.root),
             to_name: Bytes::from(to.path.clone()),
-            no_replace: target == Target::Keep,
+            no_replace: target == Target::NoReplace,
             exchange: target == Target::Exchange,
-            keep: None,
+            whiteout: false,
+            holders: None,
         };
-        self.act(who, |ns| {
-            let request = request.clone();
-            async move { ns.rename(request).await }
-        })
-        .await?;
-        if let Some(writing) = self.objects.writing(&to) {
-            writing.unlink();
-            self.objects.end(&writing);
+        let moved = self
+            .vfs
+            .drain_and_call(caller, |ns| {
+                let request = request.clone();
+                async move { ns.rename(request).await }
+            })
+            .await?;
+        for id in [moved.object_id, moved.replaced_id] {
+            // The kernel caches no entries here, so a rename by this mount needs no alias.
+            self.kernel_view(to.file_ino(id, false), |file| *file = KernelView::default());
+        }
+        if let Some(writer) = self.objects.writer(&to) {
+            writer.unlink();
+            self.objects.end(&writer);
         }
         self.objects.removed_from(from_dir.directory_ino());
         Ok(())

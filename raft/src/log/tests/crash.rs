@@ -1,33 +1,33 @@
-//! Power cuts and kills at random moments: every acknowledged change must be there afterwards, and
-//! whatever a start has found is there for good.
+//! Random power cuts and kills. Every acknowledged change must survive, and so must every entry that an earlier
+//! recovery returned.
 
 use std::collections::BTreeMap;
 
-use ozone_common::disk::{Cut, FaultyDisk, OpenMode};
+use ozone_common::disk::{FaultyDisk, OpenMode, PowerCut};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::super::frame;
-use super::super::segment::FILE_HEADER;
+use super::super::segment::{FILE_HEADER, read_salt};
 use super::*;
 use crate::types::{LogId, Vote};
 
-/// What must be in the log, and what may be.
+/// The required and the optional content of the log.
 #[derive(Default)]
 struct Model {
     /// Acknowledged entries.
-    kept: BTreeMap<u64, Entry>,
-    /// Submitted after, in order; any first part of them may be there too.
+    acked: BTreeMap<u64, Entry>,
+    /// Submitted but unacknowledged entries. Any prefix of them may survive.
     open: Vec<Entry>,
     vote: Option<Vote>,
-    vote_open: Option<Vote>,
+    pending_vote: Option<Vote>,
     purged: Option<LogId>,
     term: u64,
 }
 
 impl Model {
     fn next(&self) -> u64 {
-        let last = self.kept.keys().next_back().map(|index| index + 1);
+        let last = self.acked.keys().next_back().map(|index| index + 1);
         let purged = self.purged.map(|id| id.index() + 1);
         last.max(purged).unwrap_or(0) + self.open.len() as u64
     }
@@ -35,14 +35,14 @@ impl Model {
     fn check(&self, found: &[Entry], vote: Option<Vote>, seed: u64, round: u32) {
         let at = format!("seed {seed}, end {round}");
         let by_index: BTreeMap<u64, &Entry> = found.iter().map(|e| (e.log_id.index(), e)).collect();
-        for (index, entry) in &self.kept {
+        for (index, entry) in &self.acked {
             assert_eq!(
                 by_index.get(index),
                 Some(&entry),
                 "{at}: entry {index} lost"
             );
         }
-        let extra = self.kept.keys().next_back().map_or(0, |last| last + 1);
+        let extra = self.acked.keys().next_back().map_or(0, |last| last + 1);
         let more = found.iter().filter(|e| e.log_id.index() >= extra);
         for (got, submitted) in more.zip(self.open.iter().map(Some).chain(std::iter::repeat(None)))
         {
@@ -53,16 +53,16 @@ impl Model {
             );
         }
         assert!(
-            vote == self.vote || vote == self.vote_open,
+            vote == self.vote || vote == self.pending_vote,
             "{at}: vote lost"
         );
     }
 
-    /// Takes what was found as the truth for the next round.
+    /// Uses the recovered state as the baseline for the next round.
     fn adopt(&mut self, found: Vec<Entry>, vote: Option<Vote>) {
-        self.kept = found.into_iter().map(|e| (e.log_id.index(), e)).collect();
+        self.acked = found.into_iter().map(|e| (e.log_id.index(), e)).collect();
         self.open.clear();
-        (self.vote, self.vote_open) = (vote, vote);
+        (self.vote, self.pending_vote) = (vote, vote);
     }
 }
 
@@ -83,13 +83,13 @@ impl Run {
             .collect()
     }
 
-    /// One change; an error means that the power went off in the midst of it.
+    /// Performs one random operation. An error means that the power went off.
     async fn step(&mut self) -> std::io::Result<()> {
         match self.rng.random_range(0..20) {
             0 => {
                 self.model.term += 1;
                 let vote = Vote::new(self.model.term, 5.into());
-                self.model.vote_open = Some(vote);
+                self.model.pending_vote = Some(vote);
                 self.log.save_vote(&vote).await?;
                 self.model.vote = Some(vote);
                 Ok(())
@@ -105,28 +105,28 @@ impl Run {
         let mut waiting = Vec::new();
         for _ in 0..self.rng.random_range(1..4) {
             let entries = self.batch();
-            let told = submit(&mut self.log, entries.clone()).await?;
-            waiting.push((entries.len(), told));
+            let ack = submit(&mut self.log, entries.clone()).await?;
+            waiting.push((entries.len(), ack));
             self.model.open.extend(entries);
         }
-        for (count, told) in waiting {
-            told.await.map_err(std::io::Error::other)??;
+        for (count, ack) in waiting {
+            ack.await.map_err(std::io::Error::other)??;
             let acknowledged = self.model.open.drain(..count);
             self.model
-                .kept
+                .acked
                 .extend(acknowledged.map(|e| (e.log_id.index(), e)));
         }
         Ok(())
     }
 
     async fn truncate(&mut self) -> std::io::Result<()> {
-        let indexes: Vec<u64> = self.model.kept.keys().copied().skip(1).collect();
+        let indexes: Vec<u64> = self.model.acked.keys().copied().skip(1).collect();
         if indexes.is_empty() {
             return Ok(());
         }
         let keep = indexes[self.rng.random_range(0..indexes.len())];
-        let last = self.model.kept[&(keep - 1)].log_id;
-        let cut = self.model.kept.split_off(&keep);
+        let last = self.model.acked[&(keep - 1)].log_id;
+        let cut = self.model.acked.split_off(&keep);
         self.model.open = cut.into_values().collect();
         self.log.truncate_after(Some(last)).await?;
         self.model.open.clear();
@@ -134,56 +134,56 @@ impl Run {
     }
 
     async fn purge(&mut self) -> std::io::Result<()> {
-        let indexes: Vec<u64> = self.model.kept.keys().copied().collect();
+        let indexes: Vec<u64> = self.model.acked.keys().copied().collect();
         if indexes.len() < 2 {
             return Ok(());
         }
         let upto = indexes[self.rng.random_range(0..indexes.len() / 2)];
-        let id = self.model.kept[&upto].log_id;
+        let id = self.model.acked[&upto].log_id;
         self.model.purged = Some(id);
-        self.model.kept = self.model.kept.split_off(&(upto + 1));
+        self.model.acked = self.model.acked.split_off(&(upto + 1));
         self.log.purge(id).await
     }
 
-    /// Goes on until it ends somewhere among the writes, fsyncs and renames.
-    async fn until_the_end(&mut self) {
+    /// Runs operations until the power goes off at a random write, fsync or rename.
+    async fn run_until_crash(&mut self) {
         self.disk.power_off_after(self.rng.random_range(0..60));
         while self.step().await.is_ok() {}
         self.disk.power_off();
-        // Fails, but not before the fsync threads are done with this log.
+        // Waits until the fsync threads are done with this log; the result is irrelevant.
         let _ = self.log.drain().await;
-        self.end();
+        self.crash_or_kill();
     }
 
-    /// A power cut, or a kill that leaves what was not fsynced to be lost in a later one.
-    fn end(&mut self) {
+    /// Cuts the power, or kills the process, which leaves unsynced data for a later power cut to lose.
+    fn crash_or_kill(&mut self) {
         if self.rng.random() {
             return self.disk.kill();
         }
         let seed = self.rng.random();
-        self.disk.crash(Cut::Random(seed)).unwrap();
+        self.disk.crash(PowerCut::Random(seed)).unwrap();
     }
 
-    /// Opens the log again; now and then that is interrupted too.
-    async fn reopen(&mut self, bench: &Bench, at: &str) -> LogStore {
+    /// Reopens the log, sometimes with another crash during recovery.
+    async fn reopen(&mut self, fixture: &Fixture, at: &str) -> LogStore {
         if self.rng.random() {
             self.disk.power_off_after(self.rng.random_range(0..6));
-            match bench.open() {
+            match fixture.open() {
                 Ok(log) => drop(log.drain().await),
                 Err(RaftError::Io { .. }) => {}
                 Err(other) => panic!("{at}: {other}"),
             }
-            self.end();
+            self.crash_or_kill();
         }
-        bench.open().unwrap_or_else(|e| panic!("{at}: {e}"))
+        fixture.open().unwrap_or_else(|e| panic!("{at}: {e}"))
     }
 }
 
-async fn ends(seed: u64) {
+async fn run_crashes(seed: u64) {
     let disk = FaultyDisk::with_power_cuts(Arc::new(RealDisk));
-    let mut bench = Bench::new(disk.clone());
-    bench.segment_bytes = 16 << 10;
-    let log = bench.open().unwrap();
+    let mut fixture = Fixture::new(disk.clone());
+    fixture.segment_bytes = 16 << 10;
+    let log = fixture.open().unwrap();
     let rng = StdRng::seed_from_u64(seed);
     let mut run = Run {
         rng,
@@ -195,9 +195,9 @@ async fn ends(seed: u64) {
         disk,
     };
     for round in 0..12 {
-        run.until_the_end().await;
+        run.run_until_crash().await;
         run.log = run
-            .reopen(&bench, &format!("seed {seed}, end {round}"))
+            .reopen(&fixture, &format!("seed {seed}, end {round}"))
             .await;
         let found = read_all(&mut run.log).await;
         let vote = run.log.vote();
@@ -212,28 +212,30 @@ async fn every_acknowledged_entry_survives_power_cuts_and_kills() {
     let first: u64 = rand::rng().random_range(0..u64::MAX / 2);
     println!("seeds from {first}");
     for seed in first..first + 100 {
-        ends(seed).await;
+        run_crashes(seed).await;
     }
 }
 
 #[tokio::test]
-async fn what_a_killed_process_left_unsynced_is_durable_once_a_start_has_found_it() {
+async fn recovery_makes_unsynced_entries_durable() {
     let disk = FaultyDisk::with_power_cuts(Arc::new(RealDisk));
-    let bench = Bench::new(disk.clone());
-    let mut log = bench.open().unwrap();
+    let fixture = Fixture::new(disk.clone());
+    let mut log = fixture.open().unwrap();
     append(&mut log, vec![entry(1, 0, 700)]).await.unwrap();
     // Killed between the write and its fsync.
-    let path = bench.path("log_inprogress_0");
+    let path = fixture.path("log_inprogress_0");
     let mut written = Vec::new();
-    frame::encode(&entry(1, 1, 700), 0, &mut written);
+    let salt = read_salt(&disk.read(&path).unwrap(), 0).unwrap();
+    let offset = FILE_HEADER + 40 + 704;
+    frame::encode(&entry(1, 1, 700), salt, offset, 0, &mut written);
     let file = disk.open(&path, OpenMode::Write).unwrap();
-    file.write_at(&written, FILE_HEADER + 40 + 704).unwrap();
+    file.write_at(&written, offset).unwrap();
     disk.kill();
     drop(log);
-    let mut log = bench.open().unwrap();
+    let mut log = fixture.open().unwrap();
     let found = [entry(1, 0, 700), entry(1, 1, 700)];
     assert_eq!(read_all(&mut log).await, found);
-    disk.crash(Cut::Clean).unwrap();
+    disk.crash(PowerCut::Clean).unwrap();
     drop(log);
-    assert_eq!(read_all(&mut bench.open().unwrap()).await, found);
+    assert_eq!(read_all(&mut fixture.open().unwrap()).await, found);
 }

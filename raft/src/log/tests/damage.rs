@@ -1,4 +1,4 @@
-//! What damage does to opening: repaired where a crash explains it, refused where not.
+//! Recovery repairs damage that a crash explains, and refuses all other damage.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -6,13 +6,14 @@ use std::os::unix::fs::FileExt;
 use ozone_common::disk::FaultyDisk;
 
 use super::*;
+use crate::log::segment::FILE_HEADER;
 
-/// Index, and offset of each of the entries 0..n in the only segment.
+/// On-disk size of each test entry: header and padded body.
 const FRAME: u64 = 40 + 704;
 
 /// Writes entries from 0 on, in batches that end before each of `ends`.
-async fn written(bench: &Bench, ends: &[u64]) {
-    let mut log = bench.open().unwrap();
+pub(super) async fn write_batches(fixture: &Fixture, ends: &[u64]) {
+    let mut log = fixture.open().unwrap();
     let mut next = 0;
     for end in ends {
         let entries = (next..*end).map(|index| entry(1, index, 700)).collect();
@@ -21,42 +22,42 @@ async fn written(bench: &Bench, ends: &[u64]) {
     }
 }
 
-fn offset(index: u64) -> u64 {
-    16 + index * FRAME
+pub(super) fn offset(index: u64) -> u64 {
+    FILE_HEADER + index * FRAME
 }
 
 #[tokio::test]
-async fn a_torn_end_is_cut() {
-    let bench = Bench::real();
-    written(&bench, &[5, 8]).await;
+async fn a_torn_write_is_discarded() {
+    let fixture = Fixture::real();
+    write_batches(&fixture, &[5, 8]).await;
     // The last fsync never returned: of the second write only the last entry reached the disk.
-    let path = bench.path("log_inprogress_0");
+    let path = fixture.path("log_inprogress_0");
     let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
     file.write_all_at(&[0; 2 * FRAME as usize], offset(5))
         .unwrap();
-    let mut log = bench.open().unwrap();
+    let mut log = fixture.open().unwrap();
     let kept: Vec<Entry> = (0..5).map(|index| entry(1, index, 700)).collect();
     assert_eq!(read_all(&mut log).await, kept);
     append(&mut log, vec![entry(2, 5, 700)]).await.unwrap();
     drop(log);
-    let mut log = bench.open().unwrap();
+    let mut log = fixture.open().unwrap();
     assert_eq!(read_all(&mut log).await.last(), Some(&entry(2, 5, 700)));
 }
 
 #[tokio::test]
-async fn garbage_after_the_last_entry_is_cut() {
-    let bench = Bench::real();
-    written(&bench, &[3]).await;
-    let path = bench.path("log_inprogress_0");
+async fn garbage_after_the_last_entry_is_zeroed() {
+    let fixture = Fixture::real();
+    write_batches(&fixture, &[3]).await;
+    let path = fixture.path("log_inprogress_0");
     let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
     file.write_all_at(&[0xa5; 1000], offset(3)).unwrap();
-    assert_eq!(read_all(&mut bench.open().unwrap()).await.len(), 3);
+    assert_eq!(read_all(&mut fixture.open().unwrap()).await.len(), 3);
     let content = fs::read(&path).unwrap();
     assert!(content[offset(3) as usize..].iter().all(|byte| *byte == 0));
 }
 
-fn refused(bench: &Bench) -> (PathBuf, u64, String) {
-    match bench.open() {
+pub(super) fn expect_corrupt(fixture: &Fixture) -> (PathBuf, u64, String) {
+    match fixture.open() {
         Err(RaftError::Corrupt {
             file,
             offset,
@@ -68,13 +69,13 @@ fn refused(bench: &Bench) -> (PathBuf, u64, String) {
 }
 
 #[tokio::test]
-async fn a_damaged_entry_that_was_fsynced_is_refused_with_its_place() {
-    let bench = Bench::real();
-    written(&bench, &[3, 4, 6]).await;
-    let path = bench.path("log_inprogress_0");
+async fn a_damaged_fsynced_entry_is_refused_with_its_offset() {
+    let fixture = Fixture::real();
+    write_batches(&fixture, &[3, 4, 6]).await;
+    let path = fixture.path("log_inprogress_0");
     flip_byte(&path, offset(2) + 100);
     let before = fs::read(&path).unwrap();
-    let (file, at, reason) = refused(&bench);
+    let (file, at, reason) = expect_corrupt(&fixture);
     assert_eq!((file, at), (path.clone(), offset(2)), "{reason}");
     assert_eq!(
         fs::read(&path).unwrap(),
@@ -85,9 +86,9 @@ async fn a_damaged_entry_that_was_fsynced_is_refused_with_its_place() {
 
 #[tokio::test]
 async fn damage_in_a_closed_segment_is_refused() {
-    let bench = Bench::real();
-    written(&bench, &[200]).await;
-    let path = bench.path("log_0-");
+    let fixture = Fixture::real();
+    write_batches(&fixture, &[200]).await;
+    let path = fixture.path("log_0-");
     let last = path
         .to_str()
         .unwrap()
@@ -97,42 +98,42 @@ async fn damage_in_a_closed_segment_is_refused() {
         .parse::<u64>()
         .unwrap();
     flip_byte(&path, offset(last) + 50);
-    let (file, at, _) = refused(&bench);
+    let (file, at, _) = expect_corrupt(&fixture);
     assert_eq!((file, at), (path, offset(last)));
 }
 
 #[tokio::test]
 async fn a_missing_segment_is_refused() {
-    let bench = Bench::real();
-    written(&bench, &[300]).await;
-    let mut names: Vec<_> = bench
+    let fixture = Fixture::real();
+    write_batches(&fixture, &[300]).await;
+    let mut names: Vec<_> = fixture
         .files()
         .into_iter()
         .filter(|n| n.starts_with("log_"))
         .collect();
     names.retain(|name| !name.starts_with("log_0-") && !name.contains("inprogress"));
-    fs::remove_file(bench.dir.join(&names[0])).unwrap();
-    refused(&bench);
+    fs::remove_file(fixture.dir.join(&names[0])).unwrap();
+    expect_corrupt(&fixture);
 }
 
 #[tokio::test]
 async fn a_damaged_meta_file_is_refused() {
-    let bench = Bench::real();
-    let mut log = bench.open().unwrap();
+    let fixture = Fixture::real();
+    let mut log = fixture.open().unwrap();
     log.save_vote(&crate::types::Vote::new(3, 1.into()))
         .await
         .unwrap();
     drop(log);
-    let path = bench.path("raft-meta");
+    let path = fixture.path("raft-meta");
     flip_byte(&path, 12);
-    assert_eq!(refused(&bench).0, path);
+    assert_eq!(expect_corrupt(&fixture).0, path);
 }
 
 #[tokio::test]
-async fn a_failed_fsync_fails_the_log_for_good() {
+async fn a_failed_fsync_fails_the_log_permanently() {
     let disk = FaultyDisk::new(Arc::new(RealDisk));
-    let bench = Bench::new(disk.clone());
-    let mut log = bench.open().unwrap();
+    let fixture = Fixture::new(disk.clone());
+    let mut log = fixture.open().unwrap();
     append(&mut log, vec![entry(1, 0, 10)]).await.unwrap();
     disk.fail_sync(1);
     append(&mut log, vec![entry(1, 1, 10)]).await.unwrap_err();
@@ -144,16 +145,16 @@ async fn a_failed_fsync_fails_the_log_for_good() {
 }
 
 #[tokio::test]
-async fn a_full_disk_fails_the_log_and_a_restart_with_room_goes_on() {
+async fn a_full_disk_fails_the_log_until_a_restart_with_free_space() {
     let disk = FaultyDisk::new(Arc::new(RealDisk));
-    let bench = Bench::new(disk.clone());
-    let mut log = bench.open().unwrap();
+    let fixture = Fixture::new(disk.clone());
+    let mut log = fixture.open().unwrap();
     append(&mut log, vec![entry(1, 0, 10)]).await.unwrap();
-    disk.limit_room(Some(1000));
+    disk.limit_free_space(Some(1000));
     append(&mut log, vec![entry(1, 1, 5000)]).await.unwrap_err();
     drop(log);
-    disk.limit_room(None);
-    let mut log = bench.open().unwrap();
+    disk.limit_free_space(None);
+    let mut log = fixture.open().unwrap();
     append(&mut log, vec![entry(1, 1, 5000)]).await.unwrap();
     assert_eq!(
         read_all(&mut log).await,

@@ -1,4 +1,4 @@
-//! openraft's own tests of a log and a state machine, run on ours.
+//! Runs openraft's storage test suite against the log and the adapter.
 
 use bytes::Bytes;
 use openraft::StorageError;
@@ -10,7 +10,7 @@ use crate::apply::Adapter;
 use crate::snapshot::SnapshotDir;
 use crate::{ApplyBatch, StateMachine, StateMachineError};
 
-/// Keeps nothing but its position.
+/// A state machine that stores only its position.
 #[derive(Default)]
 struct Positions(Mutex<Option<Vec<u8>>>);
 
@@ -43,19 +43,20 @@ impl StateMachine for Positions {
 
 struct Builder;
 
-impl StoreBuilder<Types, LogStore, Adapter, Bench> for Builder {
-    async fn build(&self) -> Result<(Bench, LogStore, Adapter), StorageError<Types>> {
-        let bench = Bench::real();
-        let log = bench.open().unwrap();
-        let copies = SnapshotDir::open(bench.disk.clone(), bench.dir.join("../snapshot")).unwrap();
-        let adapter = Adapter::start(Arc::new(Positions::default()), copies, "suite")
+impl StoreBuilder<Types, LogStore, Adapter, Fixture> for Builder {
+    async fn build(&self) -> Result<(Fixture, LogStore, Adapter), StorageError<Types>> {
+        let fixture = Fixture::real();
+        let log = fixture.open().unwrap();
+        let snapshot_dir =
+            SnapshotDir::open(fixture.disk.clone(), fixture.dir.join("../snapshot")).unwrap();
+        let adapter = Adapter::start(Arc::new(Positions::default()), snapshot_dir, "suite")
             .await
             .unwrap();
-        Ok((bench, log, adapter))
+        Ok((fixture, log, adapter))
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_suite_of_openraft_passes() {
+async fn openraft_storage_suite_passes() {
     Suite::test_all(Builder).await.unwrap();
 }

@@ -1,27 +1,29 @@
-//! What a mount makes of keys.
+//! Object-store buckets through the mount.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
+use std::process::Command;
+use std::thread;
 
 use nix::errno::Errno;
 use ozone_tests::content::bytes;
 use ozone_tests::shell::{errno, run};
 
 use super::KEYS;
-use super::bed::{Bed, walk};
+use super::fixture::{Fixture, walk};
 
 #[test]
 fn the_mount_shows_the_keys_that_are_paths_and_hides_the_others() {
-    let bed = Bed::start();
+    let fixture = Fixture::start();
     for key in KEYS {
-        bed.put(key, key.as_bytes());
+        fixture.put(key, key.as_bytes());
     }
-    bed.put(&format!("long/{}", "x".repeat(256)), b"");
-    bed.put("hidden/by", b"");
-    bed.put("hidden", b"a file that a directory hides");
-    let root = bed.root();
+    fixture.put(&format!("long/{}", "x".repeat(256)), b"");
+    fixture.put("hidden/by", b"");
+    fixture.put("hidden", b"a file that a directory hides");
+    let root = fixture.root();
     let shown = walk(&root);
     let wanted = [
         "a/",
@@ -46,25 +48,25 @@ fn the_mount_shows_the_keys_that_are_paths_and_hides_the_others() {
         assert_eq!(fs::read(root.join(key)).unwrap(), key.as_bytes());
     }
     assert_eq!(errno(fs::metadata(root.join("nothing"))), Errno::ENOENT);
-    let second = bed.cluster.mount_again();
+    let second = fixture.cluster.mount_again();
     let ino = |root: &Path| fs::metadata(root.join("a/b")).unwrap().ino();
     assert_eq!(ino(&root), ino(&second.path().join("s3v/bucket")));
 }
 
 #[test]
-fn a_directory_of_thousands_of_keys_is_listed_once_each() {
-    let bed = Bed::start();
-    let root = bed.root();
+fn a_large_directory_lists_each_name_once() {
+    let fixture = Fixture::start();
+    let root = fixture.root();
     fs::create_dir(root.join("many")).unwrap();
     for n in 0..2500 {
         fs::write(root.join(format!("many/{n:05}")), "x").unwrap();
     }
-    // A file and the directory that hides it, far apart among keys.
-    bed.put("many/01000", b"");
+    // A file and the directory that hides it, more than a page apart in key order.
+    fixture.put("many/01000", b"");
     for n in 0..1200 {
-        bed.put(&format!("many/01000-{n:04}"), b"");
+        fixture.put(&format!("many/01000-{n:04}"), b"");
     }
-    bed.put("many/01000/inside", b"");
+    fixture.put("many/01000/inside", b"");
     let entries = fs::read_dir(root.join("many")).unwrap();
     let mut names: Vec<_> = entries
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
@@ -77,36 +79,108 @@ fn a_directory_of_thousands_of_keys_is_listed_once_each() {
 }
 
 #[test]
-fn a_file_is_an_object_when_it_is_closed_and_not_before() {
-    let bed = Bed::start();
-    let root = bed.root();
+fn a_file_is_published_at_close_and_not_before() {
+    let fixture = Fixture::start();
+    let root = fixture.root();
     for size in [0, 5, (16 << 10) + 1, 5 << 20] {
         let (old, new) = (bytes(1, size), bytes(2, size));
         fs::write(root.join("file"), &old).unwrap();
-        assert!(bed.get("file") == Some(old.clone()), "{size} bytes");
+        assert!(fixture.get("file") == Some(old.clone()), "{size} bytes");
         let mut file = File::create(root.join("file")).unwrap();
         file.write_all(&new).unwrap();
-        assert!(bed.get("file") == Some(old), "half of {size} bytes");
+        assert!(fixture.get("file") == Some(old), "half of {size} bytes");
         drop(file);
-        assert!(bed.get("file") == Some(new.clone()), "{size} bytes");
+        assert!(fixture.get("file") == Some(new.clone()), "{size} bytes");
         assert!(fs::read(root.join("file")).unwrap() == new);
     }
     let file = File::create_new(root.join("new")).unwrap();
-    assert_eq!(bed.get("new"), None);
+    assert_eq!(fixture.get("new"), None);
     assert_eq!(fs::metadata(root.join("new")).unwrap().len(), 0);
     file.sync_all().unwrap();
-    assert_eq!(bed.get("new"), Some(Vec::new()));
+    assert_eq!(fixture.get("new"), Some(Vec::new()));
     assert_eq!(errno(File::create_new(root.join("new"))), Errno::EEXIST);
-    // Of which the content is known by its MD5, as S3's clients expect.
+    // The ETag is the content's MD5, as S3 clients expect.
     fs::write(root.join("hello"), "hello").unwrap();
-    let head = bed.ask("HEAD", "hello", b"").text;
+    let head = fixture.call("HEAD", "hello", b"").text;
     assert!(head.contains("5d41402abc4b2a76b9719d911017c592"), "{head}");
 }
 
 #[test]
-fn shells_redirect_append_and_copy_as_anywhere() {
-    let bed = Bed::start();
-    let root = bed.root();
+fn a_child_that_closes_an_inherited_descriptor_publishes_nothing() {
+    let fixture = Fixture::start();
+    fixture.put("replaced", b"old");
+    for key in ["new", "replaced"] {
+        let before = fixture.get(key);
+        let mut file = File::create(fixture.root().join(key)).unwrap();
+        file.write_all(b"first half").unwrap();
+        // The child closes `file` at exec and its output at exit. `command` keeps the parent's duplicate open.
+        let mut command = Command::new("true");
+        command.stdout(file.try_clone().unwrap());
+        assert!(command.status().unwrap().success());
+        assert_eq!(fixture.get(key), before, "{key}");
+        file.write_all(b", second half").unwrap();
+        drop(file);
+        assert_eq!(fixture.get(key).unwrap(), b"first half, second half");
+    }
+}
+
+#[test]
+fn any_thread_of_the_writing_process_publishes_at_close() {
+    let fixture = Fixture::start();
+    let path = fixture.root().join("file");
+    let writer = thread::spawn(move || {
+        let mut file = File::create(path).unwrap();
+        file.write_all(b"content").unwrap();
+        file
+    });
+    let file = writer.join().unwrap();
+    // `file` stays open, so no release can publish the object.
+    drop(file.try_clone().unwrap());
+    assert_eq!(fixture.get("file").unwrap(), b"content");
+}
+
+#[test]
+fn a_child_that_writes_truncates_or_syncs_publishes() {
+    let fixture = Fixture::start();
+    for (call, expected) in [
+        ("write(1, b' child')", "parent child"),
+        ("ftruncate(1, 0)", ""),
+        ("fsync(1)", "parent"),
+    ] {
+        fixture.put("file", b"old");
+        let mut file = File::create(fixture.root().join("file")).unwrap();
+        file.write_all(b"parent").unwrap();
+        // `command` keeps the parent's descriptor open.
+        let mut command = Command::new("python3");
+        command.args(["-c", &format!("import os; os.{call}")]);
+        assert!(command.stdout(file).status().unwrap().success());
+        assert_eq!(fixture.get("file").unwrap(), expected.as_bytes(), "{call}");
+    }
+}
+
+#[test]
+fn a_redirection_is_published_when_the_shell_returns() {
+    let fixture = Fixture::start();
+    for shell in ["bash", "sh"] {
+        for (script, expected) in [
+            ("/bin/echo a > f", "a\n"),
+            ("/bin/true > f", ""),
+            ("(echo a; /bin/echo b; echo c) > f", "a\nb\nc\n"),
+            ("exec 3> f", ""),
+            ("exec 3> f; /bin/echo a >&3", "a\n"),
+        ] {
+            run(&fixture.root(), shell, &["-c", script]);
+            let object = fixture.get("f").expect(script);
+            assert_eq!(object, expected.as_bytes(), "{shell}: {script}");
+            fs::remove_file(fixture.root().join("f")).unwrap();
+        }
+    }
+}
+
+#[test]
+fn shell_redirection_append_and_copy_work() {
+    let fixture = Fixture::start();
+    let root = fixture.root();
     let script = "
         set -e
         mkdir -p dir/deep
@@ -127,26 +201,27 @@ fn shells_redirect_append_and_copy_as_anywhere() {
         tar cf archive.tar dir && mkdir out && tar xf archive.tar -C out --touch
     ";
     run(&root, "bash", &["-c", script]);
-    let text = |key: &str| String::from_utf8(bed.get(key).expect(key)).unwrap();
+    let text = |key: &str| String::from_utf8(fixture.get(key).expect(key)).unwrap();
     assert_eq!(text("dir/renamed"), "one\nmore\n");
     assert_eq!(text("dir/several"), "two\nthree\nfour\n");
     assert_eq!(text("moved/copy"), "two\nthree\nfour\n");
     assert_eq!(text("piped"), "two\nthree\nfour\n");
     assert_eq!(text("out/dir/renamed"), "one\nmore\n");
-    assert_eq!(bed.get("dir/empty"), Some(Vec::new()));
-    assert_eq!(bed.get("zeros").unwrap().len(), 40 << 16);
-    assert_eq!(bed.get("dir/file"), None);
+    assert_eq!(fixture.get("dir/empty"), Some(Vec::new()));
+    assert_eq!(fixture.get("zeros").unwrap().len(), 40 << 16);
+    assert_eq!(fixture.get("dir/file"), None);
     assert!(
-        !bed.list(&[("list-type", "2")])
+        !fixture
+            .list(&[("list-type", "2")])
             .iter()
             .any(|key| key.starts_with("other"))
     );
 }
 
 #[test]
-fn what_an_object_store_cannot_do_is_refused_clearly() {
-    let bed = Bed::start();
-    let root = bed.root();
+fn unsupported_operations_return_specific_errors() {
+    let fixture = Fixture::start();
+    let root = fixture.root();
     fs::write(root.join("file"), "0123456789").unwrap();
     fs::create_dir(root.join("dir")).unwrap();
     fs::write(root.join("dir/inside"), "").unwrap();
@@ -159,14 +234,14 @@ fn what_an_object_store_cannot_do_is_refused_clearly() {
     assert_eq!(errno(file.set_len(5)), Errno::EOPNOTSUPP);
     let mut text = String::new();
     (&file).read_to_string(&mut text).unwrap();
-    assert_eq!(text, "0123456789", "it is what it was");
+    assert_eq!(text, "0123456789", "a rejected write changed the object");
     drop(file);
     let mut new = File::create(root.join("new")).unwrap();
     new.write_all(b"abc").unwrap();
     new.seek(SeekFrom::Start(10)).unwrap();
     assert_eq!(errno(new.write(b"x")), Errno::EOPNOTSUPP);
     drop(new);
-    assert_eq!(bed.get("new").as_deref(), Some(&b"abc"[..]));
+    assert_eq!(fixture.get("new").as_deref(), Some(&b"abc"[..]));
     let to = |name: &str| root.join(name);
     assert_eq!(errno(fs::hard_link(to("file"), to("other"))), Errno::EPERM);
     assert_eq!(errno(symlink("file", to("other"))), Errno::EPERM);
@@ -176,13 +251,13 @@ fn what_an_object_store_cannot_do_is_refused_clearly() {
     assert_eq!(errno(fs::create_dir(to("file"))), Errno::EEXIST);
     assert_eq!(errno(File::create(to(".snapshot"))), Errno::EISDIR);
     assert_eq!(errno(fs::create_dir(to(".snapshot/x"))), Errno::EROFS);
-    bed.put("implied/key", b"");
+    fixture.put("implied/key", b"");
     let mode = fs::Permissions::from_mode(0o700);
     assert_eq!(
         errno(fs::set_permissions(to("implied"), mode.clone())),
         Errno::EPERM
     );
-    // A directory that was made, and a file, keep what is set.
+    // Explicitly created directories and files keep their mode.
     for name in ["dir", "file"] {
         fs::set_permissions(to(name), mode.clone()).unwrap();
         let found = fs::metadata(to(name)).unwrap();
@@ -191,17 +266,17 @@ fn what_an_object_store_cannot_do_is_refused_clearly() {
 }
 
 #[test]
-fn an_open_file_reads_what_it_was_whatever_becomes_of_the_key() {
-    let bed = Bed::start();
+fn an_open_file_keeps_its_content_after_overwrite_and_delete() {
+    let fixture = Fixture::start();
     let old = bytes(1, 3 << 20);
-    bed.put("file", &old);
-    let mut file = File::open(bed.root().join("file")).unwrap();
-    bed.put("file", b"new");
-    assert_eq!(fs::read(bed.root().join("file")).unwrap(), b"new");
+    fixture.put("file", &old);
+    let mut file = File::open(fixture.root().join("file")).unwrap();
+    fixture.put("file", b"new");
+    assert_eq!(fs::read(fixture.root().join("file")).unwrap(), b"new");
     let mut found = Vec::new();
     file.read_to_end(&mut found).unwrap();
     assert!(found == old);
-    assert_eq!(bed.ask("DELETE", "file", b"").status, 204);
+    assert_eq!(fixture.call("DELETE", "file", b"").status, 204);
     let mut again = vec![0; 100];
     file.read_exact_at(&mut again, 1 << 20).unwrap();
     assert_eq!(again, old[1 << 20..][..100]);

@@ -1,15 +1,15 @@
-//! Ranges and conditions of reads, as HTTP has them.
+//! HTTP range requests and conditional reads.
 
-use ozone_tests::s3::Answer;
+use ozone_tests::s3::Response;
 
 use super::{Pairs, Store, refused, store};
 
-fn read(store: &Store, method: &'static str, path: &str, headers: Pairs<'_>) -> Answer {
-    store.ask((method, path, &[]), headers, b"")
+fn read(store: &Store, method: &'static str, path: &str, headers: Pairs<'_>) -> Response {
+    store.call((method, path, &[]), headers, b"")
 }
 
 #[test]
-fn of_no_bytes_there_is_no_range() {
+fn any_range_of_an_empty_object_is_unsatisfiable() {
     let store = store("empty");
     store.put("/empty/key", b"");
     store.put("/empty/dir/", b"");
@@ -25,7 +25,7 @@ fn of_no_bytes_there_is_no_range() {
 }
 
 #[test]
-fn a_range_that_makes_no_sense_is_left_out() {
+fn valid_ranges_are_served_and_malformed_ranges_are_ignored() {
     let store = store("ranges");
     store.put("/ranges/key", b"0123456789");
     for range in ["bytes=5-2", "bytes=0-1,3-4", "items=0-1", "bytes=abc"] {
@@ -37,7 +37,7 @@ fn a_range_that_makes_no_sense_is_left_out() {
         );
         assert_eq!(got.header("content-range"), None, "{range}");
     }
-    for (range, bytes, told) in [
+    for (range, bytes, content_range) in [
         ("bytes=2-4", &b"234"[..], "bytes 2-4/10"),
         ("bytes=-3", b"789", "bytes 7-9/10"),
         ("bytes=8-99", b"89", "bytes 8-9/10"),
@@ -45,11 +45,11 @@ fn a_range_that_makes_no_sense_is_left_out() {
         let got = read(&store, "GET", "/ranges/key", &[("range", range)]);
         assert_eq!((got.status, &*got.body), (206, bytes), "{range}");
         let head = read(&store, "HEAD", "/ranges/key", &[("range", range)]);
-        for answer in [&got, &head] {
-            assert_eq!(answer.status, 206, "{range}");
-            assert_eq!(answer.header("content-range"), Some(told));
+        for response in [&got, &head] {
+            assert_eq!(response.status, 206, "{range}");
+            assert_eq!(response.header("content-range"), Some(content_range));
             let length = bytes.len().to_string();
-            assert_eq!(answer.header("content-length"), Some(&*length));
+            assert_eq!(response.header("content-length"), Some(&*length));
         }
     }
     let beyond = read(&store, "GET", "/ranges/key", &[("range", "bytes=10-")]);
@@ -67,7 +67,7 @@ fn etag_of(store: &Store) -> String {
 }
 
 #[test]
-fn conditions_are_lists_and_times_that_make_no_sense_are_none() {
+fn preconditions_accept_etag_lists_and_ignore_invalid_dates() {
     let store = store("weighed");
     store.put("/weighed/key", b"hello");
     let of = |name, value| read(&store, "GET", "/weighed/key", &[(name, value)]).status;
@@ -86,8 +86,8 @@ fn conditions_are_lists_and_times_that_make_no_sense_are_none() {
 }
 
 #[test]
-fn a_head_tells_what_the_answer_to_a_get_would() {
-    let store = store("told");
+fn head_returns_the_same_headers_as_get() {
+    let store = store("headers");
     let headers = [
         ("content-type", "text/plain"),
         ("cache-control", "max-age=3"),
@@ -95,18 +95,18 @@ fn a_head_tells_what_the_answer_to_a_get_would() {
         ("x-amz-meta-colour", "=?UTF-8?B?Z3LDvG4=?="),
         ("x-amz-tagging", "a=b"),
     ];
-    let put = store.ask(("PUT", "/told/key", &[]), &headers, b"hello");
+    let put = store.call(("PUT", "/headers/key", &[]), &headers, b"hello");
     assert_eq!(put.status, 200, "{}", put.text);
     let replaced = [("response-content-type", "a/b")];
     for method in ["GET", "HEAD"] {
-        let answer = read(&store, method, "/told/key", &[]);
+        let response = read(&store, method, "/headers/key", &[]);
         for (name, value) in &headers[..4] {
-            assert_eq!(answer.header(name), Some(*value), "{method}");
+            assert_eq!(response.header(name), Some(*value), "{method}");
         }
-        assert_eq!(answer.header("content-length"), Some("5"));
-        assert_eq!(answer.header("x-amz-tagging-count"), Some("1"));
-        assert!(answer.header("last-modified").unwrap().ends_with(" GMT"));
-        let answer = store.ask((method, "/told/key", &replaced), &[], b"");
-        assert_eq!(answer.header("content-type"), Some("a/b"), "{method}");
+        assert_eq!(response.header("content-length"), Some("5"));
+        assert_eq!(response.header("x-amz-tagging-count"), Some("1"));
+        assert!(response.header("last-modified").unwrap().ends_with(" GMT"));
+        let response = store.call((method, "/headers/key", &replaced), &[], b"");
+        assert_eq!(response.header("content-type"), Some("a/b"), "{method}");
     }
 }

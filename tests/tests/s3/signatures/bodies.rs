@@ -1,9 +1,9 @@
-//! Bodies: whatever is signed of them is verified before a key appears.
+//! Signed bodies are verified before the key becomes visible.
 
-use ozone_tests::s3::{Answer, Request, S3};
+use ozone_tests::s3::{Request, Response, S3};
 use time::OffsetDateTime;
 
-use super::{header, nothing_at, now, put, refused, shared, vault};
+use super::{assert_no_key, header, now, put, refused, shared, vault};
 
 const STREAMING: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD";
 const STREAMING_TRAILER: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER";
@@ -12,22 +12,22 @@ const UNSIGNED_TRAILER: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 const CRC32: &str = "NhCmhg==";
 
 #[test]
-fn a_body_that_is_not_the_signed_one_is_refused() {
+fn a_tampered_body_is_refused() {
     let vault = shared();
     let s3 = &vault.s3;
     let mut request = put("/vault/body", b"promised");
     s3.sign(&mut request);
     request.body = b"another!".to_vec();
     refused(&s3.send(&request), 400, "XAmzContentSHA256Mismatch");
-    // Large enough to be on its way to the datanodes by then.
+    // Large enough that data reaches the datanodes before the mismatch is detected.
     let mut request = put("/vault/body", &vec![1; 3 << 20]);
     s3.sign(&mut request);
     request.body[2 << 20] = 2;
     refused(&s3.send(&request), 400, "XAmzContentSHA256Mismatch");
-    nothing_at(s3, "/vault/body");
+    assert_no_key(s3, "/vault/body");
 }
 
-/// A streamed body: signed chunks of these pieces, behind the head's signature.
+/// Encodes `pieces` as signed chunks, chained to the seed signature `before`.
 fn chunks(s3: &S3, mut before: String, pieces: &[&[u8]], when: OffsetDateTime) -> Vec<u8> {
     let mut body = Vec::new();
     for piece in pieces {
@@ -61,7 +61,7 @@ fn every_chunk_of_a_streamed_body_is_verified() {
     let good = streamed(s3, "/vault/streamed-well", &[b"hello ", b"world", b""]);
     assert_eq!(s3.send(&good).status, 200);
     assert!(
-        s3.ask("GET", "/vault/streamed-well", b"")
+        s3.call("GET", "/vault/streamed-well", b"")
             .text
             .ends_with("hello world")
     );
@@ -87,11 +87,11 @@ fn every_chunk_of_a_streamed_body_is_verified() {
         body.truncate(at);
     });
     refused(&cut, 400, "IncompleteBody");
-    nothing_at(s3, "/vault/streamed");
+    assert_no_key(s3, "/vault/streamed");
 }
 
-/// A body whose pieces are not signed, with trailers behind it.
-fn trailed(s3: &S3, path: &str, payload: &str, trailers: &str) -> Answer {
+/// Sends a body of unsigned chunks, followed by trailers.
+fn send_with_trailers(s3: &S3, path: &str, payload: &str, trailers: &str) -> Response {
     let mut request = put(path, b"");
     header(&mut request, "x-amz-decoded-content-length", "5");
     header(&mut request, "x-amz-trailer", "x-amz-checksum-crc32");
@@ -101,47 +101,51 @@ fn trailed(s3: &S3, path: &str, payload: &str, trailers: &str) -> Answer {
 }
 
 #[test]
-fn a_body_with_trailers_is_served_to_who_has_signed_its_head() {
+fn a_body_with_trailers_requires_signed_headers() {
     let vault = shared();
     let s3 = &vault.s3;
     let right = format!("x-amz-checksum-crc32:{CRC32}\r\n");
-    let good = trailed(s3, "/vault/trailed-well", UNSIGNED_TRAILER, &right);
+    let good = send_with_trailers(s3, "/vault/trailed-well", UNSIGNED_TRAILER, &right);
     assert_eq!(good.status, 200, "{}", good.text);
     let forger = S3 {
         secret: "0".repeat(64),
         ..s3.clone()
     };
     let path = "/vault/trailed";
-    let forged = trailed(&forger, path, UNSIGNED_TRAILER, &right);
+    let forged = send_with_trailers(&forger, path, UNSIGNED_TRAILER, &right);
     refused(&forged, 403, "SignatureDoesNotMatch");
-    // Not signed at all, in the mode that signs no piece.
+    // Unsigned chunks still require a signed request.
     let mut bare = put(path, b"5\r\nhello\r\n0\r\n\r\n");
     header(&mut bare, "x-amz-content-sha256", UNSIGNED_TRAILER);
     header(&mut bare, "x-amz-decoded-content-length", "5");
     refused(&s3.send(&bare), 403, "AccessDenied");
     let wrong = "x-amz-checksum-crc32:AAAAAA==\r\n";
     refused(
-        &trailed(s3, path, UNSIGNED_TRAILER, wrong),
+        &send_with_trailers(s3, path, UNSIGNED_TRAILER, wrong),
         400,
         "BadDigest",
     );
     refused(
-        &trailed(s3, path, UNSIGNED_TRAILER, ""),
+        &send_with_trailers(s3, path, UNSIGNED_TRAILER, ""),
         400,
         "InvalidRequest",
     );
-    // Pieces without signatures, where they are promised.
+    // These payload types require chunk signatures.
     refused(
-        &trailed(s3, path, STREAMING_TRAILER, &right),
+        &send_with_trailers(s3, path, STREAMING_TRAILER, &right),
         400,
         "InvalidRequest",
     );
-    refused(&trailed(s3, path, STREAMING, &right), 400, "InvalidRequest");
-    nothing_at(s3, path);
+    refused(
+        &send_with_trailers(s3, path, STREAMING, &right),
+        400,
+        "InvalidRequest",
+    );
+    assert_no_key(s3, path);
 }
 
 #[test]
-fn an_upload_that_breaks_off_leaves_nothing() {
+fn an_interrupted_upload_creates_no_key() {
     let vault = vault();
     let s3 = &vault.s3;
     for (size, sent) in [(100, 50), (8 << 20, 6 << 20)] {
@@ -149,16 +153,20 @@ fn an_upload_that_breaks_off_leaves_nothing() {
         s3.sign(&mut request);
         header(&mut request, "content-length", &size.to_string());
         request.body.truncate(sent);
-        s3.drop_after(&request);
+        s3.send_and_disconnect(&request);
     }
-    nothing_at(s3, "/vault/dropped");
-    // A key of the same name is what is sent next, and nothing else.
-    assert_eq!(s3.ask("PUT", "/vault/dropped", b"whole").status, 200);
-    assert!(s3.ask("GET", "/vault/dropped", b"").text.ends_with("whole"));
+    assert_no_key(s3, "/vault/dropped");
+    // The next PUT of the key contains no data from the interrupted uploads.
+    assert_eq!(s3.call("PUT", "/vault/dropped", b"whole").status, 200);
+    assert!(
+        s3.call("GET", "/vault/dropped", b"")
+            .text
+            .ends_with("whole")
+    );
 }
 
 #[test]
-fn a_chunk_of_any_size_is_taken_where_chunks_are_not_signed() {
+fn only_signed_chunks_have_a_size_limit() {
     let vault = shared();
     let s3 = &vault.s3;
     let bytes = ozone_tests::content::bytes(1, 5_000_000);
@@ -171,8 +179,8 @@ fn a_chunk_of_any_size_is_taken_where_chunks_are_not_signed() {
     request.body = [head.as_bytes(), &bytes, b"\r\n0\r\nx-note:1\r\n\r\n"].concat();
     let put = s3.send(&request);
     assert_eq!(put.status, 200, "{}", put.text);
-    assert!(s3.ask("GET", "/vault/one-chunk", b"").body == bytes);
-    // Signed ones are held in memory until they are verified, and so are bounded.
+    assert!(s3.call("GET", "/vault/one-chunk", b"").body == bytes);
+    // Signed chunks are buffered until they are verified, so their size is limited.
     let mut request = streamed(s3, "/vault/huge-chunk", &[b"x", b""]);
     request.body = format!("7fffffff;chunk-signature={}\r\nx", "0".repeat(64)).into_bytes();
     refused(&s3.send(&request), 400, "InvalidRequest");

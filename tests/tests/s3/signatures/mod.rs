@@ -1,19 +1,18 @@
-//! Every way around a signature that an object store was ever broken by: each is tried over a raw connection, and
-//! leaves nothing behind.
+//! Known signature bypasses of object stores. Each is attempted over a raw connection and must have no effect.
 
 mod bodies;
-mod elsewhere;
-mod promises;
+mod hardening;
+mod untrusted_input;
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use ozone_tests::s3::{Answer, Request, S3, UNSIGNED};
+use ozone_tests::s3::{Request, Response, S3, UNSIGNED};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 use time::OffsetDateTime;
 
-/// Every way of asking for something: no operation is served to who has not signed.
+/// Requests that must all be denied without a signature.
 const OPERATIONS: &[(&str, &str)] = &[
     ("GET", "/"),
     ("PUT", "/new-bucket"),
@@ -47,18 +46,18 @@ pub(crate) struct Vault {
     pub(crate) s3: S3,
 }
 
-/// A bucket with a key that nobody gets at, or changes.
+/// Starts a cluster with a key that no attack may read or change.
 pub(crate) fn vault() -> Vault {
-    let cluster = Cluster::start(ClusterOptions::with_trees());
+    let cluster = Cluster::start(ClusterOptions::with_fso_buckets());
     let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.ask("PUT", "/vault", b"").status, 200);
-    assert_eq!(s3.ask("PUT", "/vault/secret", b"the ring").status, 200);
+    assert_eq!(s3.call("PUT", "/vault", b"").status, 200);
+    assert_eq!(s3.call("PUT", "/vault/secret", b"the ring").status, 200);
     Vault { cluster, s3 }
 }
 
 static SHARED: Mutex<Weak<Vault>> = Mutex::new(Weak::new());
 
-/// One for all tests that change nothing: it lives as long as any of them uses it.
+/// Returns the cluster shared by non-destructive tests. It runs as long as any of them uses it.
 pub(crate) fn shared() -> Arc<Vault> {
     let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(vault) = shared.upgrade() {
@@ -95,38 +94,38 @@ pub(crate) fn header(request: &mut Request, name: &str, value: &str) {
 }
 
 #[track_caller]
-pub(crate) fn refused(answer: &Answer, status: u16, code: &str) {
+pub(crate) fn refused(response: &Response, status: u16, code: &str) {
     assert_eq!(
-        (answer.status, answer.code()),
+        (response.status, response.code()),
         (status, code),
         "{}",
-        answer.text
+        response.text
     );
-    assert!(!answer.text.contains("the ring"), "{}", answer.text);
+    assert!(!response.text.contains("the ring"), "{}", response.text);
 }
 
-/// What was refused has made no key.
+/// Asserts that a rejected request created no key.
 #[track_caller]
-pub(crate) fn nothing_at(s3: &S3, path: &str) {
-    refused(&s3.ask("GET", path, b""), 404, "NoSuchKey");
-    assert_eq!(s3.ask("GET", "/vault/secret", b"").status, 200);
+pub(crate) fn assert_no_key(s3: &S3, path: &str) {
+    refused(&s3.call("GET", path, b""), 404, "NoSuchKey");
+    assert_eq!(s3.call("GET", "/vault/secret", b"").status, 200);
 }
 
 #[test]
-fn nobody_is_served_without_a_signature() {
+fn every_operation_requires_a_signature() {
     let vault = shared();
     let s3 = &vault.s3;
     for (method, target) in OPERATIONS {
-        let answer = s3.send(&Request {
+        let response = s3.send(&Request {
             method,
             path: (*target).to_owned(),
             body: b"<x/>".to_vec(),
             ..Request::default()
         });
-        assert_eq!(answer.status, 403, "{method} {target}: {}", answer.text);
-        assert!(!answer.text.contains("the ring"), "{method} {target}");
+        assert_eq!(response.status, 403, "{method} {target}: {}", response.text);
+        assert!(!response.text.contains("the ring"), "{method} {target}");
         if *method != "HEAD" {
-            assert_eq!(answer.code(), "AccessDenied", "{method} {target}");
+            assert_eq!(response.code(), "AccessDenied", "{method} {target}");
         }
     }
 }
@@ -140,21 +139,21 @@ fn a_signature_by_another_secret_or_user_is_refused() {
         ..s3.clone()
     };
     refused(
-        &forger.ask("GET", "/vault/secret", b""),
+        &forger.call("GET", "/vault/secret", b""),
         403,
         "SignatureDoesNotMatch",
     );
     refused(
-        &forger.ask("PUT", "/vault/forged", b"x"),
+        &forger.call("PUT", "/vault/forged", b"x"),
         403,
         "SignatureDoesNotMatch",
     );
-    let nobody = S3 {
+    let unknown_user = S3 {
         id: "gollum".to_owned(),
         ..s3.clone()
     };
     refused(
-        &nobody.ask("GET", "/vault/secret", b""),
+        &unknown_user.call("GET", "/vault/secret", b""),
         403,
         "InvalidAccessKeyId",
     );
@@ -163,15 +162,15 @@ fn a_signature_by_another_secret_or_user_is_refused() {
         ..s3.clone()
     };
     refused(
-        &empty.ask("GET", "/vault/secret", b""),
+        &empty.call("GET", "/vault/secret", b""),
         400,
         "AuthorizationHeaderMalformed",
     );
-    nothing_at(s3, "/vault/forged");
+    assert_no_key(s3, "/vault/forged");
 }
 
 #[test]
-fn a_signature_is_good_for_its_method_path_query_and_time() {
+fn a_signature_is_bound_to_method_path_query_and_time() {
     let vault = shared();
     let s3 = &vault.s3;
     let mut signed = get("/vault/secret");
@@ -191,24 +190,24 @@ fn a_signature_is_good_for_its_method_path_query_and_time() {
         let mut request = get("/vault/secret");
         let when = now() + Duration::from_secs(0) + time::Duration::minutes(minutes);
         s3.sign_at(&mut request, UNSIGNED, when);
-        let answer = s3.send(&request);
-        refused(&answer, 403, "RequestTimeTooSkewed");
-        // By which SDKs correct their clocks.
-        let server = answer.element("ServerTime");
+        let response = s3.send(&request);
+        refused(&response, 403, "RequestTimeTooSkewed");
+        // SDKs use these fields to correct clock skew.
+        let server = response.element("ServerTime");
         assert!(
             server.starts_with(&now().year().to_string()),
             "{}",
-            answer.text
+            response.text
         );
-        assert!(answer.element("RequestTime").ends_with('Z'));
-        assert_eq!(answer.element("MaxAllowedSkewMilliseconds"), "900000");
-        assert!(answer.header("date").is_some());
+        assert!(response.element("RequestTime").ends_with('Z'));
+        assert_eq!(response.element("MaxAllowedSkewMilliseconds"), "900000");
+        assert!(response.header("date").is_some());
     }
-    nothing_at(s3, "/vault/other");
+    assert_no_key(s3, "/vault/other");
 }
 
 #[test]
-fn headers_of_amazons_that_are_not_signed_are_refused() {
+fn unsigned_amz_headers_are_refused() {
     let vault = shared();
     let s3 = &vault.s3;
     for name in [
@@ -221,23 +220,23 @@ fn headers_of_amazons_that_are_not_signed_are_refused() {
         s3.sign(&mut request);
         header(&mut request, name, "/vault/secret");
         refused(&s3.send(&request), 403, "AccessDenied");
-        let mut link = put("/vault/smuggled", b"");
-        s3.presign_at(&mut link, 60, now());
-        header(&mut link, name, "/vault/secret");
-        refused(&s3.send(&link), 403, "AccessDenied");
+        let mut presigned = put("/vault/smuggled", b"");
+        s3.presign_at(&mut presigned, 60, now());
+        header(&mut presigned, name, "/vault/secret");
+        refused(&s3.send(&presigned), 403, "AccessDenied");
     }
-    nothing_at(s3, "/vault/smuggled");
+    assert_no_key(s3, "/vault/smuggled");
 }
 
 #[test]
-fn a_link_serves_its_request_until_its_end_and_nothing_else() {
+fn a_presigned_url_allows_only_its_request_until_it_expires() {
     let vault = shared();
     let s3 = &vault.s3;
-    let mut link = get("/vault/secret");
-    s3.presign_at(&mut link, 60, now());
-    assert!(s3.send(&link).text.ends_with("the ring"));
+    let mut presigned = get("/vault/secret");
+    s3.presign_at(&mut presigned, 60, now());
+    assert!(s3.send(&presigned).text.ends_with("the ring"));
     let with = |change: fn(&mut Request)| {
-        let mut request = link.clone();
+        let mut request = presigned.clone();
         change(&mut request);
         s3.send(&request)
     };
@@ -276,7 +275,7 @@ fn a_link_serves_its_request_until_its_end_and_nothing_else() {
 }
 
 #[test]
-fn other_ways_of_signing_are_refused() {
+fn other_signature_schemes_are_refused() {
     let vault = shared();
     let s3 = &vault.s3;
     let mut second = get("/vault/secret");
@@ -287,15 +286,15 @@ fn other_ways_of_signing_are_refused() {
     );
     header(&mut second, "date", "Tue, 27 Mar 2007 19:36:42 +0000");
     refused(&s3.send(&second), 403, "AccessDenied");
-    let mut link = get("/vault/secret");
+    let mut presigned = get("/vault/secret");
     for (name, value) in [
         ("AWSAccessKeyId", "bilbo"),
         ("Expires", "9999999999"),
         ("Signature", "x"),
     ] {
-        link.query.push((name.into(), value.into()));
+        presigned.query.push((name.into(), value.into()));
     }
-    refused(&s3.send(&link), 403, "AccessDenied");
+    refused(&s3.send(&presigned), 403, "AccessDenied");
     let mut form = Request {
         method: "POST",
         ..put(
@@ -318,7 +317,7 @@ fn other_ways_of_signing_are_refused() {
 }
 
 #[test]
-fn input_that_is_too_much_or_makes_no_sense_ends_with_an_error() {
+fn oversized_and_malformed_input_is_refused() {
     let vault = shared();
     let s3 = &vault.s3;
     let mut large = get("/vault/secret");
@@ -342,38 +341,38 @@ fn input_that_is_too_much_or_makes_no_sense_ends_with_an_error() {
     s3.sign(&mut nonsense);
     assert!((400..500).contains(&s3.send(&nonsense).status));
     assert!(
-        s3.ask("GET", "/vault/secret", b"")
+        s3.call("GET", "/vault/secret", b"")
             .text
             .ends_with("the ring")
     );
 }
 
 #[test]
-fn a_secret_that_was_revoked_serves_nobody_within_seconds() {
+fn a_revoked_secret_stops_working_within_seconds() {
     let cluster = Cluster::start(ClusterOptions::default());
     let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.ask("PUT", "/vault", b"").status, 200);
+    assert_eq!(s3.call("PUT", "/vault", b"").status, 200);
     let again = cluster.ozone(&["s3", "getsecret", "-u", "bilbo"]);
     assert_eq!(again.status.code(), Some(255));
-    let told = String::from_utf8_lossy(&again.stderr).into_owned();
-    assert!(told.starts_with("S3_SECRET_ALREADY_EXISTS"), "{told}");
+    let stderr = String::from_utf8_lossy(&again.stderr).into_owned();
+    assert!(stderr.starts_with("S3_SECRET_ALREADY_EXISTS"), "{stderr}");
     let revoke = cluster.ozone(&["s3", "revokesecret", "-u", "bilbo", "-y"]);
     assert_eq!(
         String::from_utf8_lossy(&revoke.stdout),
         "S3 secret revoked.\n"
     );
     wait_for(Duration::from_secs(30), || {
-        match s3.ask("GET", "/vault", b"").code() {
+        match s3.call("GET", "/vault", b"").code() {
             "InvalidAccessKeyId" => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
     let set = cluster.ozone(&["s3", "setsecret", "-u", "bilbo", "-s", "a new secret"]);
     assert!(set.status.success());
-    let anew = S3 {
+    let renewed = S3 {
         secret: "a new secret".to_owned(),
         ..s3.clone()
     };
-    assert_eq!(anew.ask("GET", "/vault", b"").status, 200);
-    refused(&s3.ask("GET", "/vault", b""), 403, "SignatureDoesNotMatch");
+    assert_eq!(renewed.call("GET", "/vault", b"").status, 200);
+    refused(&s3.call("GET", "/vault", b""), 403, "SignatureDoesNotMatch");
 }

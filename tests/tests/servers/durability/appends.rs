@@ -10,16 +10,16 @@ use rand::rngs::StdRng;
 
 use super::{Content, Written};
 
-/// What one file was given.
+/// The records written to one file.
 pub(crate) struct Appends {
     path: PathBuf,
-    /// In order. Those behind `acked` were begun, the last of them in part perhaps.
+    /// In write order. Records after the first `acked` may be missing or partial.
     records: Vec<Content>,
     acked: usize,
 }
 
 impl Appends {
-    /// Appends until the cluster is gone.
+    /// Appends until the cluster is killed.
     pub(crate) fn run(path: &Path, seed: u64, acks: &Sender<()>) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut appends = Self {
@@ -27,7 +27,7 @@ impl Appends {
             records: Vec::new(),
             acked: 0,
         };
-        // Fails when the cluster ended before the first record.
+        // Fails if the cluster was killed before the first record.
         let Ok(mut output) = File::create_new(path) else {
             return appends;
         };
@@ -49,7 +49,7 @@ impl Written for Appends {
         self.acked
     }
 
-    /// Every acknowledged byte is there, and behind them nothing but what came next.
+    /// Asserts that the file is a prefix of the written data and includes every acknowledged byte.
     fn check(&self) {
         let path = self.path.display();
         let whole: Vec<u8> = self

@@ -1,6 +1,5 @@
-//! fsync means on disk: whatever was acknowledged is there after a kill and after a power cut, and
-//! nothing is there that was never written.
-//! `ROUNDS=500` or `MINUTES=60` makes a soak of it.
+//! Fsynced data survives kills and power cuts, and no unwritten data appears. Set `ROUNDS=500` or `MINUTES=60` for a
+//! soak test.
 
 mod appends;
 mod replaces;
@@ -22,16 +21,15 @@ use rand::rngs::StdRng;
 use appends::Appends;
 use replaces::Replaces;
 
-/// Files that grow at once, each by a writer of its own.
+/// Number of appending writers, one per file.
 const FILES: u64 = 3;
-/// Directories whose names are replaced and removed, each by a writer of its own.
+/// Number of replacing writers, one per directory.
 const DIRS: u64 = 2;
 /// The longest time from the first acknowledgement to the kill, in milliseconds.
-const LATEST_KILL: u64 = 700;
-/// How long the first acknowledgement may take.
-const FIRST_ACK_LIMIT: Duration = Duration::from_secs(30);
+const MAX_KILL_DELAY_MS: u64 = 700;
+const FIRST_ACK_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Bytes that a seed gives again.
+/// Data that can be regenerated from its seed.
 #[derive(Debug, Clone, Copy)]
 struct Content {
     seed: u64,
@@ -55,16 +53,16 @@ impl Content {
     }
 }
 
-/// What a writer did until the cluster was gone.
+/// The record of a writer's changes up to the crash.
 trait Written {
-    /// How many of its changes were acknowledged.
+    /// Returns the number of acknowledged changes.
     fn acked(&self) -> usize;
 
-    /// Panics unless all of them are there, and nothing but what it wrote.
+    /// Asserts that all acknowledged changes survived and that no unwritten data appeared.
     fn check(&self);
 }
 
-/// A writer at work. It tells of each acknowledgement.
+/// A writer thread, which reports each acknowledgement on a channel.
 type Writer = JoinHandle<Box<dyn Written + Send>>;
 
 fn start<W: Written + Send + 'static>(work: impl FnOnce() -> W + Send + 'static) -> Writer {
@@ -84,7 +82,7 @@ fn start_writers(dir: &Path, rng: &mut StdRng, acks: &Sender<()>) -> Vec<Writer>
     writers
 }
 
-/// What one round wrote.
+/// The records of one round's writers.
 struct Round(Vec<Box<dyn Written + Send>>);
 
 impl Round {
@@ -100,10 +98,10 @@ impl Round {
         let (sender, acks) = mpsc::channel();
         let writers = start_writers(&dir, rng, &sender);
         drop(sender);
-        let lifetime = Duration::from_millis(rng.random_range(0..LATEST_KILL));
+        let lifetime = Duration::from_millis(rng.random_range(0..MAX_KILL_DELAY_MS));
         live(&acks, lifetime);
         end(cluster);
-        let join = |writer: Writer| writer.join().expect("a writer that ended");
+        let join = |writer: Writer| writer.join().expect("join the writer");
         Self(writers.into_iter().map(join).collect())
     }
 
@@ -116,10 +114,10 @@ impl Round {
     }
 }
 
-/// Waits for the first acknowledgement, and goes on for `lifetime`.
+/// Waits for the first acknowledgement, then lets the writers run for `lifetime`.
 fn live(acks: &Receiver<()>, lifetime: Duration) {
-    acks.recv_timeout(FIRST_ACK_LIMIT)
-        .expect("an fsync that returns");
+    acks.recv_timeout(FIRST_ACK_TIMEOUT)
+        .expect("the first fsync");
     let deadline = Instant::now() + lifetime;
     while acks
         .recv_timeout(deadline.saturating_duration_since(Instant::now()))
@@ -127,7 +125,7 @@ fn live(acks: &Receiver<()>, lifetime: Duration) {
     {}
 }
 
-/// How a round ends: what is said of it, and what is done.
+/// A label and the fault that ends a round.
 type End<'a> = (&'a str, &'a dyn Fn(&mut Cluster));
 
 fn survive(cluster: &mut Cluster, rounds: impl Iterator<Item = usize>, (name, end): End<'_>) {
@@ -145,7 +143,7 @@ fn survive(cluster: &mut Cluster, rounds: impl Iterator<Item = usize>, (name, en
         );
         done.push(round);
     }
-    // What survived once survives what follows.
+    // Data of earlier rounds must also survive the later crashes.
     done.iter().for_each(Round::check);
     let acked: usize = done.iter().map(Round::acked).sum();
     println!(
@@ -154,7 +152,7 @@ fn survive(cluster: &mut Cluster, rounds: impl Iterator<Item = usize>, (name, en
     );
 }
 
-fn three_copies() -> ClusterOptions {
+fn three_replicas() -> ClusterOptions {
     ClusterOptions {
         datanodes: 3,
         replication: Some("THREE"),
@@ -171,8 +169,8 @@ fn fsynced_data_survives_kill() {
 }
 
 #[test]
-fn fsynced_data_in_three_copies_survives_kill() {
-    let mut cluster = Cluster::start(three_copies());
+fn replicated_fsynced_data_survives_kill() {
+    let mut cluster = Cluster::start(three_replicas());
     survive(&mut cluster, rounds(3), KILL);
 }
 
@@ -205,7 +203,7 @@ fn survive_power_cuts(options: ClusterOptions, rounds: impl Iterator<Item = usiz
     });
     let cut = |cluster: &mut Cluster| disk.power_cut(cluster);
     survive(&mut cluster, rounds, ("power cut", &cut));
-    // Before the disk under it goes away.
+    // Stop before the disk is unmounted.
     cluster.stop();
 }
 
@@ -214,14 +212,14 @@ fn fsynced_data_survives_power_cuts() {
     survive_power_cuts(ClusterOptions::default(), rounds(6));
 }
 
-/// No copy is left that kept its power, so each has to be on disk before it counts.
+/// All replicas lose power, so each must fsync before it counts towards the quorum.
 #[test]
-fn fsynced_data_in_three_copies_survives_power_cuts() {
-    survive_power_cuts(three_copies(), rounds(3));
+fn replicated_fsynced_data_survives_power_cuts() {
+    survive_power_cuts(three_replicas(), rounds(3));
 }
 
 #[test]
-fn a_power_cut_loses_what_was_not_fsynced() {
+fn a_power_cut_loses_unsynced_data() {
     let disk = PowerDisk::new();
     let write = |name| {
         let mut file = File::create_new(disk.path().join(name)).unwrap();

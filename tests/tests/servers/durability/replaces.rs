@@ -1,5 +1,5 @@
-//! A writer that replaces and removes whole files, as editors and package managers do: written
-//! beside the old one, fsynced, renamed over it, and the directory fsynced.
+//! A writer that removes files and replaces them atomically, like an editor: write a temporary file, fsync, rename, and
+//! fsync the directory.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,21 +14,21 @@ use super::{Content, Written};
 
 /// Names that are replaced and removed.
 const NAMES: u32 = 4;
-/// Ending of a file that is not renamed yet.
+/// Suffix of temporary files.
 const NEW: &str = ".new";
 
-/// What the names of one directory stand for.
+/// The expected content of one directory.
 pub(crate) struct Replaces {
     dir: PathBuf,
     acked: usize,
     /// The acknowledged content of each name; `None` when it was removed.
     names: BTreeMap<String, Option<Content>>,
-    /// What was not acknowledged: a name, and what it was to become.
+    /// The unacknowledged change: a name and its new content.
     begun: Option<(String, Option<Content>)>,
 }
 
 impl Replaces {
-    /// Replaces and removes until the cluster is gone.
+    /// Replaces and removes files until the cluster is killed.
     pub(crate) fn run(dir: &Path, seed: u64, acks: &Sender<()>) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut replaces = Self {
@@ -37,7 +37,7 @@ impl Replaces {
             names: BTreeMap::new(),
             begun: None,
         };
-        // Fails when the cluster ended before.
+        // Fails if the cluster was already killed.
         if fs::create_dir(dir).is_err() {
             return replaces;
         }
@@ -74,7 +74,7 @@ impl Replaces {
         Ok(())
     }
 
-    /// What a name may stand for now.
+    /// Returns the contents that `name` may have after the crash.
     fn allowed(&self, name: &str) -> Vec<Option<Content>> {
         let acked = self.names.get(name).copied().flatten();
         let begun = self.begun.iter().filter(|(begun, _)| begun == name);
@@ -83,7 +83,7 @@ impl Replaces {
             .collect()
     }
 
-    /// A file that was not renamed is the one that was being written, or a first part of it.
+    /// Asserts that a leftover temporary file is a prefix of the in-flight content.
     fn check_new(&self, name: &str, found: &[u8]) {
         let begun = self.begun.as_ref().filter(|(begun, _)| begun == name);
         let content = begun.and_then(|(_, content)| *content);
@@ -91,7 +91,7 @@ impl Replaces {
         let content = content.unwrap_or_else(|| panic!("{}{NEW} was renamed", at.display()));
         assert!(
             content.bytes().starts_with(found),
-            "{}{NEW}: {} bytes that are no first part of what was written",
+            "{}{NEW}: {} bytes that are not a prefix of the written data",
             at.display(),
             found.len()
         );
@@ -103,7 +103,7 @@ impl Written for Replaces {
         self.acked
     }
 
-    /// Every name has its acknowledged content or the next, whole.
+    /// Asserts that every name has its complete acknowledged or in-flight content.
     fn check(&self) {
         if self.acked == 0 && !self.dir.exists() {
             return;
@@ -130,6 +130,6 @@ impl Written for Replaces {
             );
         }
         let others: Vec<_> = found.into_keys().collect();
-        assert!(others.is_empty(), "names that nobody made: {others:?}");
+        assert!(others.is_empty(), "unexpected names: {others:?}");
     }
 }

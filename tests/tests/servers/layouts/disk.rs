@@ -1,4 +1,4 @@
-//! What is in a directory of a server.
+//! Assertions on the servers' directories.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ozone_tests::corrupt::find;
 
-/// A properties file.
+/// Parses a properties file.
 pub(crate) fn properties(file: &Path) -> BTreeMap<String, String> {
     let text = fs::read_to_string(file).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
     text.lines()
@@ -27,7 +27,7 @@ pub(crate) fn assert_keys(properties: &BTreeMap<String, String>, keys: &[&str]) 
     }
 }
 
-/// Gives a property of a file another value; gives the old one.
+/// Sets a property in a file, and returns the old value.
 pub(crate) fn replace(file: &Path, key: &str, value: &str) -> String {
     let text = fs::read_to_string(file).unwrap();
     let old = properties(file)[key].clone();
@@ -82,7 +82,7 @@ pub(crate) fn group(storage: &Path) -> PathBuf {
     assert_eq!(groups.len(), 1, "{groups:?}");
     let name = groups[0].file_name().unwrap().to_str().unwrap();
     let parts: Vec<_> = name.split('-').map(str::len).collect();
-    assert_eq!(parts, [8, 4, 4, 4, 12], "{name} is no UUID");
+    assert_eq!(parts, [8, 4, 4, 4, 12], "{name} is not a UUID");
     groups[0].clone()
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn assert_raft_log(group: &Path) {
     );
 }
 
-/// The certificate of the authority that certifies servers.
+/// Returns the certificate of the sub-CA, which signs server certificates.
 pub(crate) fn sub_authority(scm: &Path) -> PathBuf {
     let certificates = scm.join("sub-ca/certs");
     let mut own = find(&certificates, &|path| {

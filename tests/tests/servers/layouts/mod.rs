@@ -1,5 +1,4 @@
-//! What the servers keep where, as the documents of the disk layouts say, and that a server never
-//! works on data of another cluster or of newer software.
+//! The on-disk layouts match their documentation, and servers reject data from another cluster or a newer version.
 
 mod disk;
 
@@ -7,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
+use ozone_tests::content::write_unsplit;
 use ozone_tests::corrupt::find;
 use ozone_tests::credentials::{assert_certified, own_certificates};
 use ozone_tests::refused::FAILED;
@@ -18,10 +18,9 @@ use disk::{
     group, properties, replace, sub_authority,
 };
 
-/// How long a server may take to have itself certified, or to find out that it is in another cluster.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Every directory on its own, as on a machine with several disks.
+/// Separate directories, as on a machine with several disks.
 const PRODUCTION: &[(&str, &str)] = &[
     ("ozone.metadata.dirs", "{dir}/ozone-metadata"),
     ("ozone.om.db.dirs", "{dir}/om/data"),
@@ -33,20 +32,20 @@ const PRODUCTION: &[(&str, &str)] = &[
 fn options(properties: &[(&'static str, &'static str)]) -> DaemonOptions {
     DaemonOptions {
         properties: properties.to_vec(),
-        ..DaemonOptions::one_copy()
+        ..DaemonOptions::single_replica()
     }
 }
 
 #[test]
-fn trees_are_those_of_the_documents() {
+fn disk_layouts_match_the_documentation() {
     let mut cluster = Daemons::start(options(PRODUCTION));
-    fs::write(
-        cluster.bucket("vol", "bucket").join("file"),
-        vec![7; 1 << 20],
+    write_unsplit(
+        &cluster.bucket("vol", "bucket").join("file"),
+        &vec![7; 1 << 20],
     )
     .unwrap();
     let servers = ["ozone-metadata/om", "datanode-1/metadata/dn"];
-    wait_for(LIMIT, || {
+    wait_for(TIMEOUT, || {
         let certificates = |server| own_certificates(&cluster.dir().join(server)).len();
         match servers.map(certificates) {
             [1, 1] => Ok(()),
@@ -110,9 +109,9 @@ fn trees_are_those_of_the_documents() {
     }
 }
 
-/// Gives the datanode's id.
+/// Checks the datanode's layout and returns its id.
 fn assert_datanode(cluster: &Daemons, scm: &BTreeMap<String, String>) -> String {
-    let hdds = cluster.data_of(1).join("hdds");
+    let hdds = cluster.data_dir(1).join("hdds");
     let version = properties(&hdds.join("VERSION"));
     assert_keys(
         &version,
@@ -197,7 +196,7 @@ fn the_most_specific_directory_of_scm_wins() {
 }
 
 #[test]
-fn init_again_keeps_the_cluster() {
+fn init_is_idempotent() {
     let mut cluster = Daemons::new(options(&[]));
     let version = cluster.dir().join("metadata/scm/current/VERSION");
     let key = cluster.dir().join("metadata/scm/ca/keys/private.pem");
@@ -221,7 +220,7 @@ fn assert_refused(refused: &Refused, words: &[&str]) {
 }
 
 #[test]
-fn a_server_that_was_not_initialised_says_how() {
+fn an_uninitialised_server_suggests_init() {
     let mut cluster = Daemons::new(options(&[]));
     assert_refused(&cluster.refused(Daemon::Scm), &["scm --init"]);
     cluster.succeed(&["scm", "--init"]);
@@ -230,11 +229,11 @@ fn a_server_that_was_not_initialised_says_how() {
     cluster.stop_all();
 }
 
-/// What a server says that ends by itself.
+/// Waits for a server to exit, and returns its exit code and log.
 fn ended(cluster: &mut Daemons, server: Daemon) -> Refused {
-    let status = wait_for(LIMIT, || {
+    let status = wait_for(TIMEOUT, || {
         let ended = cluster.ended(server);
-        ended.ok_or_else(|| format!("{server} runs"))
+        ended.ok_or_else(|| format!("{server} is still running"))
     });
     Refused {
         code: status.code(),
@@ -254,7 +253,7 @@ fn stopped_cluster() -> Daemons {
 fn newer_layouts_are_refused_with_both_versions() {
     let mut cluster = stopped_cluster();
     let metadata = cluster.dir().join("metadata");
-    let data = cluster.data_of(1);
+    let data = cluster.data_dir(1);
     let servers = [
         (
             Daemon::Scm,
@@ -280,10 +279,21 @@ fn newer_layouts_are_refused_with_both_versions() {
             &["4711", &format!(" {known}"), file.to_str().unwrap()],
         );
         replace(&file, key, &known);
-        // It was for the version alone.
+        // The version was the only reason for the failure.
         cluster.start_one(server);
     }
     cluster.stop_all();
+}
+
+#[test]
+fn an_older_om_layout_is_refused_with_both_versions() {
+    let cluster = stopped_cluster();
+    let file = cluster.dir().join("metadata/om/current/VERSION");
+    let expected = format!("needs layout {}", replace(&file, "layoutVersion", "1"));
+    let words = ["layoutVersion is 1", &expected, file.to_str().unwrap()];
+    assert_refused(&cluster.refused(Daemon::Om), &words);
+    let init = cluster.ozone(&["om", "--init"]);
+    assert_refused(&Refused::from(&init), &words);
 }
 
 #[test]
@@ -296,7 +306,7 @@ fn a_server_of_another_cluster_is_refused_with_both_ids() {
     let theirs = properties(&other.dir().join("metadata/scm/current/VERSION"));
     let ids = [ours["clusterID"].as_str(), theirs["clusterID"].as_str()];
     assert_ne!(ids[0], ids[1]);
-    home.site_of(
+    home.copy_properties_from(
         &other,
         &[
             "ozone.scm.datanode.address",
@@ -316,8 +326,8 @@ fn an_om_that_meets_the_scm_of_another_cluster_later_stops_with_both_ids() {
     let mut home = stopped_cluster();
     let mut other = Daemons::new(options(&[]));
     other.succeed(&["scm", "--init"]);
-    home.site_of(&other, &["ozone.scm.block.client.address"]);
-    // Reads need no SCM, so it serves without one.
+    home.copy_properties_from(&other, &["ozone.scm.block.client.address"]);
+    // Reads do not need SCM, so the OM starts without it.
     home.start_one(Daemon::Om);
     other.start_one(Daemon::Scm);
     let version =
@@ -333,12 +343,12 @@ fn a_datanode_of_a_cluster_formatted_at_another_time_is_refused_with_both_times(
     let mut home = stopped_cluster();
     let ours = properties(&home.dir().join("metadata/scm/current/VERSION"));
     let mut again = Daemons::new(options(&[]));
-    // The same id, formatted anew: what the datanode has is of no use there.
+    // Reformatting with the same cluster id invalidates the datanode's data.
     again.succeed(&["scm", "--init", "--clusterid", &ours["clusterID"]]);
     again.start_one(Daemon::Scm);
     let theirs = properties(&again.dir().join("metadata/scm/current/VERSION"));
     assert_eq!(ours["clusterID"], theirs["clusterID"]);
-    home.site_of(&again, &["ozone.scm.datanode.address"]);
+    home.copy_properties_from(&again, &["ozone.scm.datanode.address"]);
     assert_refused(
         &home.refused(Daemon::Datanode(1)),
         &[&ours["cTime"], &theirs["cTime"]],

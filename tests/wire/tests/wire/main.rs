@@ -1,8 +1,14 @@
-//! Tests that need the crates of the workspace: they speak the servers' messages, or run servers in their own process.
-//! Each change of those crates compiles them again; the tests in `tests/tests` depend on none of them.
+//! Tests that send raw protocol messages or run servers in-process. They depend on the workspace's crates and are
+//! rebuilt with them, unlike the tests in `tests/tests`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod certificates;
+mod expensive_requests;
+mod fuzz;
+mod incremental;
+mod probe;
 mod replication;
+mod secure;
 mod snapshot_owners;
 mod tokens;

@@ -1,6 +1,6 @@
-//! A datanode that is given up: what it held is copied to a spare one, and nobody misses it.
+//! The containers of a dead datanode are replicated to a spare and stay readable.
 //!
-//! SCM, OM and datanodes run in this process, so that datanodes can be ended one by one.
+//! SCM, the OM and the datanodes run in this process, so that datanodes can be stopped individually.
 
 use std::path::Path;
 use std::time::Duration;
@@ -30,8 +30,8 @@ const KEY: KeyName<'_> = KeyName {
     key: "key",
 };
 const SIZE: usize = 6 << 20;
-/// How long anything may take.
-const LIMIT: Duration = Duration::from_secs(120);
+/// Upper bound on any wait.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Cluster {
     scm: ScmServer,
@@ -129,18 +129,18 @@ impl Cluster {
         }
     }
 
-    /// The one without the container, which is taken out of the list.
+    /// Removes and returns the datanode that has no replica of the container.
     fn take_spare(&mut self, container: i64) -> DatanodeServer {
         let lacks = |datanode: &DatanodeServer| datanode.containers().find(container).is_none();
-        // A majority has it at once, the third soon.
+        // The write waited only for a quorum, so the third replica may lag.
         let spare = || {
             let lacking: Vec<_> = self.datanodes.iter().map(lacks).collect();
             match lacking.iter().filter(|lacks| **lacks).count() {
                 1 => Ok(lacking.iter().position(|lacks| *lacks).unwrap()),
-                count => Err(format!("{count} datanodes lack it")),
+                count => Err(format!("{count} datanodes have no replica")),
             }
         };
-        let at = block_in_place(|| wait_for(LIMIT, spare));
+        let at = block_in_place(|| wait_for(TIMEOUT, spare));
         self.datanodes.remove(at)
     }
 
@@ -159,8 +159,8 @@ impl Cluster {
             replication: Some(three),
             ..NewKey::default()
         };
-        // Until the pipeline of three is open, SCM refuses.
-        until(|| async { objects.put_key(KEY, content, new.clone()).await }).await;
+        // SCM rejects allocations until the three-member pipeline is open.
+        retry(|| async { objects.put_key(KEY, content, new.clone()).await }).await;
     }
 
     async fn container(&self) -> i64 {
@@ -169,21 +169,25 @@ impl Cluster {
         location.block_id.container_block_id.container_id
     }
 
-    /// Reads the key, as soon as SCM has heard of a replica that is there.
+    /// Reads the key, retrying until SCM knows a live replica.
     async fn read(&self) -> Bytes {
         let read = || async {
             let (_, reader) = self.client.objects().get_key(KEY).await?;
             reader.read(0, SIZE).await
         };
-        until(read).await
+        retry(read).await
     }
 }
 
-/// Asks again and again until the cluster gives something.
-async fn until<T>(ask: impl AsyncFn() -> Result<T, ClientError>) -> T {
+/// Retries `attempt` until it succeeds.
+async fn retry<T>(attempt: impl AsyncFn() -> Result<T, ClientError>) -> T {
     let runtime = Handle::current();
-    let ask = || runtime.block_on(ask()).map_err(|error| error.to_string());
-    block_in_place(|| wait_for(LIMIT, ask))
+    let attempt = || {
+        runtime
+            .block_on(attempt())
+            .map_err(|error| error.to_string())
+    };
+    block_in_place(|| wait_for(TIMEOUT, attempt))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -198,9 +202,9 @@ async fn containers_of_a_dead_datanode_are_copied_to_a_spare_one() {
     drop(cluster.datanodes.pop());
     let has_copy = || match spare.containers().find(container) {
         Some(copy) if copy.state() == State::Closed => Ok(()),
-        _ => Err("the spare datanode has no copy".to_owned()),
+        _ => Err("the spare datanode has no replica".to_owned()),
     };
-    block_in_place(|| wait_for(LIMIT, has_copy));
+    block_in_place(|| wait_for(TIMEOUT, has_copy));
     assert!(cluster.read().await == content, "with three replicas");
     cluster.datanodes.clear();
     assert!(cluster.read().await == content, "from the copy alone");
@@ -210,14 +214,14 @@ async fn containers_of_a_dead_datanode_are_copied_to_a_spare_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_replica_of_a_container_that_cannot_be_closed_is_copied_as_it_is() {
+async fn last_replica_of_a_quasi_closed_container_is_replicated() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(dir.path(), 4).await;
     let content = bytes(8, SIZE);
     cluster.put(&content).await;
     let container = cluster.container().await;
     let spare = cluster.take_spare(container);
-    let all_have_everything = || {
+    let replicas_in_sync = || {
         let replicas = cluster.datanodes.iter();
         let replicas = replicas.filter_map(|datanode| datanode.containers().find(container));
         let commits: Vec<_> = replicas.map(|replica| replica.counters().bcsid).collect();
@@ -226,14 +230,14 @@ async fn the_last_replica_of_a_container_that_cannot_be_closed_is_copied_as_it_i
             false => Err(format!("replicas have the commits {commits:?}")),
         }
     };
-    block_in_place(|| wait_for(LIMIT, all_have_everything));
-    // Two of three are lost at once: nobody can say any more what was committed last.
+    block_in_place(|| wait_for(TIMEOUT, replicas_in_sync));
+    // Losing two of three members leaves no quorum to determine the last commit.
     cluster.datanodes.truncate(1);
     let has_copy = || match spare.containers().find(container) {
         Some(copy) if copy.state() == State::QuasiClosed => Ok(()),
-        _ => Err("the spare datanode has no copy".to_owned()),
+        _ => Err("the spare datanode has no replica".to_owned()),
     };
-    block_in_place(|| wait_for(LIMIT, has_copy));
+    block_in_place(|| wait_for(TIMEOUT, has_copy));
     cluster.datanodes.clear();
     assert!(cluster.read().await == content, "from the copy alone");
     spare.shutdown().await;

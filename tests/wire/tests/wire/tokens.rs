@@ -1,11 +1,11 @@
-//! Nobody reads a block from a datanode without the token that the OM gave for it.
+//! Reading a block from a datanode requires the token that the OM issued for it.
 
 use std::fs::{self, File};
 use std::io::{Read, Seek};
 use std::time::Duration;
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-use ozone_client::namespace::place_of;
+use ozone_client::namespace::location_of;
 use ozone_client::proto::BlockLocation;
 use ozone_client::{Client, ClientConfig, Ofs};
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
@@ -17,10 +17,10 @@ use ozone_tests::content::bytes;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
-/// Enough for blocks instead of inline bytes.
+/// Above the inline limit, so that the data goes to blocks.
 const SIZE: usize = 1 << 20;
-/// How long a token may take to expire that is good for a second.
-const EXPIRY_LIMIT: Duration = Duration::from_secs(30);
+/// Upper bound on the wait for a one-second token to expire.
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn cluster(expiry: &str) -> Cluster {
     let cluster = Cluster::start(ClusterOptions {
@@ -36,22 +36,22 @@ fn cluster(expiry: &str) -> Cluster {
     cluster
 }
 
-/// Where the block of a file is, with the token of the OM.
+/// Returns the location of a file's block, with a read token.
 async fn block_of(cluster: &Cluster, path: &str) -> BlockLocation {
     let config = ClientConfig::new(vec![cluster.om_address().to_owned()]);
     let client = Client::connect(config).await.unwrap();
     let ofs = Ofs::new(client.clone(), false);
     let file = ofs.status(&ofs.path(path).unwrap()).await.unwrap();
-    let place = place_of(&file.inode.expect("a file")).unwrap().clone();
+    let location = location_of(&file.inode.expect("a file")).unwrap().clone();
     let found = client
         .namespace()
-        .get_extents(place, 0, SIZE as u64, 1)
+        .get_extents(location, 0, SIZE as u64, 1)
         .await;
     found.unwrap().locations.pop().expect("a block")
 }
 
-/// Asks the datanode of a block for its description.
-async fn ask(block: &BlockLocation, token: Option<String>) -> Code {
+/// Sends GetBlock to the block's datanode and returns the result code.
+async fn get_block(block: &BlockLocation, token: Option<String>) -> Code {
     let pipeline = block.pipeline.as_ref().unwrap();
     let node = &pipeline.members[0];
     let port = node
@@ -78,23 +78,26 @@ async fn ask(block: &BlockLocation, token: Option<String>) -> Code {
         ..Default::default()
     };
     let requests = tokio_stream::once(request);
-    let mut answers = client.send(requests).await.unwrap().into_inner();
-    answers
+    let mut responses = client.send(requests).await.unwrap().into_inner();
+    responses
         .message()
         .await
         .unwrap()
-        .expect("an answer")
+        .expect("a response")
         .result()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_datanode_takes_only_the_token_of_the_block() {
+async fn datanode_accepts_only_the_token_of_the_block() {
     let mut cluster = cluster("1d");
     let (one, two) = (
         block_of(&cluster, "/vol/bucket/one").await,
         block_of(&cluster, "/vol/bucket/two").await,
     );
-    assert_eq!(ask(&one, Some(one.token.clone())).await, Code::Success);
+    assert_eq!(
+        get_block(&one, Some(one.token.clone())).await,
+        Code::Success
+    );
     let mut forged = one.token.clone().into_bytes();
     let middle = forged.len() / 2;
     forged[middle] = if forged[middle] == b'A' { b'B' } else { b'A' };
@@ -105,8 +108,8 @@ async fn a_datanode_takes_only_the_token_of_the_block() {
         Some(forged),
         Some(two.token.clone()),
     ] {
-        let answer = ask(&one, token.clone()).await;
-        assert_eq!(answer, Code::BlockTokenVerificationFailed, "{token:?}");
+        let code = get_block(&one, token.clone()).await;
+        assert_eq!(code, Code::BlockTokenVerificationFailed, "{token:?}");
     }
     cluster.stop();
 }
@@ -120,28 +123,28 @@ async fn an_expired_token_is_refused_and_open_files_get_new_ones() {
     file.read_exact(&mut first).unwrap();
     let handle = tokio::runtime::Handle::current();
     tokio::task::block_in_place(|| {
-        // Asked within its second.
-        let block = wait_for(EXPIRY_LIMIT, || {
+        // Retry until a token is used within its one-second lifetime.
+        let block = wait_for(EXPIRY_TIMEOUT, || {
             let block = handle.block_on(block_of(&cluster, "/vol/bucket/one"));
-            match handle.block_on(ask(&block, Some(block.token.clone()))) {
+            match handle.block_on(get_block(&block, Some(block.token.clone()))) {
                 Code::Success => Ok(block),
-                other => Err(format!("the answer is {other:?}")),
+                other => Err(format!("unexpected result {other:?}")),
             }
         });
-        wait_for(EXPIRY_LIMIT, || {
-            match handle.block_on(ask(&block, Some(block.token.clone()))) {
+        wait_for(EXPIRY_TIMEOUT, || {
+            match handle.block_on(get_block(&block, Some(block.token.clone()))) {
                 Code::BlockTokenVerificationFailed => Ok(()),
-                other => Err(format!("the answer is {other:?}")),
+                other => Err(format!("unexpected result {other:?}")),
             }
         });
     });
-    // What the mount knows of the file has expired as well.
+    // The token that the mount has cached has expired too.
     posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
     file.rewind().unwrap();
     let mut all = Vec::new();
     file.read_to_end(&mut all).unwrap();
-    assert!(all == bytes(1, SIZE), "other bytes");
-    // A mount in use stays until it is not.
+    assert!(all == bytes(1, SIZE), "content mismatch");
+    // An open file would block the unmount.
     drop(file);
     cluster.stop();
 }

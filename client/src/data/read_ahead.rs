@@ -1,0 +1,269 @@
+//! Read-ahead: prefetches data for sequential readers.
+//!
+//! The window doubles with each sequential read. Reads may be slightly out of order, as the kernel sends them. The
+//! window bounds the memory of a reader, and a shared budget that of the client. When the budget is exhausted, reads
+//! proceed without prefetching.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::Result;
+
+/// Bytes per prefetch request.
+const SEGMENT_BYTES: u64 = 1 << 20;
+/// Maximum distance in bytes from the expected offset at which a read still counts as sequential.
+const SEQUENTIAL_DISTANCE: u64 = 2 * SEGMENT_BYTES;
+/// A first read at offset 0 counts as sequential if it has at least this many bytes.
+const MIN_FIRST_READ: u64 = 64 << 10;
+
+/// A running or completed prefetch.
+pub(super) type Fetch = Shared<BoxFuture<'static, Result<Arc<Vec<Bytes>>>>>;
+
+/// The read-ahead state of one reader.
+#[derive(Debug)]
+pub(super) struct ReadAhead {
+    limit: u64,
+    budget: Arc<Semaphore>,
+    /// The end of the furthest sequential read.
+    next: Option<u64>,
+    window: u64,
+    segments: BTreeMap<u64, Segment>,
+}
+
+#[derive(Debug)]
+struct Segment {
+    end: u64,
+    fetch: Fetch,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// The source of one part of a read.
+#[derive(Debug)]
+pub(super) enum Part {
+    /// A prefetched segment that begins at file offset `start`.
+    Prefetched {
+        fetch: Fetch,
+        start: u64,
+        want: Range<u64>,
+    },
+    /// A range to read from the datanodes now.
+    Direct(Range<u64>),
+}
+
+impl ReadAhead {
+    pub(super) fn new(limit: usize, budget: Arc<Semaphore>) -> Self {
+        Self {
+            limit: limit as u64,
+            budget,
+            next: None,
+            window: 0,
+            segments: BTreeMap::new(),
+        }
+    }
+
+    /// Drops all prefetched data.
+    pub(super) fn clear(&mut self) {
+        self.segments.clear();
+    }
+
+    /// Records a read, calls `start` for each segment to prefetch, and returns the sources of the read's bytes.
+    pub(super) fn plan(
+        &mut self,
+        read: Range<u64>,
+        size: u64,
+        start: impl Fn(Range<u64>) -> Fetch,
+    ) -> Vec<Part> {
+        self.record_read(&read);
+        let parts = self.parts(read.clone());
+        self.start_segments(read.end, size, start);
+        parts
+    }
+
+    fn record_read(&mut self, read: &Range<u64>) {
+        let length = read.end - read.start;
+        let sequential = match self.next {
+            None => read.start == 0 && length >= MIN_FIRST_READ,
+            // Only a read at or just after the end of the previous one opens the window.
+            Some(next) if self.window == 0 => (next..=next + length).contains(&read.start),
+            Some(next) => read.start.abs_diff(next) <= SEQUENTIAL_DISTANCE,
+        };
+        if !sequential {
+            self.segments.clear();
+            self.window = 0;
+            self.next = Some(read.end);
+            return;
+        }
+        let next = self.next.unwrap_or(0).max(read.end);
+        self.next = Some(next);
+        self.window = (self.window * 2).max(length * 2).min(self.limit);
+        let behind = next.saturating_sub(SEQUENTIAL_DISTANCE);
+        self.segments.retain(|_, segment| segment.end > behind);
+    }
+
+    fn parts(&self, read: Range<u64>) -> Vec<Part> {
+        debug_assert!(
+            self.segments
+                .iter()
+                .is_sorted_by(|(_, segment), (next, _)| segment.end <= **next),
+            "prefetched segments overlap"
+        );
+        let mut parts = Vec::new();
+        let mut at = read.start;
+        for (start, segment) in &self.segments {
+            let want = at.max(*start)..segment.end.min(read.end);
+            if want.is_empty() {
+                continue;
+            }
+            if want.start > at {
+                parts.push(Part::Direct(at..want.start));
+            }
+            at = want.end;
+            parts.push(Part::Prefetched {
+                fetch: segment.fetch.clone(),
+                start: *start,
+                want,
+            });
+        }
+        if at < read.end {
+            parts.push(Part::Direct(at..read.end));
+        }
+        parts
+    }
+
+    fn start_segments(&mut self, from: u64, size: u64, start: impl Fn(Range<u64>) -> Fetch) {
+        let Some(next) = self.next.filter(|_| self.window > 0) else {
+            return;
+        };
+        let fetched = self
+            .segments
+            .last_key_value()
+            .map_or(0, |(_, segment)| segment.end);
+        if fetched >= next + self.window / 2 {
+            return;
+        }
+        let mut at = fetched.max(from);
+        let until = (next + self.window).min(size);
+        while at < until {
+            let end = (at + SEGMENT_BYTES).min(until);
+            let kib = u32::try_from((end - at).div_ceil(1024)).unwrap_or(u32::MAX);
+            let Ok(permit) = self.budget.clone().try_acquire_many_owned(kib) else {
+                return;
+            };
+            let segment = Segment {
+                end,
+                fetch: start(at..end),
+                _permit: permit,
+            };
+            self.segments.insert(at, segment);
+            at = end;
+        }
+    }
+}
+
+/// Runs a fetch in the background. Several reads can await the result.
+pub(super) fn spawn(fetch: impl Future<Output = Result<Vec<Bytes>>> + Send + 'static) -> Fetch {
+    let task = tokio::spawn(ozone_common::request::carry(fetch));
+    let wait = async move {
+        match task.await {
+            Ok(data) => data.map(Arc::new),
+            Err(error) => Err(crate::ClientError::unavailable(
+                "read-ahead",
+                error.to_string(),
+            )),
+        }
+    };
+    wait.boxed().shared()
+}
+
+/// Returns the range `want` of `data`, which begins at offset `start`, or `None` if `data` ends too early.
+pub(super) fn slice(data: &[Bytes], start: u64, want: &Range<u64>) -> Option<Vec<Bytes>> {
+    let mut out = Vec::new();
+    let mut at = start;
+    for piece in data {
+        let end = at + piece.len() as u64;
+        let (from, to) = (want.start.max(at), want.end.min(end));
+        if from < to {
+            out.push(piece.slice((from - at) as usize..(to - at) as usize));
+        }
+        at = end;
+    }
+    (at >= want.end).then_some(out)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    fn read_ahead() -> ReadAhead {
+        ReadAhead::new(8 << 20, Arc::new(Semaphore::new(64 << 10)))
+    }
+
+    fn fetches(read_ahead: &mut ReadAhead, read: Range<u64>) -> Vec<Range<u64>> {
+        let started = Mutex::new(Vec::new());
+        read_ahead.plan(read, 1 << 30, |range| {
+            started.lock().push(range);
+            futures::future::pending().boxed().shared()
+        });
+        started.into_inner()
+    }
+
+    #[test]
+    fn sequential_reads_trigger_prefetching() {
+        let mut read_ahead = read_ahead();
+        let first = fetches(&mut read_ahead, 0..1 << 20);
+        assert_eq!(first, [1 << 20..2 << 20, 2 << 20..3 << 20]);
+        let second = fetches(&mut read_ahead, 1 << 20..2 << 20);
+        assert_eq!(second.len(), 3, "{second:?}");
+        let parts = read_ahead.parts(2 << 20..3 << 20);
+        assert!(matches!(parts[..], [Part::Prefetched { .. }]), "{parts:?}");
+    }
+
+    #[test]
+    fn random_reads_do_not_prefetch() {
+        let mut read_ahead = read_ahead();
+        for at in [5 << 20, 4 << 20, 500 << 20, 90 << 20, 0, 700 << 20] {
+            assert!(fetches(&mut read_ahead, at..at + 4096).is_empty(), "{at}");
+        }
+    }
+
+    #[test]
+    fn the_window_is_bounded() {
+        let mut read_ahead = read_ahead();
+        for n in 0..100 {
+            fetches(&mut read_ahead, n << 20..(n + 1) << 20);
+            let held: u64 = read_ahead
+                .segments
+                .iter()
+                .map(|(start, s)| s.end - start)
+                .sum();
+            assert!(
+                held <= (8 << 20) + SEQUENTIAL_DISTANCE + SEGMENT_BYTES,
+                "{held}"
+            );
+        }
+    }
+
+    #[test]
+    fn reads_proceed_without_prefetch_budget() {
+        let mut read_ahead = ReadAhead::new(8 << 20, Arc::new(Semaphore::new(0)));
+        assert!(fetches(&mut read_ahead, 0..1 << 20).is_empty());
+        let parts = read_ahead.parts(1 << 20..2 << 20);
+        assert!(matches!(parts[..], [Part::Direct(_)]), "{parts:?}");
+    }
+
+    #[test]
+    fn slice_fails_if_the_data_is_too_short() {
+        let data = [Bytes::from_static(b"abc"), Bytes::from_static(b"def")];
+        assert_eq!(slice(&data, 10, &(12..15)).unwrap().concat(), b"cde");
+        assert!(slice(&data, 10, &(12..17)).is_none());
+    }
+}

@@ -1,0 +1,212 @@
+//! Short-circuit reads: the client reads a replica on this host directly from its block file. The datanode loads the
+//! range into the page cache and sends only the checksums.
+//!
+//! After a checksum mismatch the reader stops using the file, because the block may have moved to another one.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ozone_proto::local::{OpenForRead, local_request::Body};
+use parking_lot::Mutex;
+use rustix::buffer::spare_capacity;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use super::LocalReply;
+use crate::data::DataEnv;
+use crate::data::block_location::{LocatedBlock, Member};
+use crate::data::extent_map::BlockRange;
+
+/// Shorter ranges are read over the network, which is cheaper than requesting the file.
+const MIN_READ_BYTES: u64 = 256 << 10;
+/// Maximum time that a read waits for a block file before it falls back to the network.
+const FALLBACK_TIMEOUT: Duration = Duration::from_millis(100);
+/// Timeout for a datanode to open a block file.
+const OPEN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Number of blocks in a reader's cache. The oldest entry is evicted first.
+const CACHE_CAPACITY: usize = 4;
+/// Delay before a failed request for a file is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A reader's cache of local block files.
+#[derive(Debug, Default)]
+pub(in crate::data) struct LocalFileCache {
+    cached: Mutex<VecDeque<CacheEntry>>,
+    /// Prevents concurrent reads from requesting the same file.
+    fetch_lock: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+struct CacheEntry {
+    /// Container id and local id.
+    block: (u64, u64),
+    replica: LocalReplica,
+}
+
+#[derive(Debug, Clone)]
+enum LocalReplica {
+    File(Arc<ReplicaFile>),
+    /// This host has no usable replica.
+    Unavailable,
+    RetryAt(Instant),
+}
+
+/// An open block file.
+#[derive(Debug)]
+pub(in crate::data) struct ReplicaFile {
+    /// The datanode that owns the file.
+    uuid: String,
+    file: File,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl LocalFileCache {
+    /// Returns the block file if this host has a replica and the range is long enough.
+    pub(in crate::data) async fn file(
+        &self,
+        env: &Arc<DataEnv>,
+        range: &BlockRange,
+    ) -> Option<Arc<ReplicaFile>> {
+        if range.length < MIN_READ_BYTES {
+            return None;
+        }
+        if let Some(replica) = self.cached(&range.location) {
+            return replica.file();
+        }
+        match tokio::time::timeout(FALLBACK_TIMEOUT, self.find(env, range)).await {
+            Ok(replica) => replica.file(),
+            Err(_) => {
+                self.back_off(range);
+                None
+            }
+        }
+    }
+
+    async fn find(&self, env: &Arc<DataEnv>, range: &BlockRange) -> LocalReplica {
+        let _guard = self.fetch_lock.lock().await;
+        if let Some(replica) = self.cached(&range.location) {
+            return replica;
+        }
+        let (env, wanted) = (env.clone(), range.clone());
+        let replica = tokio::task::spawn_blocking(move || open(&env, &wanted)).await;
+        let replica = replica.unwrap_or(LocalReplica::Unavailable);
+        self.insert(&range.location, replica.clone());
+        replica
+    }
+
+    /// Stops using a block file that failed verification.
+    pub(in crate::data) fn disable(&self, range: &BlockRange) {
+        self.insert(&range.location, LocalReplica::Unavailable);
+    }
+
+    /// Stops using a block file for [`RETRY_DELAY`], because its datanode failed or is slow.
+    pub(in crate::data) fn back_off(&self, range: &BlockRange) {
+        self.insert(
+            &range.location,
+            LocalReplica::RetryAt(Instant::now() + RETRY_DELAY),
+        );
+    }
+
+    /// Closes the files.
+    pub(in crate::data) fn close(&self) {
+        self.cached.lock().clear();
+    }
+
+    fn cached(&self, location: &LocatedBlock) -> Option<LocalReplica> {
+        let cached = self.cached.lock();
+        let cached = cached
+            .iter()
+            .find(|cached| cached.block == block(location))?;
+        match cached.replica {
+            LocalReplica::RetryAt(then) if then <= Instant::now() => None,
+            _ => Some(cached.replica.clone()),
+        }
+    }
+
+    fn insert(&self, location: &LocatedBlock, replica: LocalReplica) {
+        let (mut cached, block) = (self.cached.lock(), block(location));
+        cached.retain(|cached| cached.block != block);
+        cached.push_back(CacheEntry { block, replica });
+        if cached.len() > CACHE_CAPACITY {
+            cached.pop_front();
+        }
+    }
+}
+
+impl LocalReplica {
+    fn file(self) -> Option<Arc<ReplicaFile>> {
+        match self {
+            Self::File(file) => Some(file),
+            Self::Unavailable | Self::RetryAt(_) => None,
+        }
+    }
+}
+
+fn block(location: &LocatedBlock) -> (u64, u64) {
+    (location.container, location.local)
+}
+
+/// Requests the file from each datanode of the block. Blocks the thread.
+fn open(env: &DataEnv, range: &BlockRange) -> LocalReplica {
+    let location = &range.location;
+    let mut replica = LocalReplica::Unavailable;
+    for member in &location.members {
+        if env.exclude_list.has_datanode(&member.uuid) {
+            replica = LocalReplica::RetryAt(Instant::now() + RETRY_DELAY);
+            continue;
+        }
+        let Ok(permit) = env.files.clone().try_acquire_owned() else {
+            return LocalReplica::RetryAt(Instant::now() + RETRY_DELAY);
+        };
+        let request = location.local_request(Body::OpenForRead(OpenForRead {}));
+        match env
+            .local_datanodes
+            .get(&member.uuid)
+            .request_file(&request, OPEN_TIMEOUT)
+        {
+            Ok(LocalReply::Done(Some(file))) => {
+                return LocalReplica::File(Arc::new(ReplicaFile {
+                    uuid: member.uuid.clone(),
+                    file,
+                    _permit: permit,
+                }));
+            }
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                tracing::trace!(node = member.uuid, "datanode is not on this host");
+            }
+            other => {
+                tracing::debug!(
+                    block = location.name(),
+                    ?other,
+                    "short-circuit read unavailable: using the network"
+                );
+                replica = LocalReplica::RetryAt(Instant::now() + RETRY_DELAY);
+            }
+        }
+    }
+    replica
+}
+
+impl ReplicaFile {
+    pub(in crate::data) fn belongs_to(&self, member: &Member) -> bool {
+        self.uuid == member.uuid
+    }
+
+    /// Reads exactly `length` bytes.
+    pub(in crate::data) fn read(&self, offset: u64, length: usize) -> io::Result<Bytes> {
+        let mut data: Vec<u8> = Vec::with_capacity(length);
+        while data.len() < length {
+            let at = offset + data.len() as u64;
+            if rustix::io::pread(&self.file, spare_capacity(&mut data), at)? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        data.truncate(length);
+        Ok(data.into())
+    }
+}

@@ -1,0 +1,182 @@
+//! The table of all metrics. It provides the names for call sites, the help texts of `/prom`, and `docs/metrics.md`.
+
+/// Prometheus metric type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Recorded with `metrics::counter!`. The name ends in `_total`.
+    Counter,
+    /// Recorded with `metrics::gauge!`.
+    Gauge,
+    /// Recorded with `metrics::histogram!`; exported as quantiles, `_sum` and `_count`.
+    Summary,
+}
+
+/// One row of [`ALL`].
+#[derive(Debug)]
+pub struct Metric {
+    pub name: &'static str,
+    pub kind: Kind,
+    /// `bytes`, `seconds`, or the plural of the counted thing.
+    pub unit: &'static str,
+    pub labels: &'static [&'static str],
+    /// Written for operators.
+    pub help: &'static str,
+}
+
+macro_rules! table {
+    ($($constant:ident = $kind:ident($name:literal, $unit:literal, [$($label:ident),*]): $help:literal;)*) => {
+        $(#[doc = $help] pub const $constant: &str = $name;)*
+
+        /// All metrics, grouped by component.
+        pub const ALL: &[Metric] = &[$(Metric {
+            name: $name,
+            kind: Kind::$kind,
+            unit: $unit,
+            labels: &[$(stringify!($label)),*],
+            help: $help,
+        }),*];
+    };
+}
+
+table! {
+    DATANODE_SHARED_BLOCK_FILES = Counter("datanode_shared_block_files_total", "files", []):
+        "Block files passed to local mounts for FUSE passthrough.";
+    DATANODE_DETACHED_BLOCK_FILES = Counter("datanode_detached_block_files_total", "files", []):
+        "Shared block files that a mount took over because the file changed while it was open.";
+    DATANODE_BLOCKS_REPAIRED = Counter("datanode_blocks_repaired_total", "blocks", []):
+        "Blocks whose missing chunks were fetched from another pipeline member.";
+    DATANODE_CHUNKS_SKIPPED = Counter("datanode_chunks_skipped_total", "chunks", []):
+        "Chunks acknowledged on the quorum of the other members because the local disk was stalled.";
+    DATANODE_DELETED_BYTES = Counter("datanode_deleted_bytes_total", "bytes", []):
+        "Space freed by block deletions.";
+    DATANODE_FORWARD_FAILURES = Counter("datanode_forward_failures_total", "failures", []):
+        "Times that a pipeline member was excluded because forwarding a chunk to it failed.";
+    DATANODE_HEARTBEATS = Counter("datanode_heartbeats_total", "heartbeats", []):
+        "Heartbeats that SCM has answered.";
+    DATANODE_REQUEST_FAILURES = Counter("datanode_request_failures_total", "requests", [op, code]):
+        "Client requests that failed.";
+    DATANODE_REQUEST_SECONDS = Summary("datanode_request_seconds", "seconds", [op]):
+        "Latency of client requests.";
+    DATANODE_READ_BYTES = Counter("datanode_read_bytes_total", "bytes", []):
+        "Data read and sent over the network.";
+    DATANODE_WRITE_BYTES = Counter("datanode_write_bytes_total", "bytes", []):
+        "Data written to block files, including short-circuit writes.";
+    DATANODE_SHORT_CIRCUIT_READ_BYTES = Counter("datanode_short_circuit_read_bytes_total", "bytes", []):
+        "Data that local clients read directly from block files.";
+    DATANODE_SHORT_CIRCUIT_WRITE_BYTES = Counter("datanode_short_circuit_write_bytes_total", "bytes", []):
+        "Data that local clients wrote directly to block files.";
+    DATANODE_SCANNER_BYTES = Counter("datanode_scanner_bytes_total", "bytes", []):
+        "Data whose checksums the background scanner has verified.";
+    DATANODE_SCANNER_CORRUPT_BLOCKS = Counter("datanode_scanner_corrupt_blocks_total", "blocks", []):
+        "Corrupt blocks that the background scanner has found. Check the disk if this rises.";
+    DATANODE_TOKEN_REJECTIONS = Counter("datanode_token_rejections_total", "requests", []):
+        "Requests rejected for a missing, expired or invalid token.";
+    DATANODE_VOLUME_FAILURES = Counter("datanode_volume_failures_total", "volumes", []):
+        "Volumes taken out of service after an I/O error.";
+    FS_DIRTY_BYTES = Gauge("fs_dirty_bytes", "bytes", []):
+        "Written data that the mount has not committed yet.";
+    FS_DENTRY_CACHE_RESETS = Counter("fs_dentry_cache_resets_total", "resets", []):
+        "Invalidations of all names in the kernel because a directory was locked during a lease revocation.";
+    FS_DENTRY_EXPIRY_WAITS = Counter("fs_dentry_expiry_waits_total", "waits", []):
+        "Lease revocations that had to wait for names in the kernel to expire.";
+    FS_PASSTHROUGH_FILES = Counter("fs_passthrough_files_total", "files", []):
+        "Files opened with FUSE passthrough.";
+    FS_REQUEST_SECONDS = Summary("fs_request_seconds", "seconds", [op]):
+        "Latency of FUSE requests.";
+    FS_WRITE_THROUGH = Counter("fs_write_through_total", "writes", []):
+        "Writes committed one by one because the mount had no delegation for the file.";
+    OM_INLINE_PACKING_FAILURES = Counter("om_inline_packing_failures_total", "attempts", []):
+        "Failed attempts to move inline data into a block. The OM retries them.";
+    OM_INLINE_PACKED_BYTES = Counter("om_inline_packed_bytes_total", "bytes", []):
+        "Inline data moved from the OM's database into blocks.";
+    OM_INLINE_PACKED_EXTENTS = Counter("om_inline_packed_extents_total", "extents", []):
+        "Inline extents moved from the OM's database into blocks.";
+    OM_MISPREDICTED_CHANGES = Counter("om_mispredicted_changes_total", "commands", []):
+        "Commands proposed again because a concurrent command changed which leases they affect.";
+    OM_REQUEST_SECONDS = Summary("om_request_seconds", "seconds", [op]):
+        "Latency of OM requests.";
+    OM_REQUESTS = Counter("om_requests_total", "requests", [op, status]):
+        "OM requests that have completed.";
+    OM_TRIAL_APPLIES = Counter("om_trial_applies_total", "commands", []):
+        "Trial applies, which find the leases to revoke before a change in a shared bucket.";
+    RAFT_LOG_FSYNCS = Counter("raft_log_fsyncs_total", "fsyncs", []):
+        "Group commits of the Raft logs of this process.";
+    RPC_REJECTED_CALLERS = Counter("rpc_rejected_callers_total", "requests", []):
+        "Requests rejected because of the caller's certificate.";
+    S3_REQUEST_SECONDS = Summary("s3_request_seconds", "seconds", []):
+        "Latency of S3 requests, until the response headers are ready.";
+    S3_REQUESTS = Counter("s3_requests_total", "requests", [status]):
+        "S3 requests, by HTTP status.";
+    SCM_APPLIED_COMMANDS = Counter("scm_applied_commands_total", "commands", [op]):
+        "Raft commands that SCM has applied.";
+    SCM_REJECTED_COMMANDS = Counter("scm_rejected_commands_total", "commands", [op]):
+        "Raft commands that failed validation and had no effect.";
+    SCM_HEARTBEATS = Counter("scm_heartbeats_total", "heartbeats", []):
+        "Heartbeats received from datanodes.";
+    SCM_REQUEST_SECONDS = Summary("scm_request_seconds", "seconds", [op, ok]):
+        "Latency of requests to SCM's block service.";
+}
+
+/// Registers the help texts with the installed recorder.
+pub(crate) fn describe() {
+    for metric in ALL {
+        match metric.kind {
+            Kind::Counter => metrics::describe_counter!(metric.name, metric.help),
+            Kind::Gauge => metrics::describe_gauge!(metric.name, metric.help),
+            Kind::Summary => metrics::describe_histogram!(metric.name, metric.help),
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use super::*;
+
+    const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
+    /// The generated rows follow this line.
+    const RULE: &str = "|---|---|---|---|---|\n";
+
+    #[test]
+    fn the_document_lists_the_table() {
+        let actual = std::fs::read_to_string(DOCUMENT).unwrap();
+        let mut expected = actual.split_once(RULE).unwrap().0.to_owned() + RULE;
+        for metric in ALL {
+            let Metric {
+                name, unit, help, ..
+            } = metric;
+            let (kind, labels) = (metric.kind, metric.labels.join(", "));
+            expected += &format!("| `{name}` | {kind:?} | {unit} | {labels} | {help} |\n");
+        }
+        if std::env::var_os("UPDATE_DOCS").is_some() {
+            std::fs::write(DOCUMENT, expected).unwrap();
+        } else {
+            assert!(
+                actual == expected,
+                "docs/metrics.md is out of date: run `make docs`"
+            );
+        }
+    }
+
+    #[test]
+    fn names_are_unique_and_end_in_unit_and_type() {
+        for Metric {
+            name, kind, unit, ..
+        } in ALL
+        {
+            assert_eq!(
+                ALL.iter().filter(|other| other.name == *name).count(),
+                1,
+                "{name}"
+            );
+            assert_eq!(name.ends_with("_total"), *kind == Kind::Counter, "{name}");
+            for base in ["bytes", "seconds"] {
+                assert_eq!(
+                    name.trim_end_matches("_total").ends_with(base),
+                    *unit == base,
+                    "{name}"
+                );
+            }
+        }
+    }
+}

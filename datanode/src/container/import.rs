@@ -1,0 +1,243 @@
+//! Import of a container replica from another datanode.
+//!
+//! The replica is assembled in the volume's `tmp` directory and verified as it arrives. Once it is complete and
+//! durable, one rename moves it into place. A crash before the rename leaves no container.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use ozone_common::disk::{DiskFile, OpenMode, create_dir_durably};
+use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::scm::{ImportBlock, ImportHeader};
+
+use super::{Container, Descriptor, FILE_PER_BLOCK, State};
+use crate::chunk::Chunk;
+use crate::error::{OpError, OpResult};
+use crate::layout::{chunks_dir, descriptor_path};
+use crate::rows::{BlockRow, Change, Counters};
+use crate::volume::Volume;
+
+/// A container that is being imported. All methods are blocking.
+#[derive(Debug)]
+pub struct ContainerImport {
+    volume: Arc<Volume>,
+    dir: PathBuf,
+    descriptor: Descriptor,
+    expected_blocks: u64,
+    counters: Counters,
+    current: Option<CurrentBlock>,
+}
+
+#[derive(Debug)]
+struct CurrentBlock {
+    local: i64,
+    row: BlockRow,
+    file: Arc<dyn DiskFile>,
+    chunks: Vec<Chunk>,
+    next: usize,
+    buffer: BytesMut,
+}
+
+impl ContainerImport {
+    /// Starts an import on `volume`. Only closed and quasi-closed containers are accepted.
+    pub fn begin(volume: Arc<Volume>, header: &ImportHeader) -> OpResult<Self> {
+        let id = header.container_id;
+        if id <= 0 {
+            return Err(OpError::malformed(format!("invalid container id {id}")));
+        }
+        let state = State::from_name(&header.state);
+        let state = state.filter(|s| matches!(s, State::Closed | State::QuasiClosed));
+        let Some(state) = state else {
+            let text = format!(
+                "container {id} is {}, only closed containers can be imported",
+                header.state
+            );
+            return Err(OpError::new(Code::UnclosedContainerIo, text));
+        };
+        let dir = volume.layout().incoming(id);
+        let disk = volume.disk();
+        let created = disk
+            .remove_dir_all(&dir)
+            .and_then(|()| create_dir_durably(&**disk, &chunks_dir(&dir)))
+            .and_then(|()| create_dir_durably(&**disk, &dir.join("metadata")));
+        created.map_err(|error| OpError::io("create", &dir, &error))?;
+        let mut change = Change::new(id);
+        change.delete_all();
+        volume.db().write(change, false)?;
+        let descriptor = Descriptor {
+            id,
+            layout: FILE_PER_BLOCK,
+            state,
+            max_size: header.max_size,
+            pipeline_id: header.pipeline_id.clone(),
+            origin_node_id: header.origin_node_id.clone(),
+            data_scan_ms: None,
+        };
+        let counters = Counters {
+            bcsid: header.bcsid,
+            delete_tx: header.delete_transaction_id,
+            ..Counters::default()
+        };
+        let expected_blocks = header.block_count;
+        Ok(Self {
+            volume,
+            dir,
+            descriptor,
+            expected_blocks,
+            counters,
+            current: None,
+        })
+    }
+
+    /// Finishes the current block and starts the next, whose data follows.
+    pub fn block(&mut self, block: &ImportBlock) -> OpResult<()> {
+        self.end_block()?;
+        if block.local_id < 0 {
+            return Err(self.malformed(format!("invalid block id {}", block.local_id)));
+        }
+        let chunks: Vec<Chunk> = block
+            .chunks
+            .iter()
+            .map(Chunk::from_stored)
+            .collect::<OpResult<_>>()?;
+        let mut end = 0;
+        for chunk in &chunks {
+            if chunk.offset != end {
+                return Err(self.malformed(format!("block {} has a gap at {end}", block.local_id)));
+            }
+            end = chunk.end();
+        }
+        if end != block.size {
+            let text = format!(
+                "block {} has {} bytes, but its chunks end at {end}",
+                block.local_id, block.size
+            );
+            return Err(self.malformed(text));
+        }
+        self.volume.check_free_space(block.size)?;
+        let path = chunks_dir(&self.dir).join(format!("{}.block", block.local_id));
+        let file = self.volume.disk().open(&path, OpenMode::CreateNew);
+        let file = file.map_err(|error| OpError::io("create", &path, &error))?;
+        self.current = Some(CurrentBlock {
+            local: block.local_id,
+            row: BlockRow {
+                size: block.size,
+                bcsid: block.bcsid,
+                flags: block.flags,
+            },
+            file,
+            chunks,
+            next: 0,
+            buffer: BytesMut::new(),
+        });
+        Ok(())
+    }
+
+    /// Appends data to the current block, verifying each complete chunk.
+    pub fn data(&mut self, data: &Bytes) -> OpResult<()> {
+        let dir = self.dir.clone();
+        let Some(block) = &mut self.current else {
+            return Err(self.malformed("data without a block".to_owned()));
+        };
+        block.buffer.extend_from_slice(data);
+        while let Some(chunk) = block.chunks.get(block.next) {
+            let len = chunk.len as usize;
+            if block.buffer.len() < len {
+                return Ok(());
+            }
+            let bytes = block.buffer.split_to(len);
+            chunk.verify(&bytes)?;
+            let written = block.file.write_at(&bytes, chunk.offset);
+            written.map_err(|error| OpError::io("write in", &dir, &error))?;
+            block.next += 1;
+        }
+        match block.buffer.is_empty() {
+            true => Ok(()),
+            false => Err(self.malformed("data exceeds the block length".to_owned())),
+        }
+    }
+
+    fn end_block(&mut self) -> OpResult<()> {
+        let Some(block) = self.current.take() else {
+            return Ok(());
+        };
+        if block.next < block.chunks.len() {
+            return Err(self.malformed(format!("block {} is truncated", block.local)));
+        }
+        block
+            .file
+            .sync_data()
+            .map_err(|error| self.sync_failed(&error))?;
+        let mut change = Change::new(self.descriptor.id);
+        change.put_block(block.local, &block.row);
+        block
+            .chunks
+            .iter()
+            .for_each(|chunk| change.put_chunk(block.local, chunk));
+        self.volume.db().write(change, false)?;
+        self.counters.blocks += 1;
+        self.counters.bytes = self.counters.bytes.saturating_add(block.row.size);
+        Ok(())
+    }
+
+    /// Checks that all blocks have arrived and moves the container into place.
+    pub fn finish(mut self) -> OpResult<Container> {
+        self.end_block()?;
+        if self.counters.blocks != self.expected_blocks {
+            let text = format!(
+                "received {} of {} blocks",
+                self.counters.blocks, self.expected_blocks
+            );
+            return Err(self.malformed(text));
+        }
+        let id = self.descriptor.id;
+        let disk = self.volume.disk();
+        let path = descriptor_path(&self.dir, id);
+        let written = self.descriptor.write(&**disk, &path);
+        written.map_err(|error| OpError::io("write", &path, &error))?;
+        let mut change = Change::new(id);
+        change.counters(&self.counters);
+        self.volume.db().write(change, true)?;
+        let target = self.volume.layout().container(id);
+        let parent = target.parent().unwrap_or(&target).to_path_buf();
+        let moved = [chunks_dir(&self.dir), self.dir.clone()]
+            .iter()
+            .try_for_each(|dir| disk.sync_dir(dir))
+            .and_then(|()| create_dir_durably(&**disk, &parent))
+            .and_then(|()| disk.rename(&self.dir, &target));
+        moved.map_err(|error| OpError::io("move into place", &target, &error))?;
+        disk.sync_dir(&parent)
+            .map_err(|error| self.sync_failed(&error))?;
+        Ok(Container::assemble(
+            &self.volume,
+            self.descriptor,
+            self.counters,
+        ))
+    }
+
+    /// Removes the rows and files of a failed import.
+    pub fn abandon(volume: &Volume, id: i64) {
+        let mut change = Change::new(id);
+        change.delete_all();
+        let rows = volume.db().write(change, false);
+        let files = volume.disk().remove_dir_all(&volume.layout().incoming(id));
+        if rows.is_err() || files.is_err() {
+            tracing::warn!(
+                container = id,
+                "cannot clean up a failed import: its files remain until the next start"
+            );
+        }
+    }
+
+    fn malformed(&self, reason: String) -> OpError {
+        let text = format!("import of container {}: {reason}", self.descriptor.id);
+        OpError::new(Code::MalformedRequest, text)
+    }
+
+    fn sync_failed(&self, cause: &std::io::Error) -> OpError {
+        self.volume
+            .fail(&format!("fsync in {}: {cause}", self.dir.display()));
+        OpError::io("fsync in", &self.dir, cause)
+    }
+}

@@ -1,0 +1,133 @@
+//! Read-ahead for block files.
+//!
+//! A long block that is read sequentially is prefetched into the page cache window by window, in large folios. The
+//! concurrent reads themselves would create small folios, which slow down later reads of the file, including
+//! passthrough reads.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ozone_common::disk::DiskFile;
+use parking_lot::Mutex;
+
+/// Bytes prefetched at a time.
+const WINDOW_BYTES: u64 = 4 << 20;
+/// Shorter files are not prefetched.
+const MIN_FILE_LEN: u64 = 16 << 20;
+/// A read further than this from the prefetch position counts as a seek.
+const MAX_SEQUENTIAL_DISTANCE: u64 = 16 << 20;
+
+/// A block file with its read-ahead state.
+#[derive(Debug)]
+pub(super) struct ReadAhead {
+    file: Arc<dyn DiskFile>,
+    /// End offset of the prefetched range. Modified only under `prefetch_lock`.
+    position: AtomicU64,
+    prefetch_lock: Mutex<()>,
+}
+
+impl ReadAhead {
+    pub(super) fn new(file: Arc<dyn DiskFile>) -> Self {
+        Self {
+            file,
+            position: AtomicU64::new(0),
+            prefetch_lock: Mutex::new(()),
+        }
+    }
+
+    pub(super) fn file(&self) -> &dyn DiskFile {
+        &*self.file
+    }
+
+    /// Call before reading `[offset, end)`. Waits if another thread is prefetching the range.
+    pub(super) fn prefetch(&self, offset: u64, end: u64) {
+        if self.is_prefetched(offset, end) {
+            return;
+        }
+        let _guard = self.prefetch_lock.lock();
+        let position = self.position.load(Ordering::Acquire);
+        if offset.abs_diff(position) > MAX_SEQUENTIAL_DISTANCE {
+            let from = offset - offset % WINDOW_BYTES;
+            self.position.store(from, Ordering::Release);
+            return;
+        }
+        loop {
+            let from = self.position.load(Ordering::Acquire);
+            if from >= end {
+                return;
+            }
+            let long = self.file.len().is_ok_and(|length| length >= MIN_FILE_LEN);
+            // Ignore prefetch errors: the read that follows reports any real failure.
+            let prefetched = long && self.file.populate(from, WINDOW_BYTES).is_ok();
+            let to = if prefetched { from + WINDOW_BYTES } else { end };
+            self.position.store(to, Ordering::Release);
+        }
+    }
+
+    fn is_prefetched(&self, offset: u64, end: u64) -> bool {
+        let position = self.position.load(Ordering::Acquire);
+        end <= position && position - offset <= MAX_SEQUENTIAL_DISTANCE
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::io::{self, IoSlice};
+
+    use super::*;
+
+    /// Records the prefetched offsets.
+    #[derive(Debug, Default)]
+    struct RecordingFile(Mutex<Vec<u64>>);
+
+    impl DiskFile for RecordingFile {
+        fn read_at(&self, _: &mut [u8], _: u64) -> io::Result<usize> {
+            Ok(0)
+        }
+        fn write_vectored_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
+            Ok(())
+        }
+        fn sync_data(&self) -> io::Result<()> {
+            Ok(())
+        }
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            Ok(())
+        }
+        fn len(&self) -> io::Result<u64> {
+            Ok(1 << 30)
+        }
+        fn populate(&self, offset: u64, _: u64) -> io::Result<()> {
+            self.0.lock().push(offset);
+            Ok(())
+        }
+    }
+
+    fn prefetched_offsets(reads: &[u64]) -> Vec<u64> {
+        let file = Arc::new(RecordingFile::default());
+        let read_ahead = ReadAhead::new(file.clone());
+        for mib in reads {
+            read_ahead.prefetch(mib << 20, (mib + 1) << 20);
+        }
+        let populated = file.0.lock();
+        populated.iter().map(|offset| offset >> 20).collect()
+    }
+
+    #[test]
+    fn nearly_sequential_reads_prefetch_each_window_once() {
+        assert_eq!(prefetched_offsets(&[1, 0, 3, 2, 5, 4, 8]), [0, 4, 8]);
+    }
+
+    #[test]
+    fn a_long_read_is_prefetched_completely() {
+        let file = Arc::new(RecordingFile::default());
+        ReadAhead::new(file.clone()).prefetch(0, 32 << 20);
+        assert_eq!(file.0.lock().len(), 8);
+    }
+
+    #[test]
+    fn a_seek_prefetches_nothing_until_reads_are_sequential() {
+        assert_eq!(prefetched_offsets(&[500, 100, 900]), [] as [u64; 0]);
+        assert_eq!(prefetched_offsets(&[500, 501, 502]), [500]);
+    }
+}

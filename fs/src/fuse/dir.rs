@@ -1,0 +1,52 @@
+//! Fills the replies to READDIR and READDIRPLUS.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+use fuser::{FileHandle, INodeNo, ReplyDirectory, ReplyDirectoryPlus, Request};
+
+use super::convert::{caller_of, file_type};
+use super::{Fuse, reply};
+use crate::vfs::dir::DirEntry;
+
+impl Fuse {
+    pub(super) fn list(&self, req: &Request, fh: FileHandle, offset: u64, reply: ReplyDirectory) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let work = async move {
+            let mut reply = reply;
+            let mut sink = |entry: DirEntry<'_>| {
+                let kind = file_type(entry.attr.kind);
+                reply.add(
+                    INodeNo(entry.attr.ino),
+                    entry.next,
+                    kind,
+                    OsStr::from_bytes(entry.name),
+                )
+            };
+            match vfs.read_dir(&caller, fh.0, offset, false, &mut sink).await {
+                Ok(()) => reply.ok(),
+                Err(error) => reply::refuse("readdir", reply, &error),
+            }
+        };
+        self.start("readdir", work);
+    }
+
+    pub(super) fn list_plus(
+        &self,
+        req: &Request,
+        fh: FileHandle,
+        offset: u64,
+        reply: ReplyDirectoryPlus,
+    ) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let work = async move {
+            let mut reply = reply;
+            let mut sink = |found: DirEntry<'_>| reply::add(&mut reply, &found);
+            match vfs.read_dir(&caller, fh.0, offset, true, &mut sink).await {
+                Ok(()) => reply.ok(),
+                Err(error) => reply::refuse("readdirplus", reply, &error),
+            }
+        };
+        self.start("readdirplus", work);
+    }
+}

@@ -1,0 +1,147 @@
+//! Decodes GETLK and SETLK, and ends locks at FLUSH and RELEASE.
+
+use std::io;
+use std::time::Duration;
+
+use fuser::{
+    Errno, FileHandle, INodeNo, InitFlags, KernelConfig, LockOwner, ReplyEmpty, ReplyLock, Request,
+};
+use nix::libc;
+
+use super::Fuse;
+use super::reply::done;
+use crate::vfs::Caller;
+use crate::vfs::locks::OpenFile;
+use crate::wire::FileLock;
+
+/// Applications do not expect EINTR from a non-blocking request. It fails so only if it still waits this long after the
+/// signal, as for the delegation of a dead mount.
+const INTERRUPT_DELAY: Duration = Duration::from_secs(1);
+
+/// Makes the kernel pass lock requests to the mount.
+pub(super) fn enable(config: &mut KernelConfig) -> io::Result<()> {
+    let enabled =
+        config.add_capabilities(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS);
+    enabled.map_err(|flags| io::Error::other(format!("file locks need {flags:?} in the kernel")))
+}
+
+pub(super) fn open_file(ino: INodeNo, handle: FileHandle) -> OpenFile {
+    OpenFile {
+        ino: crate::alias::inode_of(ino.0),
+        handle: handle.0,
+    }
+}
+
+/// The arguments of GETLK and SETLK.
+pub(super) struct Arguments {
+    open: OpenFile,
+    lock: FileLock,
+    unlock: bool,
+}
+
+impl Arguments {
+    pub(super) fn flock(open: OpenFile, owner: LockOwner, kind: i32, pid: u32) -> Self {
+        let mut arguments = Self::new(open, owner, (0, u64::MAX), kind, pid);
+        arguments.lock.flock = true;
+        arguments
+    }
+
+    pub(super) fn new(
+        open: OpenFile,
+        owner: LockOwner,
+        (start, end): (u64, u64),
+        kind: i32,
+        pid: u32,
+    ) -> Self {
+        let lock = FileLock {
+            owner: owner.0,
+            exclusive: kind == libc::F_WRLCK,
+            start,
+            end,
+            pid,
+            ..Default::default()
+        };
+        Self {
+            open,
+            lock,
+            unlock: kind == libc::F_UNLCK,
+        }
+    }
+}
+
+impl Fuse {
+    /// Completes when a signal should end the request's wait.
+    fn interrupted(&self, request: &Request, blocking: bool) -> impl Future<Output = ()> + use<> {
+        let request = self.interrupts.register(request.request_id());
+        async move {
+            request.interrupted().await;
+            if !blocking {
+                tokio::time::sleep(INTERRUPT_DELAY).await;
+            }
+        }
+    }
+
+    pub(super) fn get_lock(&self, request: &Request, arguments: Arguments, reply: ReplyLock) {
+        if arguments.unlock {
+            // The query for an open file's own OFD locks, refused as by Linux before 6.6.
+            return reply.error(Errno::EINVAL);
+        }
+        let vfs = self.vfs.clone();
+        let interrupted = self.interrupted(request, false);
+        let work = async move {
+            tokio::select! {
+                conflict = vfs.test_lock(arguments.open, arguments.lock) => conflict,
+                () = interrupted => Err(nix::errno::Errno::EINTR.into()),
+            }
+        };
+        self.run("getlk", reply, work, |reply, conflict| match conflict {
+            Some(held) if held.exclusive => {
+                reply.locked(held.start, held.end, libc::F_WRLCK, held.pid)
+            }
+            Some(held) => reply.locked(held.start, held.end, libc::F_RDLCK, held.pid),
+            None => reply.locked(0, 0, libc::F_UNLCK, 0),
+        });
+    }
+
+    pub(super) fn set_lock(
+        &self,
+        request: &Request,
+        arguments: Arguments,
+        blocking: bool,
+        reply: ReplyEmpty,
+    ) {
+        let Arguments { open, lock, unlock } = arguments;
+        let vfs = self.vfs.clone();
+        if unlock {
+            let work = async move { vfs.unlock(open, lock).await };
+            return self.run("unlock", reply, work, done);
+        }
+        let interrupted = self.interrupted(request, blocking);
+        let work = async move { vfs.lock(open, lock, blocking, interrupted).await };
+        self.run("setlk", reply, work, done);
+    }
+
+    pub(super) fn flush_file(
+        &self,
+        caller: Caller,
+        open: OpenFile,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
+        let vfs = self.vfs.clone();
+        let work = async move {
+            let flushed = vfs.flush(&caller, open.handle).await;
+            flushed.and(vfs.close_locks(open, owner.0).await)
+        };
+        self.run("flush", reply, work, done);
+    }
+
+    pub(super) fn release_file(&self, open: OpenFile, reply: ReplyEmpty) {
+        let vfs = self.vfs.clone();
+        let work = async move {
+            let unlocked = vfs.release_locks(open).await;
+            vfs.release(open.handle).await.and(unlocked)
+        };
+        self.run("release", reply, work, done);
+    }
+}

@@ -1,0 +1,50 @@
+//! Decodes WRITE, and chooses between the synchronous path and a task.
+
+use bytes::Bytes;
+use fuser::{FileHandle, OpenFlags, ReplyWrite, Request, WriteFlags};
+
+use super::convert::caller_of;
+use super::{Fuse, reply};
+use crate::vfs::write::Write;
+
+pub(super) fn decode(
+    fh: FileHandle,
+    offset: u64,
+    data: &[u8],
+    write_flags: WriteFlags,
+    flags: OpenFlags,
+) -> Write {
+    Write {
+        handle: fh.0,
+        offset,
+        length: data.len(),
+        kill_privileges: write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
+        append: flags.0 & nix::libc::O_APPEND != 0
+            && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE),
+        durable: flags.0 & nix::libc::O_DSYNC != 0,
+        unbuffered: flags.0 & nix::libc::O_DIRECT != 0,
+    }
+}
+
+impl Fuse {
+    /// Buffers `data` on this thread if possible. Only a write that has to wait is copied for a task.
+    pub(super) fn write_file(&self, req: &Request, write: Write, data: &[u8], reply: ReplyWrite) {
+        let size = u32::try_from(data.len()).unwrap_or(u32::MAX);
+        match self.vfs.admit_write(write) {
+            Ok(Some(file)) => {
+                return self
+                    .vfs
+                    .buffer_write(file, data, move || reply.written(size));
+            }
+            Ok(None) => {}
+            Err(error) => return reply::refuse("write", reply, &error),
+        }
+        let (vfs, caller, data) = (
+            self.vfs.clone(),
+            caller_of(req),
+            Bytes::copy_from_slice(data),
+        );
+        let work = async move { vfs.write(&caller, write, data).await };
+        self.run("write", reply, work, move |reply, ()| reply.written(size));
+    }
+}

@@ -1,0 +1,185 @@
+//! Detects writes to a backing file through memory mappings.
+//!
+//! Such writes cause no FUSE request, but the first write to a clean page updates the file's modification time. The
+//! mount sets that time to a sentinel, and restores it after each of its own changes. Any other value indicates an mmap
+//! write.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
+
+use nix::errno::Errno;
+use nix::libc;
+
+/// From the kernel's fcntl.h. The libc crate does not define it for every C library.
+const SET_SIGNAL: libc::c_int = 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct MmapTracker {
+    /// Whether the file may have writable mappings.
+    enabled: AtomicBool,
+    /// Whether an mmap write was ever detected.
+    ever_written: AtomicBool,
+    /// Whether there may be mmap writes that are not collected yet.
+    dirty: AtomicBool,
+}
+
+impl MmapTracker {
+    /// Starts tracking. Must precede any writable mapping.
+    pub(crate) fn enable(&self, file: &File) -> io::Result<()> {
+        if !self.is_enabled() {
+            file.set_modified(sentinel())?;
+            self.enabled.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.enabled.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn was_written(&self) -> bool {
+        self.ever_written.load(Ordering::Acquire)
+    }
+
+    /// Applies a change by the mount and restores the sentinel. If the file's first mmap write coincides with it,
+    /// within microseconds, that write is detected only with the next one.
+    pub(crate) fn write_untracked(
+        &self,
+        file: &File,
+        change: impl FnOnce(&File) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if !self.is_enabled() {
+            return change(file);
+        }
+        self.check_mtime(file)?;
+        let changed = change(file);
+        if self.ever_written.load(Ordering::Acquire) {
+            self.mark_dirty();
+        }
+        file.set_modified(sentinel())?;
+        changed
+    }
+
+    /// Whether there may have been mmap writes since the last call. If so, the caller must read the file afterwards.
+    pub(crate) fn take(&self, file: &File) -> io::Result<bool> {
+        if !self.is_enabled() {
+            return Ok(false);
+        }
+        self.check_mtime(file)?;
+        if !self.dirty.load(Ordering::Acquire) {
+            return Ok(false);
+        }
+        // The order matters: write-back write-protects the pages, so that each later mmap write updates the time again.
+        file.set_modified(sentinel())?;
+        file.sync_data()?;
+        self.dirty.store(false, Ordering::Release);
+        Ok(true)
+    }
+
+    /// Makes the next [`take`](Self::take) return true.
+    pub(crate) fn mark_dirty(&self) {
+        self.dirty.store(true, Ordering::Release);
+    }
+
+    fn check_mtime(&self, file: &File) -> io::Result<()> {
+        if file.metadata()?.modified()? != sentinel() {
+            self.ever_written.store(true, Ordering::Release);
+            self.mark_dirty();
+        }
+        Ok(())
+    }
+}
+
+fn sentinel() -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(1)
+}
+
+/// Whether anything can write to the file: a descriptor, or a mapping that has outlived its descriptor. `file` must be
+/// open for reading only.
+///
+/// The kernel refuses a read lease on such a file. An open for writing that meets the lease waits for its end, a moment
+/// later.
+#[allow(unsafe_code)]
+pub(crate) fn has_writers(file: BorrowedFd<'_>) -> io::Result<bool> {
+    let set = |command, value: libc::c_int| {
+        // SAFETY: these fcntl(2) commands take an integer, and the descriptor is open.
+        Errno::result(unsafe { libc::fcntl(file.as_raw_fd(), command, value) })
+    };
+    // The kernel signals a lease break. SIGURG is ignored by default, unlike SIGIO.
+    set(SET_SIGNAL, libc::SIGURG)?;
+    match set(libc::F_SETLEASE, libc::F_RDLCK) {
+        Ok(_) => {
+            set(libc::F_SETLEASE, libc::F_UNLCK)?;
+            Ok(false)
+        }
+        Err(Errno::EAGAIN) => Ok(true),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use std::fs::OpenOptions;
+    use std::os::fd::AsFd;
+    use std::os::unix::fs::FileExt;
+    use std::path::PathBuf;
+
+    use super::*;
+
+    /// A temporary file, removed on drop.
+    struct TempFile(PathBuf);
+
+    impl TempFile {
+        fn new(name: &str) -> Self {
+            let path = std::env::temp_dir().join(format!("{name}-{}", std::process::id()));
+            std::fs::write(&path, b"content").unwrap();
+            Self(path)
+        }
+
+        fn open(&self) -> File {
+            let mut options = OpenOptions::new();
+            options.read(true).write(true).open(&self.0).unwrap()
+        }
+    }
+
+    impl Drop for TempFile {
+        fn drop(&mut self) {
+            let _ = std::fs::remove_file(&self.0);
+        }
+    }
+
+    #[test]
+    fn only_writes_by_other_processes_are_detected() {
+        let scratch = TempFile::new("stores");
+        let (detached, program) = (scratch.open(), scratch.open());
+        let mmap_tracker = MmapTracker::default();
+        assert!(!mmap_tracker.take(&detached).unwrap());
+        mmap_tracker.enable(&detached).unwrap();
+        let write = |file: &File| file.write_all_at(b"C", 0);
+        mmap_tracker.write_untracked(&detached, write).unwrap();
+        assert!(!mmap_tracker.take(&detached).unwrap());
+
+        write(&program).unwrap();
+        assert!(mmap_tracker.take(&detached).unwrap());
+        assert!(!mmap_tracker.take(&detached).unwrap());
+        write(&program).unwrap();
+        mmap_tracker.write_untracked(&detached, write).unwrap();
+        assert!(
+            mmap_tracker.take(&detached).unwrap(),
+            "hidden by a later change"
+        );
+    }
+
+    #[test]
+    fn a_file_has_writers_until_the_last_is_closed() {
+        let scratch = TempFile::new("writers");
+        let (reader, writer) = (File::open(&scratch.0).unwrap(), scratch.open());
+        assert!(has_writers(reader.as_fd()).unwrap());
+        drop(writer);
+        assert!(!has_writers(reader.as_fd()).unwrap());
+    }
+}

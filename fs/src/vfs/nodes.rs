@@ -1,0 +1,129 @@
+//! Translation between the kernel's node ids and inode numbers. They differ only for an [alias](crate::alias).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::errno::Errno;
+
+use crate::alias::{self, Entry, KernelView};
+use crate::attr::AttrReply;
+use crate::errno::Result;
+use crate::inode::Inode;
+use crate::passthrough::backing_file::BackingRegistry;
+use crate::vfs::lookup::LookupReply;
+use crate::vfs::open::Opened;
+use crate::vfs::{Caller, Name, Vfs};
+
+impl Vfs {
+    /// Returns the inode number for a request that names `node`, and retires the alias if it is one.
+    pub(crate) fn ino(self: &Arc<Self>, node: u64) -> u64 {
+        let ino = alias::inode_of(node);
+        if ino != node {
+            self.kernel_view(ino, |file| file.used(node));
+        }
+        ino
+    }
+
+    /// [`Vfs::lookup`] for the kernel: the inode number in the result is the node id. Applications never see an alias
+    /// there, because the kernel has to request the attributes again.
+    pub(crate) async fn lookup_node(
+        self: &Arc<Self>,
+        caller: &Caller,
+        parent: u64,
+        name: &[u8],
+    ) -> Result<LookupReply> {
+        let issued = self.leases.request_epoch();
+        let result = self.lookup(caller, self.ino(parent), name).await?;
+        let LookupReply::Inode(mut attrs) = result else {
+            return Ok(result);
+        };
+        let attr = attrs.attr;
+        let inode = self.inodes.peek(attr.ino);
+        let alias = if name == b"." {
+            // A file handle is resolved: the kernel expects the same node id.
+            Some(parent).filter(|node| alias::is_alias(*node))
+        } else {
+            let leased = attrs.valid > self.ttl || attrs.entry_valid > self.ttl;
+            let entry = Entry::new(parent, name, &attr, leased.then_some(issued));
+            let note = |file: &mut KernelView| file.looked_up(entry, &attr, &self.leases);
+            let alias = self.kernel_view(attr.ino, note).flatten();
+            alias.filter(|_| !self.is_in_layer(attr.ino))
+        };
+        if let Some(alias) = alias {
+            attrs = AttrReply::new(attr, Duration::ZERO);
+            attrs.attr.ino = alias;
+        } else if let Some(inode) = inode {
+            self.before_reporting_size(&inode, attr.size).await;
+            attrs = self.offer(&inode, attrs);
+        }
+        Ok(LookupReply::Inode(attrs))
+    }
+
+    /// Notes a reply that may create the kernel's inode. An invalidation that overtakes it has to be repeated.
+    pub(super) fn offer(&self, inode: &Inode, attrs: AttrReply) -> AttrReply {
+        if attrs.valid <= self.ttl {
+            return attrs;
+        }
+        inode.kernel_view.lock().offered = true;
+        // A concurrent revocation may have missed the flag.
+        let current = inode.is_leased() && inode.attr() == attrs.attr;
+        AttrReply {
+            valid: if current { attrs.valid } else { self.ttl },
+            ..attrs
+        }
+    }
+
+    /// Records a rename by this mount, after which the kernel moves its entry to `to`.
+    pub(super) fn entry_moved(&self, ino: u64, to: Name<'_>) {
+        if let Some(inode) = self.inodes.peek(ino) {
+            let entry = Entry::new(to.parent, to.name, &inode.attr(), None);
+            inode.kernel_view.lock().renamed(entry);
+        }
+    }
+
+    /// Runs a request that returns the attributes of `node`. The kernel must not cache those of an alias, because
+    /// invalidations do not reach it.
+    pub(crate) async fn attributes_of<F>(
+        self: &Arc<Self>,
+        node: u64,
+        request: impl FnOnce(u64) -> F,
+    ) -> Result<AttrReply>
+    where
+        F: Future<Output = Result<AttrReply>>,
+    {
+        let ino = self.ino(node);
+        let attrs = request(ino).await?;
+        if ino == node {
+            return Ok(attrs);
+        }
+        // The kernel applies a change to the alias alone.
+        if let Some(kernel) = self.kernel.get() {
+            kernel.invalidate_attributes(ino);
+        }
+        Ok(AttrReply::new(attrs.attr, Duration::ZERO))
+    }
+
+    /// [`Vfs::open`] for the kernel. An alias is opened only if the kernel finds no other node, and bypasses the page
+    /// cache then.
+    pub(crate) async fn open_node(
+        self: &Arc<Self>,
+        caller: &Caller,
+        node: u64,
+        flags: i32,
+        kernel: &dyn BackingRegistry,
+    ) -> Result<Opened> {
+        let ino = self.ino(node);
+        if self.kernel_view(ino, |file| file.refuses_open(node, caller.pid)) == Some(true) {
+            return Err(Errno::ESTALE.into());
+        }
+        let mut opened = self.open(caller, ino, flags, kernel).await?;
+        if ino != node {
+            opened.direct |= opened.backing_file.is_none();
+            opened.keep_cache = false;
+            if let Some(inode) = self.inodes.peek(ino) {
+                inode.set_cached(None);
+            }
+        }
+        Ok(opened)
+    }
+}

@@ -1,0 +1,189 @@
+//! The interface between the [router](super::router) and one kind of tree.
+
+use bytes::Bytes;
+use nix::errno::Errno;
+
+use crate::alias::KernelView;
+use crate::attr::AttrReply;
+use crate::errno::Result;
+use crate::passthrough::backing_file::BackingRegistry;
+use crate::vfs::attr::Changes;
+use crate::vfs::create::NewNode;
+use crate::vfs::dir::Sink;
+use crate::vfs::fallocate::FileRange;
+use crate::vfs::lookup::LookupReply;
+use crate::vfs::open::Opened;
+use crate::vfs::write::Write;
+use crate::vfs::{Caller, Target};
+use crate::wire::{DirRef, XAttr};
+
+/// One kind of tree in the mount. It receives only its own inode numbers, directories and handles.
+///
+/// A method without documentation implements the [`Vfs`](super::Vfs) method of the same name. The defaults describe a
+/// read-only tree with local locks and without an index by inode number.
+pub(super) trait Tree {
+    /// A directory, as the router has resolved it.
+    type Dir;
+
+    async fn lookup(&self, caller: &Caller, dir: Self::Dir, name: &[u8]) -> Result<LookupReply>;
+
+    fn forget(&self, ino: u64, count: u64);
+
+    async fn get_attr(&self, ino: u64) -> Result<AttrReply>;
+
+    async fn read_link(&self, ino: u64) -> Result<Bytes>;
+
+    async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes>;
+
+    /// Returns all extended attributes. The router hides those that the caller may not see.
+    async fn xattrs(&self, ino: u64) -> Result<Vec<XAttr>>;
+
+    fn statfs_dir(&self, ino: u64) -> Result<DirRef>;
+
+    async fn open(
+        &self,
+        caller: &Caller,
+        ino: u64,
+        flags: i32,
+        kernel: &dyn BackingRegistry,
+    ) -> Result<Opened>;
+
+    async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes>;
+
+    async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64>;
+
+    async fn release(&self, handle: u64) -> Result<()>;
+
+    fn open_dir(&self, dir: Self::Dir) -> Result<u64>;
+
+    async fn read_dir(
+        &self,
+        caller: &Caller,
+        handle: u64,
+        position: u64,
+        plus: bool,
+        sink: &mut Sink<'_>,
+    ) -> Result<()>;
+
+    fn release_dir(&self, handle: u64);
+
+    async fn read_pages(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
+        self.read(handle, offset, len).await
+    }
+
+    /// Finds an inode by its number alone, for [file handles](super::export). Counts one lookup.
+    async fn lookup_self(&self, _ino: u64) -> Result<AttrReply> {
+        Err(Errno::ESTALE.into())
+    }
+
+    /// Finds the parent of a directory by the directory's number alone. Counts one lookup.
+    async fn lookup_parent(&self, _ino: u64) -> Result<AttrReply> {
+        Err(Errno::ESTALE.into())
+    }
+
+    fn kernel_view<T>(&self, _ino: u64, _change: impl FnOnce(&mut KernelView) -> T) -> Option<T> {
+        None
+    }
+
+    fn lock_bucket(&self, _handle: u64) -> Result<Option<u64>> {
+        Ok(None)
+    }
+
+    async fn set_attr(&self, _caller: &Caller, _ino: u64, _changes: Changes) -> Result<AttrReply> {
+        Err(Errno::EROFS.into())
+    }
+
+    async fn set_xattr(
+        &self,
+        _caller: &Caller,
+        _ino: u64,
+        _xattr: XAttr,
+        _flags: i32,
+    ) -> Result<()> {
+        Err(Errno::EROFS.into())
+    }
+
+    async fn remove_xattr(&self, _caller: &Caller, _ino: u64, _name: Bytes) -> Result<()> {
+        Err(Errno::EROFS.into())
+    }
+
+    async fn create_node(
+        &self,
+        _caller: &Caller,
+        _dir: Self::Dir,
+        _name: &[u8],
+        _node: NewNode,
+    ) -> Result<AttrReply> {
+        Err(Errno::EROFS.into())
+    }
+
+    async fn create(
+        &self,
+        _caller: &Caller,
+        _dir: Self::Dir,
+        _name: &[u8],
+        _node: NewNode,
+        _flags: i32,
+    ) -> Result<(AttrReply, Opened)> {
+        Err(Errno::EROFS.into())
+    }
+
+    async fn create_tmpfile(
+        &self,
+        _caller: &Caller,
+        _dir: Self::Dir,
+        _node: NewNode,
+        _flags: i32,
+    ) -> Result<(AttrReply, Opened)> {
+        Err(Errno::EROFS.into())
+    }
+
+    async fn link(
+        &self,
+        _caller: &Caller,
+        _ino: u64,
+        _dir: Self::Dir,
+        _name: &[u8],
+    ) -> Result<AttrReply> {
+        Err(Errno::EROFS.into())
+    }
+
+    async fn unlink(&self, _caller: &Caller, _dir: Self::Dir, _name: &[u8]) -> Result<()> {
+        Err(Errno::EROFS.into())
+    }
+
+    async fn rmdir(&self, _caller: &Caller, _dir: Self::Dir, _name: &[u8]) -> Result<()> {
+        Err(Errno::EROFS.into())
+    }
+
+    async fn rename(
+        &self,
+        _caller: &Caller,
+        _from: (Self::Dir, &[u8]),
+        _to: (Self::Dir, &[u8]),
+        _target: Target,
+        _whiteout: bool,
+    ) -> Result<()> {
+        Err(Errno::EROFS.into())
+    }
+
+    async fn write(&self, _caller: &Caller, _write: Write, _data: Bytes) -> Result<()> {
+        Err(Errno::EBADF.into())
+    }
+
+    async fn fallocate(&self, _caller: &Caller, _stretch: FileRange, _mode: i32) -> Result<()> {
+        Err(Errno::EBADF.into())
+    }
+
+    async fn flush(&self, _caller: &Caller, _handle: u64) -> Result<()> {
+        Ok(())
+    }
+
+    async fn fsync(&self, _handle: u64) -> Result<()> {
+        Ok(())
+    }
+
+    async fn fsync_dir(&self, _handle: u64) -> Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,426 @@
+//! The write-back queue: changes that the mount has applied in memory and not yet sent to the OM, in order.
+//!
+//! A change may be queued only under a bucket delegation. The delegation is checked and the change is added under one
+//! lock, so a recall cannot miss a change. The queue is sent on demand, by age, or when it holds a full batch.
+
+use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::clock::Clock;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot, watch};
+
+use crate::errno::{FsError, Result};
+use crate::inode::Inode;
+use crate::leases::Leases;
+use crate::vfs::Caller;
+use crate::wire;
+
+/// Capacity of the queue. Further changes are synchronous.
+const MAX_PARTS: usize = 4096;
+const MAX_BYTES: usize = 4 << 20;
+/// Size limits of one batch.
+const BATCH_PARTS: usize = 512;
+const BATCH_BYTES: usize = 1 << 20;
+/// How long the mount keeps requesting a bucket delegation after a change that it could have queued.
+const REQUEST_WINDOW: Duration = Duration::from_secs(3);
+
+/// One queued change.
+pub(crate) struct Part {
+    /// `None` for a commit of file content, which needs no user identity.
+    pub(crate) caller: Option<Caller>,
+    pub(crate) change: wire::BatchPart,
+    /// The inode that is changed or created.
+    pub(crate) inode: Arc<Inode>,
+    /// The parent directory, for a create.
+    pub(crate) parent: Option<Arc<Inode>>,
+    /// Receives the outcome, if a task waits for it.
+    pub(crate) reply: Option<oneshot::Sender<Result<wire::Inode>>>,
+    /// Estimated size.
+    pub(crate) bytes: usize,
+}
+
+struct QueuedPart {
+    part: Part,
+    number: u64,
+    since: Duration,
+}
+
+/// The state of a bucket delegation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DelegationState {
+    /// Changes may be queued.
+    Active,
+    /// The delegation is being returned. Only commits of file content are still queued, and they are sent at once.
+    Returning,
+}
+
+#[derive(Default)]
+struct State {
+    buckets: HashMap<u64, DelegationState>,
+    /// Buckets whose delegation is wanted, with the time of the last change in each.
+    wanted: HashMap<u64, Duration>,
+    /// Reserved object ids for new inodes.
+    ids: Range<u64>,
+    parts: VecDeque<QueuedPart>,
+    bytes: usize,
+    /// Sequence numbers: the last part added, the last part due to be sent, and the end of the acknowledged prefix.
+    added: u64,
+    due: u64,
+    settled: u64,
+}
+
+impl State {
+    /// Invariant: queued parts have consecutive sequence numbers above `settled`, which end at `added`.
+    fn assert_sequence(&self) {
+        let first = self
+            .parts
+            .front()
+            .map_or(self.added + 1, |next| next.number);
+        debug_assert_eq!(
+            first + self.parts.len() as u64,
+            self.added + 1,
+            "gap in the write-back queue"
+        );
+        debug_assert!(self.settled < first, "a settled change is still queued");
+        debug_assert!(
+            (self.settled..=self.added).contains(&self.due),
+            "expected settled <= due <= added"
+        );
+        debug_assert!(
+            !self.parts.is_empty() || self.bytes == 0,
+            "the empty write-back queue counts bytes"
+        );
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+struct Progress {
+    settled: u64,
+    /// Number of batches that could not be sent, and the last error.
+    failures: u64,
+    error: Option<FsError>,
+}
+
+pub(crate) struct WriteBackQueue {
+    clock: Arc<dyn Clock>,
+    leases: Arc<Leases>,
+    state: Mutex<State>,
+    progress: watch::Sender<Progress>,
+    /// Wakes the task that sends batches.
+    due: Notify,
+}
+
+/// Permission to append to the queue, valid while its lock is held.
+pub(crate) struct QueueGuard<'a> {
+    state: &'a mut State,
+    now: Duration,
+}
+
+impl QueueGuard<'_> {
+    /// Takes a reserved object id. Returns `None` if none is left.
+    pub(crate) fn next_id(&mut self) -> Option<u64> {
+        self.state.ids.next()
+    }
+
+    pub(crate) fn push(&mut self, part: Part) {
+        self.state.added += 1;
+        self.state.bytes += part.bytes;
+        self.state.parts.push_back(QueuedPart {
+            part,
+            number: self.state.added,
+            since: self.now,
+        });
+    }
+
+    /// Marks all queued changes as due.
+    pub(crate) fn send(&mut self) {
+        self.state.due = self.state.added;
+    }
+}
+
+impl WriteBackQueue {
+    pub(crate) fn new(clock: Arc<dyn Clock>, leases: Arc<Leases>) -> Self {
+        Self {
+            clock,
+            leases,
+            state: Mutex::default(),
+            progress: watch::Sender::default(),
+            due: Notify::new(),
+        }
+    }
+
+    /// Runs `enqueue` to queue a change. Returns `None` if the bucket is not delegated, the leases have expired, the
+    /// queue is full, or `enqueue` declines.
+    pub(crate) fn defer<T>(
+        &self,
+        bucket: u64,
+        enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
+    ) -> Option<T> {
+        self.add(bucket, &[DelegationState::Active], enqueue)
+    }
+
+    /// Like [`defer`](Self::defer), for file content, which is also accepted while the delegation is being returned.
+    pub(crate) fn defer_content<T>(
+        &self,
+        bucket: u64,
+        enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
+    ) -> Option<T> {
+        self.add(
+            bucket,
+            &[DelegationState::Active, DelegationState::Returning],
+            enqueue,
+        )
+    }
+
+    fn add<T>(
+        &self,
+        bucket: u64,
+        allowed: &[DelegationState],
+        enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
+    ) -> Option<T> {
+        if bucket == 0 || !self.leases.alive() {
+            return None;
+        }
+        let mut state = self.state.lock();
+        let delegated = state.buckets.get(&bucket)?;
+        if !allowed.contains(delegated) {
+            return None;
+        }
+        if state.parts.len() >= MAX_PARTS || state.bytes >= MAX_BYTES {
+            return None;
+        }
+        let now = self.clock.monotonic();
+        let result = enqueue(&mut QueueGuard {
+            state: &mut state,
+            now,
+        });
+        if state.parts.len() >= BATCH_PARTS || state.bytes >= BATCH_BYTES {
+            state.due = state.added;
+        }
+        state.assert_sequence();
+        let send = state.due > state.settled;
+        drop(state);
+        if send {
+            self.due.notify_one();
+        }
+        result
+    }
+
+    /// Requests the delegation of `bucket` with the next lease renewals.
+    pub(crate) fn want(&self, bucket: u64) {
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        if bucket != 0 && !state.buckets.contains_key(&bucket) {
+            state.wanted.insert(bucket, now);
+        }
+    }
+
+    /// Returns the buckets whose delegation the mount wants and does not hold.
+    pub(crate) fn wanted(&self) -> Vec<u64> {
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        state
+            .wanted
+            .retain(|_, at| now.saturating_sub(*at) < REQUEST_WINDOW);
+        state.wanted.keys().copied().collect()
+    }
+
+    /// Records that the OM has delegated `buckets` to this mount.
+    pub(crate) fn add_delegations(&self, buckets: &[u64]) {
+        let mut state = self.state.lock();
+        for bucket in buckets {
+            state.wanted.remove(bucket);
+            state
+                .buckets
+                .entry(*bucket)
+                .or_insert(DelegationState::Active);
+        }
+        let lacks_ids = state.ids.is_empty() && !buckets.is_empty();
+        drop(state);
+        if lacks_ids {
+            self.due.notify_one();
+        }
+    }
+
+    /// Whether changes in the bucket may be buffered.
+    pub(crate) fn is_delegated(&self, bucket: u64) -> bool {
+        self.leases.alive()
+            && self.state.lock().buckets.get(&bucket) == Some(&DelegationState::Active)
+    }
+
+    /// Returns the delegated buckets that are not in `kept`.
+    pub(crate) fn delegated_except(&self, kept: &[u64]) -> Vec<u64> {
+        let state = self.state.lock();
+        let delegated = state.buckets.keys();
+        delegated
+            .filter(|bucket| !kept.contains(bucket))
+            .copied()
+            .collect()
+    }
+
+    /// Starts to return the delegations. Only file content is queued from now on.
+    pub(crate) fn begin_return(&self, buckets: &[u64]) {
+        let mut state = self.state.lock();
+        for bucket in buckets {
+            if let Some(delegation) = state.buckets.get_mut(bucket) {
+                *delegation = DelegationState::Returning;
+            }
+        }
+    }
+
+    /// Drops the delegations.
+    pub(crate) fn finish_return(&self, buckets: &[u64]) {
+        let mut state = self.state.lock();
+        state.buckets.retain(|bucket, _| !buckets.contains(bucket));
+    }
+
+    /// Drops all delegations and reserved ids, which end with the session.
+    pub(crate) fn session_expired(&self) {
+        let mut state = self.state.lock();
+        state.buckets.clear();
+        state.ids = 0..0;
+    }
+
+    /// Whether the mount holds a delegation but has no reserved object ids.
+    pub(crate) fn lacks_ids(&self) -> bool {
+        let state = self.state.lock();
+        state.ids.is_empty()
+            && state
+                .buckets
+                .values()
+                .any(|delegation| *delegation == DelegationState::Active)
+    }
+
+    /// Replaces the range of reserved object ids.
+    pub(crate) fn set_ids(&self, ids: Range<u64>) {
+        self.state.lock().ids = ids;
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state.lock().parts.is_empty()
+    }
+
+    /// Waits until the OM has replied to all changes queued so far. Fails if a batch cannot be sent.
+    pub(crate) async fn drain(&self) -> Result<()> {
+        let (target, mut progress) = {
+            let mut state = self.state.lock();
+            if state.settled == state.added {
+                return Ok(());
+            }
+            state.due = state.added;
+            (state.added, self.progress.subscribe())
+        };
+        let failures = progress.borrow().failures;
+        self.due.notify_one();
+        let done = progress
+            .wait_for(|p| p.settled >= target || p.failures > failures)
+            .await;
+        match done {
+            Ok(progress) if progress.settled >= target => Ok(()),
+            Ok(progress) => progress.error.clone().map_or(Ok(()), Err),
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Waits until changes are due or object ids are needed.
+    pub(crate) async fn wait_due(&self) {
+        self.due.notified().await;
+    }
+
+    /// Marks all changes as due if the oldest has been queued for `age`.
+    pub(crate) fn send_aged(&self, age: Duration) {
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        let front = state.parts.front().map(|queued| queued.since);
+        if front.is_some_and(|since| now.saturating_sub(since) >= age) {
+            state.due = state.added;
+            self.due.notify_one();
+        }
+    }
+
+    /// Removes the next batch of due parts, possibly empty, and returns it with its caller. A batch never mixes users.
+    pub(crate) fn take(&self) -> (Option<Caller>, Vec<Part>) {
+        let mut state = self.state.lock();
+        let (mut caller, mut batch, mut bytes) = (None::<Caller>, Vec::new(), 0);
+        while let Some(next) = state.parts.front() {
+            let full = batch.len() == BATCH_PARTS || bytes >= BATCH_BYTES;
+            let author = next.part.caller;
+            let other = caller
+                .is_some_and(|caller| author.is_some_and(|author| !author.same_user(&caller)));
+            if next.number > state.due || full || other {
+                break;
+            }
+            caller = caller.or(author);
+            bytes += next.part.bytes;
+            batch.extend(state.parts.pop_front().map(|queued| queued.part));
+        }
+        state.bytes -= bytes;
+        state.assert_sequence();
+        (caller, batch)
+    }
+
+    /// Returns the end of a batch, which the OM did not reach, to the front of the queue. It stays due.
+    pub(crate) fn requeue_rest(&self, rest: Vec<Part>) {
+        let since = self.clock.monotonic();
+        let mut state = self.state.lock();
+        for part in rest.into_iter().rev() {
+            let number = state
+                .parts
+                .front()
+                .map_or(state.added, |next| next.number - 1);
+            state.bytes += part.bytes;
+            state.parts.push_front(QueuedPart {
+                part,
+                number,
+                since,
+            });
+        }
+    }
+
+    /// Records that the OM has replied to the batch in flight.
+    pub(crate) fn complete_batch(&self) {
+        let mut state = self.state.lock();
+        state.settled = match state.parts.front() {
+            Some(next) => next.number - 1,
+            None => state.added,
+        };
+        state.assert_sequence();
+        let settled = state.settled;
+        drop(state);
+        self.progress.send_modify(|p| p.settled = settled);
+    }
+
+    /// Returns a batch that could not be sent to the front of the queue, and reports `error` to its waiters.
+    pub(crate) fn requeue_failed(&self, parts: Vec<Part>, error: FsError) {
+        let now = self.clock.monotonic();
+        let mut state = self.state.lock();
+        let mut number = state.settled + parts.len() as u64;
+        for mut part in parts.into_iter().rev() {
+            if let Some(reply) = part.reply.take() {
+                // The receiver may be gone.
+                let _ = reply.send(Err(error.clone()));
+            }
+            state.bytes += part.bytes;
+            state.parts.push_front(QueuedPart {
+                part,
+                number,
+                since: now,
+            });
+            number -= 1;
+        }
+        state.due = state.settled;
+        state.assert_sequence();
+        drop(state);
+        self.progress.send_modify(|p| {
+            p.failures += 1;
+            p.error = Some(error);
+        });
+    }
+}
+
+#[cfg(test)]
+#[path = "write_back_queue_test.rs"]
+mod tests;

@@ -1,0 +1,396 @@
+//! The open files of each session. This is soft state, which a new leader rebuilds from the sessions' announcements.
+//!
+//! Until its announcement arrives, a session is assumed to have every file open. An inode that is unlinked in that time
+//! is kept for the session, and released if the announcement does not list it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dashmap::DashMap;
+use ozone_proto::namespace::{DirRef, InodeRef};
+
+struct SessionState {
+    /// Id of the client that opened the session.
+    client: Bytes,
+    last_seen: Duration,
+    announced: bool,
+}
+
+/// Open inodes and the sessions that hold them.
+#[derive(Default)]
+pub struct OpenFiles {
+    holders: DashMap<u64, BTreeSet<u64>>,
+    sessions: DashMap<u64, SessionState>,
+    /// The current locations of open inodes that were renamed.
+    locations: DashMap<u64, (DirRef, Vec<u8>)>,
+}
+
+impl OpenFiles {
+    /// Starts a leader's term: clears all state, and awaits an announcement from each of `sessions`.
+    pub fn reset(&self, sessions: impl IntoIterator<Item = (u64, Bytes)>, now: Duration) {
+        self.holders.clear();
+        self.locations.clear();
+        self.sessions.clear();
+        for (id, client) in sessions {
+            self.sessions.insert(
+                id,
+                SessionState {
+                    client,
+                    last_seen: now,
+                    announced: false,
+                },
+            );
+        }
+    }
+
+    /// Registers a new session of `client`.
+    pub fn session_opened(&self, session: u64, client: Bytes, now: Duration) {
+        self.sessions.insert(
+            session,
+            SessionState {
+                client,
+                last_seen: now,
+                announced: true,
+            },
+        );
+    }
+
+    /// The session is the successor of an expired one, and has to announce its open files.
+    pub fn session_resumed(&self, session: u64) {
+        if let Some(mut state) = self.sessions.get_mut(&session) {
+            state.announced = false;
+        }
+        self.release_all(session);
+    }
+
+    /// Copies the open files of an expiring session to its successor.
+    pub fn copy_to_successor(&self, session: u64, successor: u64) {
+        for mut held in self.holders.iter_mut() {
+            if held.contains(&session) {
+                held.insert(successor);
+            }
+        }
+    }
+
+    /// Whether the session is known to have the inode open.
+    pub fn has_open(&self, session: u64, object: u64) -> bool {
+        self.holders
+            .get(&object)
+            .is_some_and(|held| held.contains(&session))
+    }
+
+    /// Returns the time since the session's last keepalive, or `None` if it is not active.
+    pub fn silence(&self, session: u64, now: Duration) -> Option<Duration> {
+        Some(now.saturating_sub(self.sessions.get(&session)?.last_seen))
+    }
+
+    /// Returns whether the session belongs to another client. False for an unknown or expired session.
+    pub fn is_foreign(&self, session: u64, client: &[u8]) -> bool {
+        self.sessions
+            .get(&session)
+            .is_some_and(|state| state.client != client)
+    }
+
+    /// Removes a session and its open files.
+    pub fn session_closed(&self, session: u64) {
+        self.sessions.remove(&session);
+        self.release_all(session);
+    }
+
+    fn release_all(&self, session: u64) {
+        self.holders.retain(|_, held| {
+            held.remove(&session);
+            !held.is_empty()
+        });
+        self.prune_locations();
+    }
+
+    /// Drops the locations of inodes that are no longer open, unless announcements are outstanding.
+    fn prune_locations(&self) {
+        if !self.waits_for_announcements() {
+            self.locations
+                .retain(|object, _| self.holders.contains_key(object));
+        }
+    }
+
+    fn prune_location(&self, object: u64) {
+        if !self.may_be_open(object) {
+            self.locations.remove(&object);
+        }
+    }
+
+    /// Returns whether any session has or may have the inode open.
+    fn may_be_open(&self, object: u64) -> bool {
+        self.holders.contains_key(&object) || self.waits_for_announcements()
+    }
+
+    fn waits_for_announcements(&self) -> bool {
+        self.sessions.iter().any(|session| !session.announced)
+    }
+
+    /// Records a keepalive. Returns whether the session must announce its open files, or `None` if it is unknown.
+    pub fn keep_alive(&self, session: u64, now: Duration) -> Option<bool> {
+        let mut state = self.sessions.get_mut(&session)?;
+        state.last_seen = now;
+        Some(!state.announced)
+    }
+
+    /// Restarts the timeout of every session.
+    pub fn keep_all_alive(&self, now: Duration) {
+        let sessions = self.sessions.iter_mut();
+        sessions.for_each(|mut session| session.last_seen = now);
+    }
+
+    /// Records the session's announcement of all its open files.
+    pub fn announced(&self, session: u64, opens: &[u64]) {
+        for object in opens {
+            self.opened(session, *object);
+        }
+        if let Some(mut state) = self.sessions.get_mut(&session) {
+            state.announced = true;
+        }
+        self.prune_locations();
+    }
+
+    /// Sessions silent for longer than `lease`.
+    pub fn silent(&self, now: Duration, lease: Duration) -> Vec<u64> {
+        let gone = |s: &SessionState| now.saturating_sub(s.last_seen) > lease;
+        self.sessions
+            .iter()
+            .filter(|s| gone(s.value()))
+            .map(|s| *s.key())
+            .collect()
+    }
+
+    /// Records an open by `session`.
+    pub fn opened(&self, session: u64, object: u64) {
+        if session != 0 {
+            self.holders.entry(object).or_default().insert(session);
+        }
+    }
+
+    /// Records the session's last close of the inode.
+    pub fn released(&self, session: u64, object: u64) {
+        let last = self.holders.get_mut(&object).is_some_and(|mut held| {
+            held.remove(&session);
+            held.is_empty()
+        });
+        if last {
+            self.holders.remove_if(&object, |_, held| held.is_empty());
+            self.prune_location(object);
+        }
+    }
+
+    /// The sessions for which the inode must outlive its last name.
+    pub fn holders(&self, object: u64) -> Vec<u64> {
+        let mut held: BTreeSet<u64> = self
+            .holders
+            .get(&object)
+            .map(|h| h.clone())
+            .unwrap_or_default();
+        held.extend(
+            self.sessions
+                .iter()
+                .filter(|s| !s.announced)
+                .map(|s| *s.key()),
+        );
+        held.into_iter().collect()
+    }
+
+    /// Returns whether the session has the inode open or has not announced its open files yet.
+    pub fn may_have_open(&self, session: u64, object: u64) -> bool {
+        let announced = self.sessions.get(&session).is_none_or(|s| s.announced);
+        !announced || self.has_open(session, object)
+    }
+
+    /// The sessions that certainly do not have the inode open.
+    pub fn sessions_without(&self, object: u64) -> Vec<u64> {
+        let ids: Vec<u64> = self.sessions.iter().map(|s| *s.key()).collect();
+        let sessions_without = ids
+            .into_iter()
+            .filter(|id| !self.may_have_open(*id, object));
+        sessions_without.collect()
+    }
+
+    /// Records the new location of an inode for as long as it may be open.
+    pub fn record_rename(&self, object: u64, dir: DirRef, name: &[u8]) {
+        if self.may_be_open(object) {
+            self.locations.insert(object, (dir, name.to_vec()));
+            // The last session may have closed the inode concurrently.
+            self.prune_location(object);
+        }
+    }
+
+    /// Updates a possibly stale reference to the inode's current location. Never changes its bucket.
+    pub fn refresh_location(&self, inode: Option<&mut InodeRef>) {
+        let Some(inode) = inode else { return };
+        let named = inode.dir.unwrap_or_default();
+        if let Some(location) = self.locations.get(&inode.object_id)
+            && (location.0.volume_id, location.0.bucket_id) == (named.volume_id, named.bucket_id)
+        {
+            inode.dir = Some(location.0);
+            inode.name = location.1.clone().into();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::from_secs(100);
+    const CLIENT: &[u8] = b"client";
+
+    #[test]
+    fn a_session_belongs_to_the_client_that_opened_it() {
+        let opens = OpenFiles::default();
+        opens.reset([(7, Bytes::from_static(CLIENT))], NOW);
+        opens.session_opened(8, Bytes::from_static(b"other"), NOW);
+        assert!(!opens.is_foreign(7, CLIENT) && opens.is_foreign(8, CLIENT));
+        assert!(!opens.is_foreign(9, CLIENT), "an unknown session");
+    }
+
+    #[test]
+    fn a_session_that_has_not_announced_itself_holds_everything() {
+        let opens = OpenFiles::default();
+        opens.reset([(7, Bytes::from_static(CLIENT))], NOW);
+        assert_eq!(opens.holders(42), vec![7]);
+        assert_eq!(opens.keep_alive(7, NOW), Some(true));
+        opens.announced(7, &[42]);
+        assert_eq!(opens.keep_alive(7, NOW), Some(false));
+        assert_eq!(opens.holders(42), vec![7]);
+        assert!(opens.holders(43).is_empty());
+    }
+
+    #[test]
+    fn renames_are_tracked_while_announcements_are_outstanding() {
+        let opens = OpenFiles::default();
+        opens.reset([7, 8, 9].map(|id| (id, Bytes::from_static(CLIENT))), NOW);
+        let location = || {
+            let mut inode = InodeRef {
+                object_id: 42,
+                ..Default::default()
+            };
+            opens.refresh_location(Some(&mut inode));
+            inode.name
+        };
+        opens.announced(9, &[]);
+        opens.record_rename(42, DirRef::default(), b"moved");
+        opens.session_closed(9);
+        assert_eq!(location(), b"moved"[..]);
+        opens.session_opened(10, Bytes::from_static(CLIENT), NOW);
+        opens.opened(10, 42);
+        opens.released(10, 42);
+        assert_eq!(location(), b"moved"[..], "others may have it open");
+        opens.announced(7, &[42]);
+        opens.announced(8, &[]);
+        assert_eq!(location(), b"moved"[..]);
+        opens.session_closed(7);
+        assert_eq!(location(), b""[..]);
+    }
+
+    #[test]
+    fn only_announced_sessions_are_known_not_to_have_a_file_open() {
+        let opens = OpenFiles::default();
+        opens.reset([(7, Bytes::from_static(CLIENT))], NOW);
+        opens.session_opened(8, Bytes::from_static(CLIENT), NOW);
+        opens.session_opened(9, Bytes::from_static(CLIENT), NOW);
+        opens.opened(8, 42);
+        assert_eq!(opens.sessions_without(42), [9]);
+        opens.announced(7, &[43]);
+        assert!(opens.may_have_open(7, 43) && !opens.may_have_open(7, 42));
+        opens.released(8, 42);
+        let mut sessions_without = opens.sessions_without(42);
+        sessions_without.sort_unstable();
+        assert_eq!(sessions_without, [7, 8, 9]);
+    }
+
+    #[test]
+    fn a_closed_session_holds_nothing() {
+        let opens = OpenFiles::default();
+        opens.session_opened(7, Bytes::from_static(CLIENT), NOW);
+        opens.opened(7, 42);
+        opens.session_closed(7);
+        assert!(opens.holders(42).is_empty());
+        assert_eq!(opens.keep_alive(7, NOW), None);
+    }
+
+    #[test]
+    fn a_location_is_dropped_with_the_last_session_that_had_the_file_open() {
+        let opens = OpenFiles::default();
+        let dir = DirRef::default();
+        for session in [7, 8] {
+            opens.session_opened(session, Bytes::from_static(CLIENT), NOW);
+            opens.opened(session, 42);
+        }
+        opens.record_rename(42, dir, b"once");
+        let location = || {
+            let mut inode = InodeRef {
+                object_id: 42,
+                ..InodeRef::default()
+            };
+            opens.refresh_location(Some(&mut inode));
+            inode.name
+        };
+        opens.session_closed(7);
+        assert_eq!(&location()[..], b"once");
+        opens.session_closed(8);
+        // Later renames are not tracked.
+        opens.record_rename(42, dir, b"now");
+        assert!(location().is_empty());
+    }
+
+    #[test]
+    fn a_reference_follows_an_open_inode_that_another_client_renamed() {
+        let opens = OpenFiles::default();
+        opens.opened(7, 42);
+        let dir = DirRef {
+            volume_id: 2,
+            bucket_id: 3,
+            parent_id: 9,
+            snapshot: 0,
+        };
+        opens.record_rename(42, dir, b"new");
+        let old = Some(DirRef {
+            parent_id: 3,
+            ..dir
+        });
+        let mut inode = InodeRef {
+            dir: old,
+            name: Default::default(),
+            object_id: 42,
+        };
+        opens.refresh_location(Some(&mut inode));
+        assert_eq!((inode.dir, &inode.name[..]), (Some(dir), &b"new"[..]));
+        opens.released(7, 42);
+        let mut later = InodeRef {
+            dir: old,
+            name: Default::default(),
+            object_id: 42,
+        };
+        opens.refresh_location(Some(&mut later));
+        assert_eq!(later.dir, old);
+    }
+
+    #[test]
+    fn a_reference_is_not_redirected_to_another_bucket() {
+        let dir = |bucket_id| DirRef {
+            volume_id: 2,
+            bucket_id,
+            ..Default::default()
+        };
+        let opens = OpenFiles::default();
+        opens.opened(7, 42);
+        opens.record_rename(42, dir(3), b"new");
+        for dir in [Some(dir(4)), None] {
+            let mut inode = InodeRef {
+                dir,
+                object_id: 42,
+                ..Default::default()
+            };
+            opens.refresh_location(Some(&mut inode));
+            assert_eq!(inode.dir, dir);
+        }
+    }
+}

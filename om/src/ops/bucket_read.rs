@@ -1,0 +1,58 @@
+//! InfoBucket and ListBuckets.
+
+use ozone_proto::om::{
+    InfoBucketRequest, InfoBucketResponse, ListBucketsRequest, ListBucketsResponse,
+};
+
+use crate::error::Result;
+use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::reads::listing;
+use crate::rows::Rows;
+
+impl Operation for InfoBucketRequest {
+    type Reply = InfoBucketResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Read
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Bucket(&self.volume_name, &self.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+}
+
+impl ReadOperation for InfoBucketRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        listing::info_bucket(self, rows)
+    }
+}
+
+impl Operation for ListBucketsRequest {
+    type Reply = ListBucketsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::List
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketList(self));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for ListBucketsRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        listing::list_buckets(self, rows)
+    }
+}

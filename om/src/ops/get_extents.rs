@@ -1,0 +1,42 @@
+//! GetExtents: a range of a file's extent map, with block locations and tokens.
+
+use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse};
+
+use crate::error::Result;
+use crate::leader::Leader;
+use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::reads::inode;
+use crate::rows::Rows;
+
+impl Operation for GetExtentsRequest {
+    type Reply = GetExtentsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Read
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for GetExtentsRequest {
+    async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
+        leader.open_files.refresh_location(self.r#ref.as_mut());
+        Ok(())
+    }
+
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        inode::get_extents(self, rows)
+    }
+
+    async fn complete(&self, reply: &mut Self::Reply, leader: &Leader) -> Result<()> {
+        let fresh = self.fresh_locations;
+        reply.locations = leader.blocks.locate(&reply.extents, fresh).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,159 @@
+//! Initiate, commit part, complete and abort: the writes of a multipart upload. [`multipart`] has their shared logic.
+
+use ozone_proto::om::{
+    MultipartCommitUploadPartRequest, MultipartCommitUploadPartResponse,
+    MultipartInfoInitiateRequest, MultipartInfoInitiateResponse, MultipartUploadAbortRequest,
+    MultipartUploadAbortResponse, MultipartUploadCompleteRequest, MultipartUploadCompleteResponse,
+};
+
+use super::multipart;
+use crate::apply::Apply;
+use crate::error::Result;
+use crate::limits;
+use crate::operation::{
+    Access, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation, visit_key,
+};
+use crate::rights::Owner;
+
+impl Operation for MultipartInfoInitiateRequest {
+    type Reply = MultipartInfoInitiateResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Create
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+}
+
+impl WriteOperation for MultipartInfoInitiateRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_key(&mut self.key_args);
+        Ok(())
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        self.key_args.multipart_upload_id = Some(ctx.leader.rng.uuid().to_string());
+        Ok(())
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        multipart::initiate(self, ctx)
+    }
+}
+
+impl Operation for MultipartCommitUploadPartRequest {
+    type Reply = MultipartCommitUploadPartResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Write
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.key_args.session()));
+        visit(Target::upload(&self.key_args));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+}
+
+impl WriteOperation for MultipartCommitUploadPartRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_key(&mut self.key_args);
+        Ok(())
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        multipart::commit_part(self, ctx)
+    }
+}
+
+impl Operation for MultipartUploadCompleteRequest {
+    type Reply = MultipartUploadCompleteResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Write
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(limits::key_pieces(&self.key_args) + self.parts_list.len())
+    }
+}
+
+impl WriteOperation for MultipartUploadCompleteRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_key(&mut self.key_args);
+        Ok(())
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let replaced = ctx.leader.key(&self.key_args).await?;
+        self.key_args.holders = ctx.begin_unlink(replaced);
+        Ok(())
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        multipart::complete(self, ctx)
+    }
+}
+
+impl Operation for MultipartUploadAbortRequest {
+    type Reply = MultipartUploadAbortResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Write
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::upload(&self.key_args));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for MultipartUploadAbortRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        multipart::abort(self, ctx)
+    }
+}

@@ -1,0 +1,39 @@
+//! ReadDir: one page of a directory.
+
+use ozone_proto::namespace::{ReadDirRequest, ReadDirResponse};
+
+use crate::error::Result;
+use crate::leases::Leasable;
+use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::reads::listing;
+use crate::rows::Rows;
+
+impl Operation for ReadDirRequest {
+    type Reply = ReadDirResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::List
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Listing(self));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::entries(self.dir.as_ref(), &mut reply.entries))
+    }
+}
+
+impl ReadOperation for ReadDirRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        listing::read_dir(self, rows)
+    }
+
+    fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        listing::read_snapshots(self, rows)
+    }
+}

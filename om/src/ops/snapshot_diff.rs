@@ -1,0 +1,109 @@
+//! Submit, fetch, cancel and list snapshot diff jobs. [`crate::snapshots::diff`] runs the jobs.
+
+use ozone_proto::om::{
+    CancelSnapshotDiffRequest, CancelSnapshotDiffResponse, ListSnapshotDiffJobRequest,
+    ListSnapshotDiffJobResponse, SnapshotDiffRequest, SnapshotDiffResponse,
+    SubmitSnapshotDiffRequest, SubmitSnapshotDiffResponse,
+};
+
+use crate::error::Result;
+use crate::operation::{Access, LeaderOperation, Operation, RowBound, Target, Visitor};
+use crate::runner::Runner;
+use crate::snapshots::diff::service;
+
+impl Operation for SubmitSnapshotDiffRequest {
+    type Reply = SubmitSnapshotDiffResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Read
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Background
+    }
+}
+
+impl LeaderOperation for SubmitSnapshotDiffRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        Box::pin(service::submit(self, &runner.leader)).await
+    }
+}
+
+impl Operation for SnapshotDiffRequest {
+    type Reply = SnapshotDiffResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Read
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for SnapshotDiffRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        Box::pin(service::report(self, &runner.leader)).await
+    }
+}
+
+impl Operation for CancelSnapshotDiffRequest {
+    type Reply = CancelSnapshotDiffResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Read
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for CancelSnapshotDiffRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        Box::pin(service::cancel(self, &runner.leader)).await
+    }
+}
+
+impl Operation for ListSnapshotDiffJobRequest {
+    type Reply = ListSnapshotDiffJobResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::List
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(&self.volume_name, &self.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for ListSnapshotDiffJobRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        Box::pin(service::list(self, &runner.leader)).await
+    }
+}

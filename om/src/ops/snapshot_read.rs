@@ -1,0 +1,60 @@
+//! SnapshotInfo and ListSnapshot.
+
+use ozone_proto::om::{
+    ListSnapshotRequest, ListSnapshotResponse, SnapshotInfoRequest, SnapshotInfoResponse,
+};
+
+use crate::error::Result;
+use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::reads::snapshots;
+use crate::rows::Rows;
+
+impl Operation for SnapshotInfoRequest {
+    type Reply = SnapshotInfoResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Read
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for SnapshotInfoRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        snapshots::info(self, rows)
+    }
+}
+
+impl Operation for ListSnapshotRequest {
+    type Reply = ListSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::List
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for ListSnapshotRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        snapshots::list(self, rows)
+    }
+}

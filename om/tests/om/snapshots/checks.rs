@@ -1,0 +1,111 @@
+//! Compares the OM with the model, and simulates crashes.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use ozone_om::rows::Rows;
+use ozone_om::snapshots::change_log::Changes;
+use ozone_om::snapshots::diff::compute::Comparison;
+use ozone_om::snapshots::diff::store::{Report, ReportStore};
+use ozone_om::{snapshots, tables};
+use ozone_raft::{ApplyBatch, StateMachine};
+
+use super::model::Model;
+use super::oracle::{blocks, oracle, tree};
+use crate::support::Om;
+
+impl Model {
+    /// Computes the diff of two snapshots with the OM's implementation.
+    pub(super) fn diff<R: Rows>(
+        &self,
+        reports: &ReportStore,
+        (first, from): (u64, &R),
+        (last, to): (u64, &R),
+    ) -> Report {
+        let store = self.om.state.store().unwrap();
+        let mut report = reports.begin().unwrap();
+        let comparison = Comparison {
+            changes: Changes::between(&*store, self.root.bucket_id, first, last),
+            from,
+            to,
+            root: self.root,
+        };
+        assert!(comparison.compute(&mut report, || true).unwrap());
+        report
+    }
+
+    /// Checks each snapshot against its recorded tree, and each diff against the oracle.
+    pub(super) fn check_snapshots(&self) {
+        let store = self.om.state.store().unwrap();
+        let opened: Vec<_> = self
+            .recorded
+            .values()
+            .map(|(index, recorded)| {
+                let row = snapshots::at(&*store, self.root.bucket_id, *index).unwrap();
+                let checkpoint = self.om.state.checkpoints.open(&row).unwrap();
+                assert_eq!(
+                    tree(&checkpoint, self.root),
+                    *recorded,
+                    "snapshot {}",
+                    row.name
+                );
+                (*index, checkpoint, recorded)
+            })
+            .collect();
+        let scratch = tempfile::tempdir().unwrap();
+        let reports = ReportStore::new(scratch.path()).unwrap();
+        for (first, from, old) in &opened {
+            for (last, to, new) in &opened {
+                if first > last {
+                    continue;
+                }
+                let report = self.diff(&reports, (*first, from), (*last, to));
+                let found = report.page(0, usize::MAX).unwrap();
+                assert_eq!(found.len() as u64, report.len());
+                assert_eq!(found, oracle(old, new, self.root.parent_id));
+            }
+        }
+    }
+
+    /// Checks that exactly the unreferenced blocks are freed.
+    pub(super) fn check_blocks(&mut self) {
+        self.reclaim_all();
+        let mut seen = blocks(&self.live());
+        seen.extend(self.recorded.values().flat_map(|(_, tree)| blocks(tree)));
+        let store = self.om.state.store().unwrap();
+        let rows = store
+            .scan(tables::FREED_BLOCK, &[], None, usize::MAX)
+            .unwrap();
+        let freed: BTreeSet<u64> = rows
+            .iter()
+            .map(|(key, _)| tables::block_of_freed_key(key).unwrap()[1])
+            .collect();
+        let all: BTreeSet<u64> = (1..self.next_block).collect();
+        let expected: BTreeSet<u64> = all.difference(&seen).copied().collect();
+        assert_eq!(freed, expected);
+    }
+
+    /// Reopens the database without a flush, and replays the lost commands from the log.
+    pub(super) fn crash(&mut self, dir: &Path) {
+        let log = self.om.log.clone();
+        // Close the database first, to release its lock.
+        self.om = Om::open(tempfile::tempdir().unwrap().path());
+        self.om = Om {
+            log: log.clone(),
+            ..Om::open(dir)
+        };
+        let from = match self.om.state.load().unwrap() {
+            Some(position) => u64::from_be_bytes(position.try_into().unwrap()),
+            None => 0,
+        };
+        for command in &log[from as usize..] {
+            let position = command.index.to_be_bytes();
+            let commands = std::slice::from_ref(command);
+            let batch = ApplyBatch {
+                commands,
+                position: &position,
+            };
+            self.om.state.apply(batch).unwrap();
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Snapshots keep their content and blocks through random histories, crashes and restores.
+
+use ozone_om::{namespace, snapshots, tables};
+use ozone_proto::namespace::*;
+use ozone_proto::om::om_request::Body;
+use ozone_raft::StateMachine;
+
+use super::model::Model;
+use crate::support::{Om, extent, id, unlink};
+
+#[test]
+fn snapshots_preserve_their_trees_and_retain_exactly_their_blocks() {
+    for seed in 1..=4 {
+        let dir = tempfile::tempdir().unwrap();
+        let mut model = Model::new(dir.path(), seed);
+        for step in 1..=240 {
+            model.step();
+            if step % 60 == 0 {
+                model.check_snapshots();
+                model.check_blocks();
+            }
+            if step % 80 == 0 {
+                model.crash(dir.path());
+                model.check_snapshots();
+            }
+        }
+        while !model.recorded.is_empty() {
+            model.delete_snapshot();
+        }
+        while let Some((location, entry)) = model.pick(|_| true) {
+            let name = String::from_utf8(location.1.clone()).unwrap();
+            let directory = namespace::is_dir(&entry.row);
+            model
+                .om
+                .call(unlink(model.at(&location), &name, directory, None));
+        }
+        model.check_blocks();
+        let left = [
+            tables::BLOCK_REF,
+            tables::SNAPSHOT_BLOCK,
+            tables::SNAPSHOT_DELETED,
+            tables::CHANGE_LOG,
+            tables::LINK,
+        ];
+        assert_eq!(
+            left.map(|table| model.om.rows(table)),
+            [0; 5],
+            "seed {seed}"
+        );
+        let checkpoints = dir.path().join("om.db/snapshots");
+        let kept = std::fs::read_dir(checkpoints).map_or(0, Iterator::count);
+        assert_eq!(kept, 0, "checkpoints of deleted snapshots");
+    }
+}
+
+#[test]
+fn a_raft_checkpoint_includes_the_snapshots() {
+    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut model = Model::new(one.path(), 99);
+    (0..60).for_each(|_| model.step());
+    model.snapshot();
+    (0..30).for_each(|_| model.step());
+    let copy = tempfile::tempdir().unwrap();
+    model.om.state.checkpoint(copy.path()).unwrap();
+    let other = Om::open(two.path());
+    other.state.restore(copy.path()).unwrap();
+    model.om = Om {
+        log: model.om.log.clone(),
+        ..other
+    };
+    model.check_snapshots();
+    model.check_blocks();
+}
+
+#[test]
+fn an_interrupted_checkpoint_is_completed_at_startup() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut model = Model::new(dir.path(), 5);
+    (0..40).for_each(|_| model.step());
+    model.snapshot();
+    model.om.state.flush().unwrap();
+    let log = model.om.log.clone();
+    let store = model.om.state.store().unwrap();
+    let row = snapshots::at(&*store, model.root.bucket_id, log.len() as u64).unwrap();
+    drop(store);
+    model.om = Om::open(tempfile::tempdir().unwrap().path());
+    // Simulate a power cut between the flush and the last hard link.
+    let checkpoints = dir.path().join("om.db/snapshots");
+    let name = format!("om.db-{}", snapshots::id(&row));
+    let incomplete = checkpoints.join(format!("{name}.tmp"));
+    std::fs::rename(checkpoints.join(&name), &incomplete).unwrap();
+    model.om = Om {
+        log,
+        ..Om::open(dir.path())
+    };
+    model.check_snapshots();
+    assert!(!incomplete.exists());
+}
+
+#[test]
+fn a_file_that_was_deleted_before_a_snapshot_is_not_kept_by_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut model = Model::new(dir.path(), 1);
+    let file = model.om.create(model.root, "f", InodeKind::File);
+    model.om.block(model.session, 1);
+    model
+        .om
+        .commit(&file, model.session, vec![extent(0, 10, 1, 0)]);
+    model.om.release(model.session, 1);
+    let keep = OpenHolders {
+        object_id: id(&file),
+        sessions: vec![model.session],
+    };
+    model.om.call(unlink(model.root, "f", false, Some(keep)));
+    model.snapshot();
+    // The file is still open, and is written after the snapshot.
+    model.om.block(model.session, 2);
+    model
+        .om
+        .commit(&file, model.session, vec![extent(0, 5, 2, 0)]);
+    model.om.release(model.session, 2);
+    model.om.call(Body::CloseSession(CloseSessionRequest {
+        session: model.session,
+        expired: false,
+        resumable: None,
+    }));
+    model.next_block = 3;
+    model.check_blocks();
+}

@@ -1,0 +1,317 @@
+//! Opens a group: recovers its log and state machine, and gets a leader elected quickly.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::{BasicNode, Config, SnapshotPolicy, StorageHelper};
+use tokio::sync::watch;
+
+use super::consistency::LogAndState;
+use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, status};
+use crate::apply::Adapter;
+use crate::error::io_error;
+use crate::log::{Flushers, LogOptions, LogStore};
+use crate::net::{Connections, Network};
+use crate::snapshot::SnapshotDir;
+use crate::types::{MemberId, Types};
+use crate::{GroupConfig, RaftError, RaftOptions, Result, StateMachine};
+
+/// Interval between election attempts of the preferred leader.
+const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a single-member group may take to persist its vote. Generous, because the disk may be busy and no other
+/// member can take over.
+const SINGLE_MEMBER_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Resources that a group shares with its host.
+pub(crate) struct Shared {
+    pub(crate) me: MemberId,
+    pub(crate) connections: Arc<Connections>,
+    pub(crate) flushers: Arc<Flushers>,
+}
+
+fn core_config(group: &GroupConfig) -> Result<Config> {
+    let millis = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
+    let RaftOptions {
+        heartbeat,
+        election_min,
+        election_max,
+        ..
+    } = group.options;
+    let snapshots = group.options.flush_after_entries;
+    let config = Config {
+        cluster_name: group.group_id.to_string(),
+        heartbeat_interval: millis(heartbeat),
+        election_timeout_min: millis(election_min),
+        election_timeout_max: millis(election_max),
+        enable_pre_vote: Some(true),
+        // The commit index is not persisted, so a restarted leader must win a new election.
+        enable_leader_restore: Some(false),
+        snapshot_policy: snapshots.map_or(SnapshotPolicy::Never, SnapshotPolicy::LogsSinceLast),
+        max_in_snapshot_log_to_keep: group.options.retain_entries,
+        replication_lag_threshold: u64::MAX >> 1,
+        max_payload_entries: 4096,
+        backoff: "20ms 50ms 100ms ...500ms".to_owned(),
+        ..Config::default()
+    };
+    config
+        .validate()
+        .map_err(|e| RaftError::Options(e.to_string()))
+}
+
+struct Storage {
+    log: LogStore,
+    adapter: Adapter,
+}
+
+async fn open_storage(
+    config: &GroupConfig,
+    flushers: Arc<Flushers>,
+    machine: Arc<dyn StateMachine>,
+) -> Result<Storage> {
+    let dir = config.storage_dir.join(config.group_id.to_string());
+    let RaftOptions {
+        disk,
+        segment_bytes,
+        cache_bytes,
+        ..
+    } = config.options.clone();
+    let open = move || -> Result<_> {
+        let options = LogOptions {
+            disk: disk.clone(),
+            segment_bytes,
+            cache_bytes,
+        };
+        let log = LogStore::open(&dir.join(crate::log::DIR_NAME), options, &flushers)?;
+        let snapshot_dir = dir.join("snapshot");
+        let opened =
+            SnapshotDir::open(disk, snapshot_dir.clone()).map_err(io_error("clear", &snapshot_dir));
+        Ok((log, opened?))
+    };
+    let (log, snapshot_dir) = blocking(&config.storage_dir, open).await?;
+    let name = config.group_id.to_string();
+    let adapter = Adapter::start(machine, snapshot_dir, &name[..8]).await?;
+    Ok(Storage { log, adapter })
+}
+
+async fn blocking<T: Send + 'static>(
+    path: &Path,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|e| io_error("open", path)(std::io::Error::other(e)))?
+}
+
+impl Group {
+    /// Opens and starts a group.
+    pub(crate) async fn open(
+        config: GroupConfig,
+        machine: Arc<dyn StateMachine>,
+        shared: Shared,
+    ) -> Result<Arc<Self>> {
+        let core = Arc::new(core_config(&config)?);
+        let Shared {
+            me,
+            connections,
+            flushers,
+        } = shared;
+        let Storage { log, adapter } = open_storage(&config, flushers, machine).await?;
+        let voters = voters(&config, &log, &adapter).await?;
+        let sole_voter = voters == [me];
+        let pair = LogAndState {
+            log: &log,
+            adapter: &adapter,
+        };
+        let dir = config.storage_dir.join(config.group_id.to_string());
+        pair.check(&dir, me, sole_voter)?;
+        check_member(&config, me, &voters)?;
+        pair.mark(&dir).await?;
+        let pristine = log.is_pristine() && adapter.position().applied.is_none();
+        let before = log.vote().filter(|vote| vote.committed);
+        let led_by = before.map(|vote| vote.leader_id.voted_for);
+        let network = Network {
+            group: config.group_id,
+            me,
+            connections: connections.clone(),
+            snapshot_dir: adapter.snapshot_dir().clone(),
+        };
+        let raft = Raft::build(me, core, network, log.clone(), adapter.clone())
+            .await
+            .map_err(fatal)?;
+        let vote_holdoff = led_by
+            .filter(|leader| *leader != me && !sole_voter)
+            .map(|leader| VoteHoldoff {
+                until: Instant::now() + config.options.election_max,
+                leader,
+            });
+        let (sender, leadership) = watch::channel(Leadership::default());
+        let mut tasks =
+            vec![tokio::spawn(status::publish_leadership(raft.clone(), sender)).abort_handle()];
+        if let Some(vote_holdoff) = vote_holdoff {
+            raft.runtime_config().elect(false);
+            tasks.push(
+                tokio::spawn(enable_elections_at(raft.clone(), vote_holdoff.until)).abort_handle(),
+            );
+        }
+        raft.run();
+        let start = Bootstrap {
+            raft: raft.clone(),
+            me,
+            options: config.options.clone(),
+        };
+        if pristine {
+            tasks.extend(start.initialize_new_group(&config).await?);
+        } else if sole_voter {
+            raft.trigger().elect(false).await.map_err(fatal)?;
+        } else if led_by == Some(me) {
+            tasks.push(tokio::spawn(start.campaign()).abort_handle());
+        }
+        let group = Arc::new(Self {
+            id: config.group_id,
+            me,
+            raft,
+            log,
+            adapter,
+            connections,
+            options: config.options,
+            leadership,
+            vote_holdoff,
+            barriers: Barriers::default(),
+            tasks,
+        });
+        if sole_voter {
+            group.wait_until_leading().await?;
+        }
+        Ok(group)
+    }
+
+    /// Waits for the election, so that a single-member group is usable as soon as it is open.
+    async fn wait_until_leading(&self) -> Result<()> {
+        let limit = SINGLE_MEMBER_ELECTION_TIMEOUT;
+        let mut seen = self.leadership.clone();
+        match tokio::time::timeout(limit, seen.wait_for(|now| now.is_leader)).await {
+            Err(_) => Err(RaftError::Timeout(limit)),
+            Ok(Err(_)) => Err(self.stop_cause()),
+            Ok(Ok(_)) => Ok(()),
+        }
+    }
+
+    /// Returns the error that stopped openraft's core.
+    fn stop_cause(&self) -> RaftError {
+        let metrics = self.raft.metrics();
+        match &metrics.borrow_watched().running_state {
+            Err(cause) => fatal(cause.clone()),
+            Ok(()) => RaftError::Fatal("Raft stopped during startup".into()),
+        }
+    }
+}
+
+/// Returns the voters from the stored membership, or the configured ones for a new group.
+async fn voters(config: &GroupConfig, log: &LogStore, adapter: &Adapter) -> Result<Vec<MemberId>> {
+    let (mut log, mut adapter) = (log.clone(), adapter.clone());
+    let mut helper = StorageHelper::<Types, _, _>::new(&mut log, &mut adapter);
+    let known = helper
+        .get_membership()
+        .await
+        .map_err(|e| RaftError::Fatal(e.to_string()))?;
+    let voters: Vec<MemberId> = known.effective().voter_ids().collect();
+    Ok(match voters.is_empty() {
+        true => config.members.iter().map(|p| MemberId(p.id)).collect(),
+        false => voters,
+    })
+}
+
+/// Fails if this member is configured as the only one but the log names only other voters. It would wait for them
+/// forever.
+fn check_member(config: &GroupConfig, me: MemberId, voters: &[MemberId]) -> Result<()> {
+    let sole_voter = matches!(config.members[..], [ref only] if only.id == me.0);
+    if !sole_voter || voters.contains(&me) {
+        return Ok(());
+    }
+    Err(RaftError::NotAMember {
+        dir: config.storage_dir.join(config.group_id.to_string()),
+        me: me.0,
+        members: voters.iter().map(|voter| voter.0).collect(),
+    })
+}
+
+async fn enable_elections_at(raft: Raft, until: Instant) {
+    tokio::time::sleep_until(until.into()).await;
+    raft.runtime_config().elect(true);
+}
+
+/// Bootstraps a group and drives its first election.
+struct Bootstrap {
+    raft: Raft,
+    me: MemberId,
+    options: RaftOptions,
+}
+
+impl Bootstrap {
+    /// Initializes a new group. All members may call this with the same list. To avoid split votes, the member with the
+    /// lowest id initializes at once, and the others only after an election timeout.
+    async fn initialize_new_group(
+        self,
+        config: &GroupConfig,
+    ) -> Result<Option<tokio::task::AbortHandle>> {
+        let members: BTreeMap<MemberId, BasicNode> = config
+            .members
+            .iter()
+            .map(|peer| (MemberId(peer.id), BasicNode::new(&peer.address)))
+            .collect();
+        if members.is_empty() {
+            return Ok(None);
+        }
+        if !members.contains_key(&self.me) {
+            return Err(RaftError::Members(format!(
+                "{} is not in the member list",
+                self.me
+            )));
+        }
+        if members.keys().next() == Some(&self.me) {
+            self.initialize(members).await;
+            return Ok(Some(tokio::spawn(self.campaign()).abort_handle()));
+        }
+        let wait = self.options.election_max;
+        let later = async move {
+            tokio::time::sleep(wait).await;
+            if !self.raft.is_initialized().await.unwrap_or(true) {
+                self.initialize(members).await;
+            }
+        };
+        Ok(Some(tokio::spawn(later).abort_handle()))
+    }
+
+    async fn initialize(&self, members: BTreeMap<MemberId, BasicNode>) {
+        // Fails harmlessly if another member initialized the group first.
+        if let Err(cause) = self.raft.initialize(members).await {
+            tracing::debug!(member = %self.me, %cause, "Raft group is already initialized");
+        }
+    }
+
+    /// Retries the election until there is a leader, because the other members may still be starting.
+    async fn campaign(self) {
+        let end = Instant::now() + self.options.election_max * 2;
+        let mut metrics = self.raft.server_metrics();
+        while Instant::now() < end {
+            let elected = async {
+                while metrics.borrow_watched().current_leader.is_none() {
+                    if metrics.changed().await.is_err() {
+                        return;
+                    }
+                }
+            };
+            if tokio::time::timeout(CAMPAIGN_INTERVAL, elected)
+                .await
+                .is_ok()
+            {
+                return;
+            }
+            if self.raft.trigger().elect(true).await.is_err() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Verifies the digests of XML request bodies. `s3s` buffers such a body before it calls the handler, but ignores
+//! `Content-MD5` and checksum headers. This module hashes the body as it is read, and handlers call [`verify`] first.
+
+use std::sync::Arc;
+
+use futures::StreamExt;
+use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
+use http::request::Parts;
+use http::{HeaderMap, Method, Uri};
+use http_body_util::{BodyDataStream, StreamBody};
+use hyper::body::Frame;
+use parking_lot::Mutex;
+use s3s::{Body, S3Request, S3Result};
+
+use crate::body::{Declared, Digests};
+use crate::preflight::{bucket_and_key, parameters};
+
+/// A request extension that holds the declared and the running digests.
+#[derive(Clone)]
+struct DigestState(Arc<Mutex<Option<(Declared, Digests)>>>);
+
+/// Whether the body is an XML document: true for every POST, and for every PUT except uploads.
+fn is_document(method: &Method, uri: &Uri) -> bool {
+    let query = parameters(uri.query().unwrap_or_default());
+    *method == Method::POST
+        || bucket_and_key(uri.path()).is_none()
+        || query.iter().any(|(name, _)| name == "tagging")
+}
+
+/// Maximum size of an XML body, in bytes. `s3s` enforces this limit.
+const MAX_DOCUMENT: usize = 20 << 20;
+
+/// Returns the number of bytes that `s3s` may buffer before it calls the handler; 0 for streamed bodies.
+pub(crate) fn size(method: &Method, uri: &Uri, headers: &HeaderMap) -> usize {
+    let length = headers
+        .get(CONTENT_LENGTH)
+        .and_then(|length| length.to_str().ok());
+    let unknown = match headers.contains_key(TRANSFER_ENCODING) {
+        true => MAX_DOCUMENT,
+        false => 0,
+    };
+    match is_document(method, uri) {
+        true => length
+            .and_then(|length| length.parse().ok())
+            .unwrap_or(unknown)
+            .min(MAX_DOCUMENT),
+        false => 0,
+    }
+}
+
+/// Returns the digests declared in the headers, if any.
+fn declared(headers: &HeaderMap) -> Option<Declared> {
+    let mut declared = Declared::from_headers(headers);
+    let any = declared.md5.is_some() || declared.has_checksums();
+    any.then_some(declared)
+}
+
+/// Wraps an XML body that has declared digests, so that it is hashed as it is read.
+pub(crate) fn watch(request: &mut Parts, body: Body) -> Body {
+    let declared =
+        declared(&request.headers).filter(|_| is_document(&request.method, &request.uri));
+    let Some(mut declared) = declared else {
+        return body;
+    };
+    let digests = Digests::new(&mut declared);
+    let state = DigestState(Arc::new(Mutex::new(Some((declared, digests)))));
+    request.extensions.insert(state.clone());
+    let stream = BodyDataStream::new(body).map(move |data| {
+        if let (Ok(data), Some((_, digests))) = (&data, state.0.lock().as_mut()) {
+            digests.update(data);
+        }
+        data.map(Frame::data)
+    });
+    Body::http_body_unsync(StreamBody::new(stream))
+}
+
+/// Rejects a request whose XML body does not match its declared digests.
+pub(crate) fn verify<T>(request: &S3Request<T>) -> S3Result<()> {
+    let state = request.extensions.get::<DigestState>();
+    match state.and_then(|state| state.0.lock().take()) {
+        None => Ok(()),
+        Some((mut declared, digests)) => digests.verify(&mut declared).map(drop),
+    }
+}

@@ -1,0 +1,255 @@
+//! Checks a request's URI and headers before its signature is verified and its body is read.
+//!
+//! `s3s` verifies only the parts that the client chose to sign. This module requires exactly one signature
+//! ([`crate::signature`]), which must cover the `x-amz-*` headers.
+
+use http::request::Parts;
+use http::{Method, header};
+use s3s::{S3ErrorCode, S3Result, s3_error};
+
+use crate::error::error_with_message;
+use crate::{signature, unsupported_headers};
+
+/// Maximum total size of all headers, in bytes.
+const MAX_HEADERS: usize = 16 << 10;
+/// Maximum URI length in bytes: enough for a fully escaped 1024-byte key plus presigned URL parameters.
+const MAX_TARGET: usize = 16 << 10;
+
+/// Rejects a request that cannot be served even if its signature is valid.
+pub(crate) fn inspect(request: &Parts) -> S3Result<()> {
+    check_size(request)?;
+    if is_form(request) {
+        let message = "Uploads by HTML forms (POST) are not implemented";
+        return Err(error_with_message(S3ErrorCode::NotImplemented, message));
+    }
+    let signed = signature::find(request)?;
+    let mut names = request.headers.keys().map(|name| name.as_str());
+    if let Some(name) = names.find(|name| !signed.covers(name)) {
+        let message =
+            format!("There were headers present in the request which were not signed: {name}");
+        return Err(error_with_message(S3ErrorCode::AccessDenied, message));
+    }
+    if !signed.has_host() {
+        return Err(s3_error!(AccessDenied, "The Host header has to be signed"));
+    }
+    unsupported_headers::check(request)
+}
+
+fn check_size(request: &Parts) -> S3Result<()> {
+    let headers: usize = request
+        .headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len())
+        .sum();
+    if headers > MAX_HEADERS {
+        let message = format!("The headers have {headers} bytes; the limit is {MAX_HEADERS}");
+        return Err(error_with_message(
+            S3ErrorCode::RequestHeaderSectionTooLarge,
+            message,
+        ));
+    }
+    let target = request
+        .uri
+        .path_and_query()
+        .map_or(0, |target| target.as_str().len());
+    if target > MAX_TARGET {
+        let message = format!("The URI has {target} bytes; the limit is {MAX_TARGET}");
+        return Err(error_with_message(S3ErrorCode::InvalidURI, message));
+    }
+    Ok(())
+}
+
+fn is_form(request: &Parts) -> bool {
+    let types = request.headers.get_all(header::CONTENT_TYPE);
+    request.method == Method::POST
+        && types.iter().any(|kind| {
+            let kind = kind.as_bytes().to_ascii_lowercase();
+            kind.trim_ascii_start().starts_with(b"multipart/")
+        })
+}
+
+/// Returns the decoded bucket and key, or `None` if the path has no key.
+pub(crate) fn bucket_and_key(path: &str) -> Option<(String, String)> {
+    let path = decode(path, false);
+    let (bucket, key) = path.strip_prefix('/')?.split_once('/')?;
+    (!key.is_empty()).then(|| (bucket.to_owned(), key.to_owned()))
+}
+
+/// Returns the decoded bucket name; empty for the root.
+pub(crate) fn bucket_of(path: &str) -> String {
+    let path = decode(path, false);
+    let bucket = path.strip_prefix('/').unwrap_or(&path).split('/').next();
+    bucket.unwrap_or_default().to_owned()
+}
+
+/// Splits a query into decoded names and values. Checks must see the same names as `s3s`, which decodes them too.
+pub(crate) fn parameters(query: &str) -> Vec<(String, String)> {
+    let pairs = query.split('&').filter(|pair| !pair.is_empty());
+    pairs
+        .map(|pair| {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            (unescape(name), unescape(value))
+        })
+        .collect()
+}
+
+/// Percent-decodes a query or form value.
+pub(crate) fn unescape(text: &str) -> String {
+    decode(text, true)
+}
+
+/// Percent-decodes `text`. With `plus`, `+` becomes a space, as in queries but not in paths.
+fn decode(text: &str, plus: bool) -> String {
+    let bytes = text.as_bytes();
+    let mut out = Vec::with_capacity(bytes.len());
+    let mut at = 0;
+    while at < bytes.len() {
+        let code = (bytes[at] == b'%')
+            .then(|| text.get(at + 1..at + 3))
+            .flatten()
+            // `from_str_radix` would accept a leading `+`.
+            .filter(|code| code.bytes().all(|digit| digit.is_ascii_hexdigit()));
+        match code.and_then(|code| u8::from_str_radix(code, 16).ok()) {
+            Some(byte) => {
+                out.push(byte);
+                at += 3;
+            }
+            None => {
+                let space = plus && bytes[at] == b'+';
+                out.push(if space { b' ' } else { bytes[at] });
+                at += 1;
+            }
+        }
+    }
+    String::from_utf8_lossy(&out).into_owned()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const HEADER: &str = "AWS4-HMAC-SHA256 Credential=bilbo/20260101/us-east-1/s3/aws4_request, \
+                          SignedHeaders=host;x-amz-date, Signature=00";
+
+    fn request(target: &str, headers: &[(&str, &str)]) -> Parts {
+        let mut request = http::Request::builder().uri(target).header("host", "h");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        request.body(()).unwrap().into_parts().0
+    }
+
+    fn refused(target: &str, headers: &[(&str, &str)]) -> Option<String> {
+        let refused = inspect(&request(target, headers)).err();
+        refused.map(|error| error.code().as_str().to_owned())
+    }
+
+    #[test]
+    fn exactly_one_supported_signature_is_required() {
+        assert_eq!(refused("/b/k", &[("authorization", HEADER)]), None);
+        let denied = Some("AccessDenied".to_owned());
+        assert_eq!(refused("/b/k", &[]), denied);
+        assert_eq!(
+            refused("/b/k", &[("authorization", "AWS bilbo:abc")]),
+            denied
+        );
+        assert_eq!(
+            refused(
+                "/b/k?%53ignature=x&AWSAccessKeyId=b&Expires=9999999999",
+                &[]
+            ),
+            denied
+        );
+        let both = "/b/k?X-Amz-Signature=0";
+        let twice = [("authorization", HEADER), ("authorization", HEADER)];
+        let invalid = Some("InvalidArgument".to_owned());
+        assert_eq!(refused(both, &[("authorization", HEADER)]), invalid);
+        assert_eq!(refused("/b/k", &twice), invalid);
+        let sts = HEADER.replace("/s3/", "/sts/");
+        let malformed = Some("AuthorizationHeaderMalformed".to_owned());
+        assert_eq!(
+            refused("/b/k", &[("authorization", sts.as_str())]),
+            malformed
+        );
+        let no_access_id = HEADER.replace("bilbo", "");
+        assert_eq!(
+            refused("/b/k", &[("authorization", no_access_id.as_str())]),
+            malformed
+        );
+    }
+
+    #[test]
+    fn unsigned_amz_headers_are_rejected() {
+        let with = |name, value| refused("/b/k", &[("authorization", HEADER), (name, value)]);
+        assert_eq!(with("x-amz-date", "20260101T000000Z"), None);
+        assert_eq!(with("range", "bytes=0-1"), None);
+        for name in ["x-amz-copy-source", "x-amz-meta-a", "x-amz-content-sha256"] {
+            assert_eq!(with(name, "x"), Some("AccessDenied".to_owned()), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_presigned_url_is_valid_for_at_most_a_week() {
+        let url = |expires: &str| {
+            format!(
+                "/b/k?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=b%2F20260101%2Fr%2Fs3%2Faws4_request\
+                 &X-Amz-Date=20260101T000000Z&X-Amz-Expires={expires}&X-Amz-SignedHeaders=host&X-Amz-Signature=0"
+            )
+        };
+        assert_eq!(refused(&url("604800"), &[]), None);
+        assert_eq!(
+            refused(&url("60"), &[("x-amz-content-sha256", "UNSIGNED-PAYLOAD")]),
+            None
+        );
+        let copy = refused(&url("60"), &[("x-amz-copy-source", "/b/secret")]);
+        assert_eq!(copy, Some("AccessDenied".to_owned()));
+        for bad in ["604801", "0", "-1", ""] {
+            let wrong = Some("AuthorizationQueryParametersError".to_owned());
+            assert_eq!(refused(&url(bad), &[]), wrong, "{bad}");
+        }
+    }
+
+    #[test]
+    fn unsupported_features_are_rejected() {
+        let signed = HEADER.replace("x-amz-date", "x-amz-date;x-amz-object-lock-mode");
+        let lock = [
+            ("authorization", signed.as_str()),
+            ("x-amz-object-lock-mode", "COMPLIANCE"),
+        ];
+        let missing = Some("NotImplemented".to_owned());
+        assert_eq!(refused("/b/k", &lock), missing);
+        let target = "/b/k?X-Amz-Server-Side-Encryption=AES256";
+        assert_eq!(refused(target, &[("authorization", HEADER)]), missing);
+    }
+
+    #[test]
+    fn a_path_splits_into_bucket_and_key() {
+        let found = bucket_and_key("/b/a%20b+c/").unwrap();
+        assert_eq!(found, ("b".to_owned(), "a b+c/".to_owned()));
+        assert_eq!(bucket_and_key("/b//a").unwrap().1, "/a");
+        for none in ["/", "/b", "/b/"] {
+            assert_eq!(bucket_and_key(none), None);
+        }
+    }
+
+    #[test]
+    fn large_headers_and_forms_are_refused() {
+        let long = "x".repeat(MAX_HEADERS);
+        let large = refused("/b/k", &[("authorization", HEADER), ("a", &long)]);
+        assert_eq!(large, Some("RequestHeaderSectionTooLarge".to_owned()));
+        let mut form = request("/b", &[("content-type", "Multipart/form-data; boundary=x")]);
+        form.method = Method::POST;
+        let refused = inspect(&form).unwrap_err();
+        assert_eq!(refused.code(), &S3ErrorCode::NotImplemented);
+    }
+
+    #[test]
+    fn an_escape_requires_two_hex_digits() {
+        assert_eq!(decode("%4a%4A", false), "JJ");
+        for literal in ["%+A", "%-1", "%4", "%4g", "%ü"] {
+            assert_eq!(decode(literal, false), literal);
+        }
+        assert_eq!(decode("%+A", true), "% A");
+    }
+}

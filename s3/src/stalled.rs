@@ -1,0 +1,117 @@
+//! Disconnects clients that have stopped reading while other downloads wait for their memory.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
+
+use crate::memory::Memory;
+
+/// How long a write may be blocked. Well below the time for which a request waits for memory.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A stream whose writes fail with `TimedOut` if they are blocked for [`STALL_TIMEOUT`] and memory is exhausted.
+pub(crate) struct StallGuard<S> {
+    stream: S,
+    memory: Memory,
+    limit: Duration,
+    blocked: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S> StallGuard<S> {
+    pub(crate) fn new(stream: S, memory: Memory) -> Self {
+        Self {
+            stream,
+            memory,
+            limit: STALL_TIMEOUT,
+            blocked: None,
+        }
+    }
+
+    fn watch(
+        &mut self,
+        cx: &mut Context<'_>,
+        write: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if write.is_ready() {
+            self.blocked = None;
+            return write;
+        }
+        loop {
+            let timer = self
+                .blocked
+                .get_or_insert_with(|| Box::pin(sleep(self.limit)));
+            ready!(timer.as_mut().poll(cx));
+            if self.memory.is_exhausted() {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            self.blocked = None;
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for StallGuard<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for StallGuard<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let write = Pin::new(&mut self.stream).poll_write(cx, buf);
+        self.watch(cx, write)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let write = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
+        self.watch(cx, write)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stalled_reader_is_disconnected_only_when_memory_is_exhausted() {
+        let memory = Memory::new(8 << 10);
+        let (stream, _reader) = tokio::io::duplex(1);
+        let mut guard = StallGuard::new(stream, memory.clone());
+        guard.limit = Duration::from_millis(5);
+        let write = tokio::time::timeout(10 * guard.limit, guard.write_all(b"ab"));
+        assert!(write.await.is_err());
+        let _all = memory.small_piece(1 << 10).await.unwrap();
+        let error = guard.write_all(b"b").await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+}

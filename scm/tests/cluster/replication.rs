@@ -1,0 +1,196 @@
+//! Repair of under-replicated and over-replicated containers.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ozone_common::clock::ManualClock;
+use ozone_proto::hdds::ReplicationFactor::One;
+use ozone_proto::scm::command::Body;
+
+use crate::support::datanode::{FakeDatanode, heartbeat_until, holders};
+use crate::support::om::FakeOm;
+use crate::support::server::{TIMEOUT, config, start, start_with};
+use crate::support::setup::{closed_container, three_datanodes};
+
+/// Executes the replication commands that the datanodes have received since the last call.
+fn copy_replicas(datanodes: &mut [FakeDatanode], received: &mut [usize]) {
+    let mut copies = Vec::new();
+    for (datanode, received) in datanodes.iter().zip(received) {
+        for body in &datanode.received[*received..] {
+            if let Body::ReplicateContainer(copy) = body {
+                let target = copy.target.as_ref().unwrap().uuid().to_owned();
+                copies.push((target, datanode.containers[&copy.container_id].clone()));
+            }
+        }
+        *received = datanode.received.len();
+    }
+    for (target, replica) in copies {
+        let mut live = datanodes.iter_mut();
+        let target = live.find(|datanode| datanode.uuid.to_string() == target);
+        let target = target.expect("a live target");
+        target.containers.insert(replica.container_id, replica);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_restart_nothing_is_copied_before_datanodes_have_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(dir.path());
+    let server = start(&config).await;
+    let om = FakeOm::connect(&server).await;
+    let mut datanodes = three_datanodes(&server).await;
+    let container = closed_container(&om, &mut datanodes).await;
+    server.shutdown().await;
+
+    let server = start(&config).await;
+    let om = FakeOm::connect(&server).await;
+    let mut late = datanodes.split_off(1);
+    datanodes[0].reconnect(&server).await;
+    // A spare datanode could take a copy at once.
+    datanodes.push(FakeDatanode::new(&server, 4).await);
+    datanodes[1].register().await;
+    let serves = || async { om.allocate(One, 1, None).await.ok() };
+    heartbeat_until("end of safe mode", &mut datanodes, serves).await;
+    for _ in 0..20 {
+        server.wait_ready().await.unwrap();
+        datanodes[0].heartbeat().await;
+    }
+    for datanode in &mut late {
+        datanode.reconnect(&server).await;
+        datanode.heartbeat().await;
+    }
+    datanodes[0].heartbeat().await;
+    let copies = datanodes[0].received.iter();
+    let copies = copies.filter(|body| matches!(body, Body::ReplicateContainer(_)));
+    assert_eq!(
+        copies.count(),
+        0,
+        "container {container} has three replicas"
+    );
+    server.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_replica_is_replaced_and_surplus_replica_is_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::new(1_771_013_425_196));
+    let short_timeouts = [
+        ("ozone.scm.stale.node.interval", "30s"),
+        ("ozone.scm.dead.node.interval", "60s"),
+    ];
+    let config = config(dir.path()).with(short_timeouts).unwrap();
+    let server = start_with(&config, clock.clone()).await;
+    let om = FakeOm::connect(&server).await;
+    let mut datanodes = three_datanodes(&server).await;
+    let container = closed_container(&om, &mut datanodes).await;
+
+    // One datanode stops sending heartbeats, and a spare registers.
+    let mut lost = datanodes.remove(0);
+    datanodes.push(FakeDatanode::new(&server, 4).await);
+    datanodes.last_mut().unwrap().register().await;
+    let mut received = vec![0; 3];
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while holders(&datanodes, container) < 3 {
+        assert!(Instant::now() < deadline, "no replication was scheduled");
+        // SCM would treat one large step as a pause of its own process.
+        clock.advance(Duration::from_secs(2));
+        for datanode in &mut datanodes {
+            datanode.heartbeat().await;
+        }
+        copy_replicas(&mut datanodes, &mut received);
+    }
+    // The lost datanode returns, so the container is over-replicated.
+    lost.register().await;
+    datanodes.push(lost);
+    assert_eq!(holders(&datanodes, container), 4);
+    while holders(&datanodes, container) > 3 {
+        assert!(
+            Instant::now() < deadline,
+            "the surplus replica was not deleted"
+        );
+        for datanode in &mut datanodes {
+            datanode.heartbeat().await;
+        }
+    }
+    for datanode in &mut datanodes {
+        datanode.heartbeat().await;
+    }
+    assert_eq!(
+        holders(&datanodes, container),
+        3,
+        "too many replicas deleted"
+    );
+    server.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tasks_over_the_datanode_limit_do_not_wait_for_the_next_sweep() {
+    const CONTAINERS: usize = 6;
+    let dir = tempfile::tempdir().unwrap();
+    let settings = [
+        ("hdds.scm.replication.datanode.replication.limit", "1"),
+        ("hdds.scm.replication.thread.interval", "1d"),
+    ];
+    let server = start(&config(dir.path()).with(settings).unwrap()).await;
+    let om = FakeOm::connect(&server).await;
+    let mut datanodes = three_datanodes(&server).await;
+    for _ in 0..CONTAINERS {
+        closed_container(&om, &mut datanodes).await;
+    }
+
+    // One datanode loses its replicas. Each of the other two can copy one at a time.
+    datanodes[0].containers.clear();
+    let mut received = vec![0; 3];
+    let deadline = Instant::now() + TIMEOUT;
+    while datanodes[0].containers.len() < CONTAINERS {
+        let repaired = datanodes[0].containers.len();
+        assert!(
+            Instant::now() < deadline,
+            "repair stalled after {repaired} containers"
+        );
+        for datanode in &mut datanodes {
+            datanode.heartbeat().await;
+        }
+        copy_replicas(&mut datanodes, &mut received);
+        assert!(
+            datanodes[0].containers.len() <= repaired + 2,
+            "the limit was exceeded"
+        );
+    }
+    server.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_copies_are_retried_and_do_not_block_other_containers() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = [("hdds.scm.replication.datanode.replication.limit", "1")];
+    let server = start(&config(dir.path()).with(settings).unwrap()).await;
+    let om = FakeOm::connect(&server).await;
+    let mut datanodes = three_datanodes(&server).await;
+    let mut containers = Vec::new();
+    for _ in 0..4 {
+        containers.push(closed_container(&om, &mut datanodes).await);
+    }
+    datanodes[0].containers.clear();
+    datanodes
+        .iter_mut()
+        .for_each(|datanode| datanode.fail_copies = true);
+
+    let attempts = |datanodes: &[FakeDatanode], id| {
+        let commands = datanodes.iter().flat_map(|datanode| &datanode.received);
+        commands
+            .filter(
+                |body| matches!(body, Body::ReplicateContainer(copy) if copy.container_id == id),
+            )
+            .count()
+    };
+    let deadline = Instant::now() + TIMEOUT;
+    // There are two sources, so the third attempt repeats a failed copy.
+    while containers.iter().any(|id| attempts(&datanodes, *id) < 3) {
+        assert!(Instant::now() < deadline, "repair has stalled");
+        for datanode in &mut datanodes {
+            datanode.heartbeat().await;
+        }
+    }
+    server.shutdown().await;
+}

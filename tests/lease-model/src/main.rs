@@ -1,0 +1,232 @@
+//! Checks the lease protocol between mounts and the OM in every interleaving: see docs/leases.md.
+
+// A broken invariant of the model is a failed check.
+#![allow(clippy::expect_used)]
+
+mod checker;
+mod mount;
+mod om;
+mod rules;
+mod scenarios;
+mod spec;
+mod world;
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use checker::SearchResult;
+use rules::{Rule, Rules};
+use scenarios::Scenario;
+use world::{Config, World};
+
+const USAGE: &str = "lease-model [--without RULE]... [--baseline] [--entry-lock] [--scenario NAME] [--states MAX] [--matrix]";
+
+struct Options {
+    rules: Rules,
+    entry_lock: bool,
+    scenario: Option<String>,
+    states: usize,
+    matrix: bool,
+}
+
+fn options() -> Result<Options, String> {
+    let mut options = Options {
+        rules: Rules::ALL,
+        entry_lock: false,
+        scenario: None,
+        states: 2_000_000,
+        matrix: false,
+    };
+    let mut words = std::env::args().skip(1);
+    while let Some(word) = words.next() {
+        let mut value = || words.next().ok_or(format!("{word} needs a value"));
+        match word.as_str() {
+            "--baseline" => options.rules = Rules::baseline(),
+            "--entry-lock" => options.entry_lock = true,
+            "--matrix" => options.matrix = true,
+            "--scenario" => options.scenario = Some(value()?),
+            "--states" => {
+                options.states = value()?
+                    .parse()
+                    .map_err(|error| format!("--states: {error}"))?
+            }
+            "--without" => {
+                let name = value()?;
+                let rule = Rule::named(&name).ok_or_else(|| {
+                    let known = Rule::ALL.map(Rule::name).join(", ");
+                    format!("unknown rule {name}; valid rules: {known}")
+                })?;
+                options.rules = options.rules.without(rule);
+            }
+            _ => return Err(USAGE.to_owned()),
+        }
+    }
+    Ok(options)
+}
+
+fn main() -> ExitCode {
+    let options = match options() {
+        Ok(options) => options,
+        Err(error) => {
+            eprintln!("{error}");
+            return ExitCode::from(2);
+        }
+    };
+    let mut scenarios = scenarios::all();
+    if let Some(name) = &options.scenario {
+        scenarios.retain(|scenario| scenario.name == name);
+    }
+    let good = match options.matrix {
+        true => matrix(&scenarios, options.states),
+        false => check(&mut scenarios, &options),
+    };
+    if good {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
+}
+
+/// Checks every scenario. Returns false if any has a fault.
+fn check(scenarios: &mut [Scenario], options: &Options) -> bool {
+    let mut good = !scenarios.is_empty();
+    for scenario in scenarios {
+        let config = &mut scenario.config;
+        (config.rules, config.entry_lock) = (options.rules, options.entry_lock);
+        let started = Instant::now();
+        let found = checker::check(config, options.states);
+        let verdict = match (&found.fault, found.truncated) {
+            (Some(_), _) => "FAULT",
+            (None, true) => "no fault so far",
+            (None, false) => "holds",
+        };
+        let (name, about, seconds) = (
+            scenario.name,
+            scenario.about,
+            started.elapsed().as_secs_f32(),
+        );
+        println!(
+            "{name:10} {verdict}: {} states, {} steps deep, {seconds:.1} s ({about})",
+            found.states, found.depth
+        );
+        if let Some((min, max)) = found.requests {
+            println!(
+                "{:10} {min} to {max} requests to the OM, excluding renewals",
+                ""
+            );
+        }
+        good &= found.fault.is_none();
+        print_trace(config, &found);
+    }
+    good
+}
+
+/// Disables each rule in turn. Returns false if all scenarios pass without some rule.
+fn matrix(scenarios: &[Scenario], states: usize) -> bool {
+    let mut good = true;
+    for rule in Rule::ALL {
+        let rules = Rules::ALL.without(rule);
+        // Most faults have short traces.
+        let limits = [5_000, 60_000, states].map(|limit| limit.min(states));
+        let fault = limits.into_iter().find_map(|limit| {
+            scenarios.iter().find_map(|scenario| {
+                let found = checker::check(
+                    &Config {
+                        rules,
+                        ..scenario.config
+                    },
+                    limit,
+                );
+                let (fault, trace) = found.fault?;
+                Some(format!(
+                    "{}: {fault:?} after {} steps",
+                    scenario.name,
+                    trace.len()
+                ))
+            })
+        });
+        good &= fault.is_some();
+        println!(
+            "without {:18} {}",
+            rule.name(),
+            fault.unwrap_or("NO FAULT".to_owned())
+        );
+    }
+    good
+}
+
+/// Prints the trace of the fault, if there is one.
+fn print_trace(config: &Config, found: &SearchResult) {
+    let Some((fault, trace)) = &found.fault else {
+        return;
+    };
+    let mut world = World::new(config);
+    world.trace_results = Some(Vec::new());
+    for (step, action) in trace.iter().enumerate() {
+        let text = world.describe(*action, config);
+        world.act(*action, config);
+        let trace_results = world
+            .trace_results
+            .replace(Vec::new())
+            .unwrap_or_default()
+            .join(", ");
+        let arrow = if trace_results.is_empty() {
+            ""
+        } else {
+            "  => "
+        };
+        println!("  {:2}. {text}{arrow}{trace_results}", step + 1);
+    }
+    println!("  {fault:?}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config_of(name: &str) -> Config {
+        let found = scenarios::all()
+            .into_iter()
+            .find(|scenario| scenario.name == name);
+        found.expect("a scenario of this name").config
+    }
+
+    #[test]
+    fn the_protocol_has_no_fault_in_the_first_states_of_any_scenario() {
+        let options = Options {
+            rules: Rules::ALL,
+            entry_lock: false,
+            scenario: None,
+            states: 60_000,
+            matrix: false,
+        };
+        assert!(check(&mut scenarios::all(), &options));
+    }
+
+    #[test]
+    fn waiting_for_the_directory_lock_without_a_deadline_is_a_deadlock() {
+        let config = Config {
+            rules: Rules::ALL.without(Rule::KernelEpoch),
+            entry_lock: true,
+            ..config_of("busy")
+        };
+        assert!(matches!(
+            checker::check(&config, 60_000).fault,
+            Some((world::Fault::Deadlock, _))
+        ));
+    }
+
+    #[test]
+    fn with_stamps_a_read_at_a_new_leader_can_miss_a_write_that_is_applied_later() {
+        let mut config = config_of("stamps");
+        config.programs[2] = &[spec::Op::Read];
+        assert!(checker::check(&config, 60_000).fault.is_some());
+        config.stamps = false;
+        assert!(checker::check(&config, 60_000).fault.is_none());
+    }
+
+    #[test]
+    fn every_rule_is_needed() {
+        assert!(matrix(&scenarios::all(), 60_000));
+    }
+}

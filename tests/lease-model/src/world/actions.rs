@@ -1,0 +1,206 @@
+//! The effect of each action, and its description in a trace.
+
+use super::{Action, Config, Stage, World};
+use crate::mount::{Batch, Cached, Delegation, Renewal};
+use crate::om::{Reply, Request};
+use crate::spec::{Op, PROGRAMS};
+
+impl World {
+    /// Describes an action. Must be called before the action is performed.
+    pub(crate) fn describe(&self, action: Action, config: &Config) -> String {
+        let label = |program: usize| match config.hosts[program] {
+            Some(mount) => format!("program {program} on mount {mount}"),
+            None => format!("program {program} (direct)"),
+        };
+        match action {
+            Action::Start(program) => {
+                let op = self.op(program, config).map(|op| format!("{op:?}"));
+                format!("{} calls {}", label(program), op.unwrap_or_default())
+            }
+            Action::Request(program, copy) => {
+                let request = self.programs[program].net[copy];
+                let (op, id) = request.map_or((Op::Fsync, 0), |request| (request.op, request.id));
+                format!("OM receives request {id} of program {program}, {op:?}")
+            }
+            Action::Proceed(program) => format!("OM resumes the request of program {program}"),
+            Action::Reply(program) => match self.programs[program].reply {
+                Some(Reply { ret, leased, .. }) => {
+                    format!("program {program} receives {ret:?}, leased: {leased}")
+                }
+                None => String::new(),
+            },
+            Action::Repeat(program) => format!("the request of program {program} is sent twice"),
+            Action::Synced(program) => format!("the queue is flushed for {}", label(program)),
+            Action::Renew(mount) => format!("mount {mount} sends a renewal"),
+            Action::Renewal(mount) => format!("OM receives the renewal of mount {mount}"),
+            Action::RenewalReply(mount) => format!(
+                "mount {mount} receives the reply to its renewal: {:?}",
+                self.mounts[mount].renewal
+            ),
+            Action::Send(mount) => format!("mount {mount} sends a batch"),
+            Action::Batch(mount) => format!("OM receives the batch of mount {mount}"),
+            Action::BatchReply(mount) => format!("mount {mount} receives the reply to its batch"),
+            Action::KernelInvalidate(mount) => {
+                format!("the kernel of mount {mount} completes a deferred invalidation")
+            }
+            Action::FailOver => "the OM fails over".to_owned(),
+            Action::Tick(None) => "time passes".to_owned(),
+            Action::Tick(Some(mount)) => {
+                format!("time passes, but the clock of mount {mount} skips the tick")
+            }
+        }
+    }
+
+    /// Performs an action; false when it is impossible in this state.
+    pub(crate) fn act(&mut self, action: Action, config: &Config) -> bool {
+        match action {
+            Action::Start(program) => return self.start(program, config),
+            Action::Request(program, copy) => {
+                let Some(request) = self.programs[program].net[copy] else {
+                    return false;
+                };
+                self.programs[program].net[copy] = None;
+                self.om.receive(program, request);
+                self.proceed(program, config);
+            }
+            Action::Proceed(program) => self.proceed(program, config),
+            Action::Reply(program) => return self.handle_reply(program, config),
+            Action::Repeat(program) => {
+                let net = &mut self.programs[program].net;
+                let free = net.iter().position(Option::is_none);
+                let (Some(request), Some(free), 1..) = (net[0], free, self.duplicates) else {
+                    return false;
+                };
+                net[free] = Some(request);
+                self.duplicates -= 1;
+            }
+            Action::Synced(program) => return self.synced(program, config),
+            Action::Renew(mount) => return self.renew(mount, config),
+            Action::Renewal(mount) => {
+                let Renewal::Sent { acknowledges, owns } = self.mounts[mount].renewal else {
+                    return false;
+                };
+                let reply = self.om.renew(mount, acknowledges, owns, config);
+                self.mounts[mount].renewal = Renewal::Replied(reply);
+            }
+            Action::RenewalReply(mount) => {
+                let Renewal::Replied(reply) = self.mounts[mount].renewal else {
+                    return false;
+                };
+                if reply.invalidations != 0 {
+                    self.mark_replies_stale(mount, config);
+                }
+                let in_use = self.directory_in_use(mount, config);
+                self.mounts[mount].handle_renewal_reply(
+                    reply,
+                    config.mount_lease(),
+                    in_use,
+                    config.rules,
+                );
+            }
+            Action::Send(mount) => {
+                let mount = &mut self.mounts[mount];
+                mount.send_batch();
+                self.requests += u8::from(config.counts);
+            }
+            Action::Batch(mount) => {
+                let Batch::Sent { count, token } = self.mounts[mount].batch else {
+                    return false;
+                };
+                let waiting = self.mounts[mount].queue.into_iter().flatten().take(count);
+                let (all_applied, token) = self.om.apply_batch(mount, token, waiting);
+                self.mounts[mount].batch = Batch::Replied {
+                    count,
+                    all_applied,
+                    token,
+                };
+            }
+            Action::BatchReply(mount) => {
+                let Batch::Replied {
+                    count,
+                    all_applied,
+                    token,
+                } = self.mounts[mount].batch
+                else {
+                    return false;
+                };
+                self.mounts[mount].handle_batch_reply(count, all_applied, token);
+            }
+            Action::KernelInvalidate(mount) => {
+                if self.directory_in_use(mount, config) {
+                    return false;
+                }
+                let deferred = std::mem::take(&mut self.mounts[mount].deferred);
+                for name in (0..2).filter(|name| deferred & 1 << name != 0) {
+                    self.mounts[mount].kernel[name] = Cached::Unknown;
+                }
+            }
+            Action::FailOver => return self.fail_over(config),
+            Action::Tick(slow) => {
+                self.om.tick(config);
+                for (number, mount) in self
+                    .mounts
+                    .iter_mut()
+                    .enumerate()
+                    .filter(|(number, _)| config.uses(*number))
+                {
+                    mount.tick(slow == Some(number), config.drift);
+                }
+            }
+        }
+        true
+    }
+
+    fn renew(&mut self, mount: usize, config: &Config) -> bool {
+        let lease = config.mount_lease();
+        let unsent = self.om.sessions[mount].unsent != 0;
+        let concurrent_request = (0..PROGRAMS).any(|program| {
+            config.hosts[program] == Some(mount) && self.programs[program].stage != Stage::Idle
+        });
+        let mount = &mut self.mounts[mount];
+        let wants = config.grants && mount.delegation == Delegation::No;
+        // A renewal has no effect if the lease is fresh and no invalidation is pending.
+        if !(unsent || mount.can_acknowledge(config.entry_lock) || mount.left < lease || wants) {
+            return false;
+        }
+        mount.send_renewal(lease, config.entry_lock);
+        mount.concurrent_request = concurrent_request && config.grants;
+        true
+    }
+
+    /// Switches to a new leader. Clients resend their pending requests.
+    fn fail_over(&mut self, config: &Config) -> bool {
+        self.failovers -= 1;
+        let lost: Vec<_> = (0..PROGRAMS)
+            .map(|program| self.om.is_serving(program))
+            .collect();
+        self.om.fail_over(config.lease);
+        for program in (0..PROGRAMS).filter(|program| lost[*program]) {
+            let Some(op) = self.op(program, config) else {
+                continue;
+            };
+            let op = match self.programs[program].stage {
+                Stage::LookingUp(name) => Op::Lookup(name),
+                Stage::Reading => Op::Read,
+                Stage::Calling => op,
+                Stage::Idle | Stage::Syncing => continue,
+            };
+            let (mark, token) = (
+                self.mark(program),
+                config.hosts[program].map_or(0, |host| self.mounts[host].token),
+            );
+            let program = &mut self.programs[program];
+            let request = Request {
+                id: program.request_id,
+                op,
+                mark,
+                token,
+            };
+            let free = program.net.iter().position(Option::is_none);
+            if let (Some(free), false) = (free, program.net.contains(&Some(request))) {
+                program.net[free] = Some(request);
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,240 @@
+//! Hand-written histories: each violation is paired with the closest allowed history.
+
+use std::time::Duration;
+
+use super::model::Descriptor::{Fresh, Kept};
+use super::model::Key::{A, B};
+use super::model::Op::*;
+use super::model::Outcome::{self, Content, Done, Exists, Missing, Refused, Value};
+use super::model::{self, Op};
+use super::{Event, History, Verdict, Via};
+
+/// Client, start and end in milliseconds, operation, outcome. Each client has a mount of its own.
+type Row = (usize, u64, u64, Op, Outcome);
+
+/// Every client but those in `killed` ends with a successful fsync.
+fn verdict(rows: &[Row], killed: &[usize], fault: Option<u64>) -> Verdict {
+    let syncs = (0..20).filter(|client| !killed.contains(client));
+    let rows = rows
+        .iter()
+        .cloned()
+        .chain(syncs.map(|client| (client, 20_000, 20_001, Sync, Done)));
+    let event = |(client, start, end, op, outcome)| Event {
+        client,
+        via: Via::Mount(client),
+        start: Duration::from_millis(start),
+        end: Duration::from_millis(end),
+        op,
+        outcome,
+    };
+    let mut history = History {
+        events: rows.map(event).collect(),
+        lease_fault: fault.map(Duration::from_millis),
+        ..History::default()
+    };
+    history.events.sort_by_key(|event| event.start);
+    history.check()
+}
+
+fn passes_with(rows: &[Row], killed: &[usize], fault: Option<u64>) -> bool {
+    let verdict = verdict(rows, killed, fault);
+    assert_ne!(verdict, Verdict::Undecided);
+    matches!(verdict, Verdict::Linearizable(_))
+}
+
+fn passes(rows: &[Row]) -> bool {
+    passes_with(rows, &[], None)
+}
+
+fn eio() -> Outcome {
+    Outcome::Failed("EIO".to_owned())
+}
+
+fn lock(owner: usize, exclusive: bool) -> Op {
+    Lock(model::Lock {
+        owner,
+        exclusive,
+        first: A,
+        last: A,
+    })
+}
+
+#[test]
+fn a_job_is_taken_once() {
+    let second = |outcome| {
+        passes(&[
+            (0, 1, 2, Put(A, 1), Done),
+            (0, 3, 6, Rename(A, B), Done),
+            (1, 4, 5, Rename(A, B), outcome),
+        ])
+    };
+    assert!(second(Missing));
+    assert!(!second(Done));
+}
+
+#[test]
+fn the_old_state_is_not_seen_after_the_new_one() {
+    let read_at = |start| {
+        passes(&[
+            (0, 1, 9, Put(A, 1), Done),
+            (1, 2, 4, PutIfAbsent(A, 2), Exists),
+            (2, start, 6, Get(A), Missing),
+        ])
+    };
+    assert!(read_at(3));
+    assert!(!read_at(5));
+}
+
+#[test]
+fn one_conditional_put_wins() {
+    let second = |outcome| {
+        passes(&[
+            (0, 1, 2, Put(A, 1), Done),
+            (0, 3, 6, PutIfMatch(A, 1, 2), Done),
+            (1, 4, 5, PutIfMatch(A, 1, 3), outcome),
+        ])
+    };
+    assert!(second(Refused));
+    assert!(!second(Done));
+}
+
+#[test]
+fn a_failed_change_takes_effect_at_any_later_time_or_never() {
+    let reads = |first, second| {
+        passes(&[
+            (0, 1, 2, Put(A, 1), eio()),
+            (1, 3, 4, Get(A), first),
+            (1, 5, 6, Get(A), second),
+        ])
+    };
+    assert!(reads(Missing, Missing));
+    assert!(reads(Missing, Value(1)));
+    assert!(!reads(Value(1), Missing));
+}
+
+#[test]
+fn a_change_is_lost_only_before_fsync_and_with_an_error_or_a_kill() {
+    let rows = |op, outcome| {
+        [
+            (0, 1, 2, Put(A, 1), Done),
+            (0, 3, 4, Get(A), Value(1)),
+            (0, 5, 6, op, outcome),
+            (1, 7, 8, Get(A), Missing),
+        ]
+    };
+    assert!(passes(&rows(Sync, eio())));
+    assert!(passes_with(&rows(Other("close"), Done), &[0], None));
+    assert!(!passes_with(&rows(Other("close"), Done), &[], Some(5)));
+    assert!(!passes_with(&rows(Sync, Done), &[0], None));
+}
+
+#[test]
+fn a_fenced_write_does_not_replace_newer_data() {
+    let finds = |value| {
+        passes(&[
+            (0, 1, 2, Put(A, 1), Done),
+            (1, 3, 4, Put(A, 2), Done),
+            (0, 5, 6, Sync, eio()),
+            (1, 7, 8, Get(A), Value(value)),
+        ])
+    };
+    assert!(finds(2));
+    assert!(!finds(1));
+}
+
+#[test]
+fn appends_are_stored_whole_and_once() {
+    let finds = |runs| {
+        passes(&[
+            (0, 1, 4, Append((1, 10)), Done),
+            (1, 2, 3, Append((2, 10)), Done),
+            (2, 5, 6, Read(Fresh), Content(runs)),
+        ])
+    };
+    assert!(finds(vec![(1, 10), (2, 10)]));
+    assert!(finds(vec![(2, 10), (1, 10)]));
+    assert!(!finds(vec![(2, 10)]));
+    assert!(!finds(vec![(1, 4), (2, 10), (1, 6)]));
+    assert!(!finds(vec![(1, 20), (2, 10)]));
+}
+
+#[test]
+fn a_read_during_a_truncation_may_mix_versions_but_has_no_zeros() {
+    let finds = |runs| {
+        passes(&[
+            (0, 1, 2, Append((1, 5000)), Done),
+            (1, 3, 9, Read(Fresh), Content(runs)),
+            (0, 4, 5, Truncate, Done),
+            (0, 6, 7, Append((2, 6000)), Done),
+        ])
+    };
+    assert!(finds(vec![(1, 4096), (2, 1904)]));
+    assert!(!finds(vec![(1, 4096), (0, 904)]));
+    assert!(!finds(vec![(1, 6000)]));
+}
+
+#[test]
+fn a_reader_excludes_a_writer_and_no_other_reader() {
+    let second = |exclusive, outcome| {
+        passes(&[
+            (0, 1, 2, lock(0, false), Done),
+            (1, 3, 4, lock(1, exclusive), outcome),
+            (0, 5, 6, Unlock(0), Done),
+            (1, 5, 6, Unlock(1), Done),
+        ])
+    };
+    assert!(second(false, Done) && second(true, Refused));
+    assert!(!second(true, Done) && !second(false, Refused));
+}
+
+#[test]
+fn a_write_under_a_lost_lock_fails() {
+    let fsync = |outcome| {
+        let rows = [
+            (0, 1, 2, lock(0, true), Done),
+            (1, 4, 5, lock(1, true), Done),
+            (1, 6, 7, Put(A, 1), Done),
+            (1, 8, 9, Unlock(1), Done),
+            (0, 3, 11_000, Get(B), Missing),
+            (0, 11_010, 11_011, Put(A, 2), Done),
+            (0, 11_012, 11_013, Sync, outcome),
+            (0, 11_014, 11_015, Unlock(0), Done),
+        ];
+        passes_with(&rows, &[], Some(3))
+    };
+    assert!(fsync(eio()));
+    assert!(!fsync(Done));
+}
+
+#[test]
+fn a_search_that_reaches_its_bound_is_undecided() {
+    let mut rows: Vec<_> = (1..15)
+        .map(|n| (usize::from(n), 1, 2, Append((n, 1)), Done))
+        .collect();
+    rows.push((0, 3, 4, Size, Outcome::Size(99)));
+    assert_eq!(verdict(&rows, &[], None), Verdict::Undecided);
+}
+
+#[test]
+fn only_a_descriptor_that_was_open_before_a_fault_reads_old_data() {
+    let stale = |descriptor, fault| {
+        let rows = [
+            (0, 1, 2, Write(A, 1), Done),
+            (0, 4, 5, Write(A, 2), Done),
+            (1, 6, 7, ReadByte(A, descriptor), Value(1)),
+        ];
+        passes_with(&rows, &[], fault)
+    };
+    assert!(stale(Kept, Some(3)));
+    assert!(!stale(Kept, None) && !stale(Fresh, Some(3)));
+}
+
+#[test]
+fn a_create_is_late_only_after_a_fault() {
+    let rows = [
+        (0, 1, 2, PutIfAbsent(A, 0), Done),
+        (1, 4, 5, Get(A), Missing),
+    ];
+    assert!(passes_with(&rows, &[], Some(3)));
+    assert!(!passes(&rows));
+}

@@ -1,0 +1,134 @@
+//! The history checker: mounts, S3 and `ozone fs` run random operations on a few names while processes are stopped and
+//! killed, and every history must be linearizable. docs/history-checker.md has the guarantees and the options.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod check;
+mod client;
+mod fixture;
+mod plan;
+mod remote;
+mod round;
+mod worker;
+mod workloads;
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::time::{Duration, Instant};
+
+use ozone_tests::content::{number, rng};
+
+use check::model::Outcome;
+use check::{History, Verdict};
+use client::Root;
+use fixture::Fixture;
+use plan::{Plan, Planner};
+use worker::Worker;
+use workloads::Workload;
+
+/// A call or a start that takes this long counts as hung.
+const TIMEOUT: Duration = Duration::from_secs(180);
+const WORKERS: usize = 6;
+
+/// The number of calls that failed, by error.
+fn errors(history: &History) -> BTreeMap<&str, usize> {
+    let mut errors = BTreeMap::new();
+    for event in &history.events {
+        if let Outcome::Failed(error) = &event.outcome {
+            *errors.entry(error.as_str()).or_default() += 1;
+        }
+    }
+    errors
+}
+
+/// Keeps the history and the logs of a round that failed.
+fn save(fixture: &Fixture, history: &History) {
+    let dir = tempfile::Builder::new()
+        .prefix("ozone-history-")
+        .tempdir()
+        .unwrap()
+        .keep();
+    let lines: Vec<_> = history.events.iter().map(ToString::to_string).collect();
+    std::fs::write(dir.join("history"), lines.join("\n")).unwrap();
+    fixture.save_logs(&dir);
+    println!("the history and the logs are in {}", dir.display());
+}
+
+#[test]
+fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
+    let (mut rng, mounts) = (rng(), number("MOUNTS", 3).clamp(1, WORKERS / 2));
+    let mut planner = Planner::from_environment(mounts);
+    let end = Instant::now() + Duration::from_secs(60 * number("MINUTES", 2) as u64);
+    let mut fixture = Fixture::start(mounts);
+    let mut workers = [(); WORKERS].map(|()| Worker::start());
+    let (mut rounds, mut recorded, mut explained, mut violations) = (0, 0, 0, 0);
+    while rounds < number("ROUNDS", Workload::ALL.len()) || Instant::now() < end {
+        rounds += 1;
+        let plan = planner.plan(&mut rng);
+        let now = time::OffsetDateTime::now_utc().time();
+        println!("round {rounds} at {now}: {plan:?}");
+        let run = || {
+            round::run(
+                &plan,
+                fixture.roots(),
+                Some(&mut fixture),
+                &mut workers,
+                &mut rng,
+            )
+        };
+        let history = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+            save(&fixture, &History::default());
+            resume_unwind(panic)
+        });
+        let (calls, errors) = (history.events.len(), errors(&history));
+        recorded += calls;
+        if let Some(slowest) = history.events.iter().max_by_key(|e| e.end - e.start) {
+            println!("  slowest: {slowest}");
+        }
+        match history.check() {
+            Verdict::Linearizable(results) => {
+                explained += results;
+                println!("  {calls} calls, {results} results explained, errors {errors:?}");
+            }
+            Verdict::Undecided => println!("  {calls} calls, undecided, errors {errors:?}"),
+            Verdict::Violation(counterexample) => {
+                println!(
+                    "  VIOLATION (lease fault at {:?}): {counterexample}",
+                    history.lease_fault
+                );
+                save(&fixture, &history);
+                violations += 1;
+                if violations >= number("VIOLATIONS", 1) {
+                    break;
+                }
+            }
+        }
+    }
+    drop(fixture);
+    println!("{rounds} rounds, {recorded} calls, {explained} results explained");
+    assert_eq!(violations, 0, "histories that are not linearizable");
+    assert!(explained > 0, "no result was checked");
+}
+
+#[test]
+fn a_local_directory_has_no_violations() {
+    let (mut rng, dir) = (rng(), tempfile::tempdir().unwrap());
+    let mut workers = [(); WORKERS].map(|()| Worker::start());
+    for workload in Workload::ALL.into_iter().cycle().take(number("ROUNDS", 14)) {
+        let plan = Plan {
+            workload,
+            alone: None,
+            faults: Vec::new(),
+            outage: Duration::ZERO,
+        };
+        let root = Root {
+            mount: 0,
+            path: dir.path().to_owned(),
+        };
+        let history = round::run(&plan, vec![root], None, &mut workers, &mut rng);
+        assert_eq!(errors(&history), BTreeMap::new(), "{workload:?}");
+        if let Verdict::Violation(counterexample) = history.check() {
+            panic!("{workload:?}: {counterexample}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Chooses the workload and the faults of each round.
+
+use std::time::Duration;
+
+use ozone_tests::Daemon;
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+
+use crate::fixture::{Fault, Target};
+use crate::workloads::Workload;
+
+/// A name that occurs twice is drawn twice as often. `suspend-mount` stops a mount for longer than its session lasts.
+const FAULTS: [&str; 12] = [
+    "none",
+    "none",
+    "stop-mount",
+    "stop-mount",
+    "suspend-mount",
+    "kill-mount",
+    "stop-om",
+    "kill-om",
+    "stop-scm",
+    "kill-scm",
+    "stop-datanode",
+    "kill-datanode",
+];
+
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) workload: Workload,
+    /// This mount works alone until the faults begin, so that it gets the bucket delegation and buffers.
+    pub(crate) alone: Option<usize>,
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) outage: Duration,
+}
+
+/// Deals all its cards in random order before it repeats one, so that a short run has each.
+struct Deck<T> {
+    all: Vec<T>,
+    left: Vec<T>,
+}
+
+impl<T: Copy + std::fmt::Debug> Deck<T> {
+    /// The cards that the environment variable lists, or all of them.
+    fn selected(variable: &str, cards: &[T]) -> Self {
+        let named = |name: &str| {
+            let found = cards.iter().find(|card| {
+                format!("{card:?}")
+                    .trim_matches('"')
+                    .eq_ignore_ascii_case(name)
+            });
+            *found.unwrap_or_else(|| panic!("{variable}: {name} is none of {cards:?}"))
+        };
+        let all = std::env::var(variable)
+            .map_or(cards.to_vec(), |list| list.split(',').map(named).collect());
+        Self {
+            all,
+            left: Vec::new(),
+        }
+    }
+
+    fn draw(&mut self, rng: &mut StdRng) -> T {
+        if self.left.is_empty() {
+            self.left.clone_from(&self.all);
+            self.left.shuffle(rng);
+        }
+        self.left.pop().unwrap()
+    }
+}
+
+pub(crate) struct Planner {
+    workloads: Deck<Workload>,
+    faults: Deck<&'static str>,
+    mounts: usize,
+}
+
+impl Planner {
+    pub(crate) fn from_environment(mounts: usize) -> Self {
+        Self {
+            workloads: Deck::selected("WORKLOADS", &Workload::ALL),
+            faults: Deck::selected("FAULTS", &FAULTS),
+            mounts,
+        }
+    }
+
+    pub(crate) fn plan(&mut self, rng: &mut StdRng) -> Plan {
+        let (name, mount) = (self.faults.draw(rng), rng.random_range(0..self.mounts));
+        let mut faults = Vec::from_iter(fault(name, mount, rng));
+        if !faults.is_empty() && rng.random_bool(0.3) {
+            let second = fault(self.faults.all.choose(rng).unwrap(), mount, rng);
+            faults.extend(second.filter(|second| second.target() != faults[0].target()));
+        }
+        let outage = match name {
+            "none" => 600,
+            "suspend-mount" => 13_000,
+            _ => rng.random_range(500..3500),
+        };
+        Plan {
+            workload: self.workloads.draw(rng),
+            alone: rng
+                .random_bool(if name.ends_with("mount") { 0.6 } else { 0.3 })
+                .then_some(mount),
+            faults,
+            outage: Duration::from_millis(outage),
+        }
+    }
+}
+
+fn fault(name: &str, mount: usize, rng: &mut StdRng) -> Option<Fault> {
+    let (action, target) = name.split_once('-')?;
+    let target = match target {
+        "mount" => Target::Mount(mount),
+        "om" => Target::Server(Daemon::Om),
+        "scm" => Target::Server(Daemon::Scm),
+        _ => Target::Server(Daemon::Datanode(rng.random_range(1..=3))),
+    };
+    Some(if action == "kill" {
+        Fault::Kill(target)
+    } else {
+        Fault::Stop(target)
+    })
+}

@@ -1,0 +1,106 @@
+//! The interfaces without a mount: S3 and `ozone fs`.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use ozone_tests::cluster::binary;
+use ozone_tests::s3::{Request, Response, S3};
+
+use crate::check::Via;
+use crate::check::model::{Outcome, Run};
+
+pub(crate) const BUCKET: &str = "history";
+
+/// Paths are relative to the bucket. Errors are the outcomes to record.
+#[derive(Clone)]
+pub(crate) struct Remote {
+    pub(crate) s3: S3,
+    pub(crate) site_file: PathBuf,
+}
+
+impl Remote {
+    pub(crate) fn request(
+        &self,
+        method: &'static str,
+        path: &str,
+        header: Option<(&str, &str)>,
+        body: &[u8],
+    ) -> Result<Response, Outcome> {
+        let mut request = Request {
+            method,
+            path: format!("/{BUCKET}/{path}"),
+            query: Vec::new(),
+            headers: Vec::from_iter(
+                header.map(|(name, value)| (name.to_owned(), value.to_owned())),
+            ),
+            body: body.to_vec(),
+        };
+        self.s3.sign(&mut request);
+        let response = self
+            .s3
+            .try_send(&request)
+            .map_err(|_| Outcome::Failed("no response".to_owned()))?;
+        let length = response.header("content-length");
+        let whole = length.is_none_or(|length| length.parse() == Ok(response.body.len()));
+        match response.status {
+            200 | 204 if whole => Ok(response),
+            404 => Err(Outcome::Missing),
+            412 if header == Some(("if-none-match", "*")) => Err(Outcome::Exists),
+            412 => Err(Outcome::Refused),
+            status => Err(Outcome::Failed(format!(
+                "HTTP {status} {}",
+                response.code()
+            ))),
+        }
+    }
+
+    /// Runs `ozone fs`, and returns its output.
+    pub(crate) fn shell(
+        &self,
+        command: &str,
+        paths: &[&str],
+        input: &[u8],
+    ) -> Result<Vec<u8>, Outcome> {
+        let mut child = Command::new(binary())
+            .arg("--conf")
+            .arg(&self.site_file)
+            .arg("fs")
+            .args(command.split(' '))
+            .args(paths.iter().map(|path| format!("/s3v/{BUCKET}/{path}")))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        // A command that is refused does not read its input.
+        let _ = child.stdin.take().unwrap().write_all(input);
+        let output = child.wait_with_output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        match error.trim().rsplit(": ").next().unwrap_or_default() {
+            _ if output.status.success() => Ok(output.stdout),
+            "No such file or directory" => Err(Outcome::Missing),
+            "File exists" => Err(Outcome::Exists),
+            reason => Err(Outcome::Failed(reason.replace(char::is_numeric, ""))),
+        }
+    }
+
+    pub(crate) fn read(&self, via: Via, path: &str) -> Result<Vec<u8>, Outcome> {
+        match via {
+            Via::S3 => Ok(self.request("GET", path, None, &[])?.body),
+            _ => self.shell("-cat", &[path], &[]),
+        }
+    }
+}
+
+/// The outcome of a change.
+pub(crate) fn changed<T>(result: Result<T, Outcome>) -> Outcome {
+    result.err().unwrap_or(Outcome::Done)
+}
+
+pub(crate) fn runs_of(bytes: &[u8]) -> Vec<Run> {
+    bytes
+        .chunk_by(u8::eq)
+        .map(|run| (run[0], run.len()))
+        .collect()
+}

@@ -1,0 +1,236 @@
+//! Runs one round. All clients start a few operations at each tick, which makes races likely and needs little CPU.
+
+use std::sync::Mutex;
+use std::sync::atomic::AtomicUsize;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ozone_tests::Daemon;
+use ozone_tests::wait::wait_for;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use crate::TIMEOUT;
+use crate::check::model::{Op, Outcome};
+use crate::check::{Event, History, Via};
+use crate::client::{Client, Root, Shared};
+use crate::fixture::{Fault, Fixture, Target};
+use crate::plan::Plan;
+use crate::worker::Worker;
+use crate::workloads::{INITIAL, Program};
+
+/// Ticks in each phase: before, during and after the faults.
+const TICKS: u32 = 6;
+const STEPS_PER_TICK: usize = 3;
+/// The time before and after the faults.
+const CALM: Duration = Duration::from_millis(600);
+/// Time for a mount that works alone to get and use the bucket delegation.
+const ALONE: Duration = Duration::from_millis(2400);
+/// A client stops after this many changes with an unknown result: each multiplies the cost of the search.
+const MAX_UNKNOWN: usize = 2;
+
+struct Actor<'a> {
+    client: Client<'a>,
+    program: Box<dyn Program>,
+    /// Whether the worker is in the directory of the round, and has its files open.
+    ready: bool,
+}
+
+impl Actor<'_> {
+    fn act(&mut self, ticks: &Receiver<()>) {
+        for () in ticks {
+            let unknown = self
+                .client
+                .events
+                .iter()
+                .filter(|e| e.failed() && e.op.is_change());
+            if unknown.count() >= MAX_UNKNOWN {
+                break;
+            }
+            match self.client.via {
+                Via::Shell => self.program.remote_step(&mut self.client),
+                Via::S3 => {
+                    (0..STEPS_PER_TICK).for_each(|_| self.program.remote_step(&mut self.client))
+                }
+                Via::Mount(_) => self.steps_on_mount(),
+            }
+        }
+        self.finish();
+    }
+
+    fn steps_on_mount(&mut self) {
+        if !self.prepare() {
+            return;
+        }
+        for _ in 0..STEPS_PER_TICK {
+            let before = self.client.events.len();
+            self.program.step(&mut self.client);
+            if self.client.events[before..].iter().any(Event::failed) {
+                self.finish();
+                self.ready = false;
+                return;
+            }
+        }
+    }
+
+    fn finish(&mut self) {
+        if self.ready {
+            self.program.finish(&mut self.client);
+        }
+    }
+
+    /// Enters the current mount of this client, if necessary. Returns whether the client can go on.
+    fn prepare(&mut self) -> bool {
+        if self.ready || self.client.worker.is_none() {
+            return true;
+        }
+        let client = &mut self.client;
+        let roots = client.shared.roots.lock().unwrap().clone();
+        let root = &roots[client.id % roots.len()];
+        let (dir, start) = (root.path.join(&client.shared.dir), client.now());
+        client.via = Via::Mount(root.mount);
+        match client.worker().enter(&dir) {
+            Ok(_) => self.ready = self.program.open(client),
+            Err(errno) => client.record(start, Op::Other("chdir"), Outcome::Failed(errno)),
+        }
+        self.ready
+    }
+
+    fn observe(mut self) -> Vec<Event> {
+        if self.prepare() {
+            self.program.observe(&mut self.client);
+        }
+        if let Some(worker) = self.client.worker {
+            worker.enter("/".as_ref()).unwrap();
+        }
+        self.client.events
+    }
+}
+
+/// Creates a directory with durable content, and returns its name.
+fn set_up(worker: &mut Worker, root: &Root, requests: &[String]) -> String {
+    wait_for(TIMEOUT, || {
+        let dir = format!("{:016x}", rand::random::<u64>());
+        worker.enter(&root.path)?;
+        for request in ["open dir . RDONLY", &format!("mkdir {dir}"), "fsync dir"] {
+            worker.call(request)?;
+        }
+        worker.enter(&root.path.join(&dir))?;
+        worker.call("open dir . RDONLY")?;
+        for request in requests {
+            worker.call(request)?;
+        }
+        worker.call("fsync dir")?;
+        Ok(dir)
+    })
+}
+
+/// Returns right after the last tick. A busy client misses ticks.
+fn tick(clients: &[SyncSender<()>], time: Duration) {
+    for _ in 0..TICKS {
+        thread::sleep(time / TICKS);
+        for client in clients {
+            let _ = client.try_send(());
+        }
+    }
+}
+
+/// Sends the ticks, injects the faults and heals them. Returns the time at which the faults began.
+fn drive(
+    plan: &Plan,
+    fixture: &mut Fixture,
+    shared: &Shared,
+    clients: &[SyncSender<()>],
+    rng: &mut StdRng,
+) -> Duration {
+    match plan.alone {
+        Some(mount) => tick(
+            &[
+                clients[mount].clone(),
+                clients[mount + fixture.roots().len()].clone(),
+            ],
+            ALONE,
+        ),
+        None => tick(clients, CALM),
+    }
+    thread::sleep(Duration::from_micros(rng.random_range(0..20_000)));
+    let began = shared.start.elapsed();
+    for &fault in &plan.faults {
+        fixture.inject(fault);
+    }
+    tick(clients, plan.outage);
+    fixture.heal(&plan.faults);
+    *shared.roots.lock().unwrap() = fixture.roots();
+    tick(clients, CALM);
+    began
+}
+
+/// Worker `n` uses root `n` modulo their number; there are two or more for each. Without a cluster there are no faults.
+pub(crate) fn run(
+    plan: &Plan,
+    roots: Vec<Root>,
+    fixture: Option<&mut Fixture>,
+    workers: &mut [Worker],
+    rng: &mut StdRng,
+) -> History {
+    let (requests, initial) = plan.workload.setup();
+    let first = plan.alone.unwrap_or(0);
+    let shared = Shared {
+        dir: set_up(&mut workers[first], &roots[first], &requests),
+        start: Instant::now(),
+        roots: Mutex::new(roots),
+        remote: fixture.as_ref().map(|fixture| fixture.remote.clone()),
+        next_value: AtomicUsize::new(usize::from(INITIAL) + 1),
+    };
+    let mut interfaces: Vec<_> = workers
+        .iter_mut()
+        .map(|worker| (Via::Mount(0), Some(worker)))
+        .collect();
+    if fixture.is_some() {
+        interfaces.extend([(Via::S3, None), (Via::Shell, None)]);
+    }
+    let mut actors = Vec::new();
+    for (id, (via, worker)) in interfaces.into_iter().enumerate() {
+        let client = Client {
+            id,
+            via,
+            rng: StdRng::from_rng(rng),
+            shared: &shared,
+            worker,
+            events: Vec::new(),
+        };
+        actors.push(Actor {
+            client,
+            program: plan.workload.program(),
+            ready: false,
+        });
+    }
+    let began = thread::scope(|scope| {
+        let mut clients = Vec::new();
+        for actor in &mut actors {
+            let (sender, ticks) = sync_channel(1);
+            clients.push(sender);
+            scope.spawn(move || actor.act(&ticks));
+        }
+        let Some(fixture) = fixture else {
+            (0..3).for_each(|_| tick(&clients, CALM / 10));
+            return None;
+        };
+        Some(drive(plan, fixture, &shared, &clients, rng))
+    });
+    let mut events: Vec<_> = actors.into_iter().flat_map(Actor::observe).collect();
+    events.sort_by_key(|event| event.start);
+    let mut targets = plan.faults.iter().map(|fault| fault.target());
+    let hits_leases =
+        targets.any(|target| matches!(target, Target::Mount(_) | Target::Server(Daemon::Om)));
+    History {
+        initial,
+        events,
+        lease_fault: began.filter(|_| hits_leases),
+        om_killed: began.filter(|_| {
+            plan.faults
+                .contains(&Fault::Kill(Target::Server(Daemon::Om)))
+        }),
+    }
+}

@@ -1,0 +1,91 @@
+//! One file that all clients append to, truncate and read.
+
+use rand::Rng;
+
+use super::Program;
+use crate::check::Via;
+use crate::check::model::Descriptor::{Fresh, Kept};
+use crate::check::model::{Op, Outcome, Run};
+use crate::client::Client;
+use crate::remote::{changed, runs_of};
+use crate::worker::runs;
+
+pub(super) struct Appends;
+
+/// Some records cross a page boundary, and some are too large to be stored inline.
+fn new_record(client: &mut Client<'_>) -> Option<Run> {
+    let length = client.pick(&[10, 10, 10, 100, 100, 3000, 3000, 17_000]);
+    client
+        .new_value()
+        .map(|value| (value, length + usize::from(value)))
+}
+
+fn content(text: &str) -> Outcome {
+    Outcome::Content(runs(text))
+}
+
+impl Program for Appends {
+    fn open(&mut self, client: &mut Client<'_>) -> bool {
+        let access = client.pick(&["WRONLY", "RDWR"]);
+        client.run(
+            Op::Other("open"),
+            &format!("open writer file {access} APPEND"),
+        ) && client.run(Op::Other("open"), "open reader file RDONLY")
+    }
+
+    fn step(&mut self, client: &mut Client<'_>) {
+        match client.rng.random_range(0..20) {
+            0..7 => {
+                if let Some((value, count)) = new_record(client) {
+                    client.run(
+                        Op::Append((value, count)),
+                        &format!("write writer {value} {count}"),
+                    );
+                }
+            }
+            7 => _ = client.run(Op::Truncate, "truncate writer"),
+            8..13 => _ = client.call(Op::Read(Kept), "read reader", content),
+            13..16 => self.observe(client),
+            16..18 => {
+                _ = client.call(Op::Size, "open_size reader", |size| {
+                    Outcome::Size(size.parse().unwrap())
+                })
+            }
+            18 => self.finish(client),
+            _ => {
+                self.finish(client);
+                self.open(client);
+            }
+        }
+    }
+
+    fn finish(&mut self, client: &mut Client<'_>) {
+        client.run(Op::Sync, "fsync writer");
+    }
+
+    fn remote_step(&mut self, client: &mut Client<'_>) {
+        if client.via == Via::S3 || client.rng.random() {
+            self.observe(client);
+        } else if let Some((value, count)) = new_record(client) {
+            let (path, start) = (client.path("file"), client.now());
+            let result = client
+                .remote()
+                .shell("-appendToFile -", &[&path], &vec![value; count]);
+            client.record(start, Op::Append((value, count)), changed(result));
+        }
+    }
+
+    fn observe(&mut self, client: &mut Client<'_>) {
+        if let Via::Mount(_) = client.via {
+            client.call(Op::Read(Fresh), "cat file", content);
+            return;
+        }
+        let start = client.now();
+        let read = client.remote().read(client.via, &client.path("file"));
+        client.record(
+            start,
+            Op::Read(Fresh),
+            read.map_or_else(|error| error, |bytes| Outcome::Content(runs_of(&bytes))),
+        );
+    }
+}

@@ -1,0 +1,79 @@
+//! The random operations of clients. A round runs one workload in a new directory.
+
+mod appends;
+mod locks;
+mod names;
+mod overwrites;
+
+use crate::check::model::{State, Value};
+use crate::client::Client;
+
+/// The content of the shared file before the first overwrite.
+pub(crate) const INITIAL: Value = 1;
+
+/// The part that one client plays in a workload.
+pub(crate) trait Program: Send {
+    /// Opens files on a mount: at the start, and again after an error. Returns whether that succeeded.
+    fn open(&mut self, client: &mut Client<'_>) -> bool;
+    /// One random operation on a mount.
+    fn step(&mut self, client: &mut Client<'_>);
+    /// Makes the changes on a mount durable and releases locks.
+    fn finish(&mut self, client: &mut Client<'_>);
+    /// One random operation by S3 or `ozone fs`.
+    fn remote_step(&mut self, client: &mut Client<'_>);
+    /// Reads the whole state, at the end of the round.
+    fn observe(&mut self, client: &mut Client<'_>);
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Workload {
+    /// Creates, renames, removals, listings and conditional puts.
+    Names,
+    /// The same with hard links and files that stay open, instead of renames from one shared name to another.
+    Links,
+    /// Appends, truncations and reads of one file.
+    Appends,
+    /// Writes in place and reads of one file.
+    Overwrites,
+    /// Overwrites and reads under `flock`.
+    Flock,
+    /// The same under `fcntl` and OFD locks of ranges.
+    Fcntl,
+    /// Mostly readers under `flock`, on a file that is large enough for passthrough.
+    Large,
+}
+
+impl Workload {
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Names,
+        Self::Links,
+        Self::Appends,
+        Self::Overwrites,
+        Self::Flock,
+        Self::Fcntl,
+        Self::Large,
+    ];
+
+    /// The requests that fill the directory of a round, and the state after them.
+    pub(crate) fn setup(self) -> (Vec<String>, State) {
+        let file = |size: usize| vec![format!("store file {INITIAL} {size}")];
+        match self {
+            Self::Names | Self::Links => (
+                vec!["mkdir p".to_owned(), "mkdir q".to_owned()],
+                State::default(),
+            ),
+            Self::Appends => (file(0), State::default()),
+            Self::Overwrites | Self::Flock | Self::Fcntl => (file(20_000), State::filled(INITIAL)),
+            Self::Large => (file(2 << 20), State::filled(INITIAL)),
+        }
+    }
+
+    pub(crate) fn program(self) -> Box<dyn Program> {
+        match self {
+            Self::Names | Self::Links => Box::new(names::Names::new(self == Self::Links)),
+            Self::Appends => Box::new(appends::Appends),
+            Self::Overwrites => Box::new(overwrites::Overwrites),
+            Self::Flock | Self::Fcntl | Self::Large => Box::new(locks::Locks::new(self)),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Three bytes of one file are registers. Two of them share a page. A single byte cannot be read half written.
+
+use rand::Rng;
+
+use super::Program;
+use crate::check::Via;
+use crate::check::model::Descriptor::{Fresh, Kept};
+use crate::check::model::{Key, Op, Outcome};
+use crate::client::Client;
+use crate::worker::runs;
+
+pub(super) const BYTES: [Key; 3] = [Key::A, Key::B, Key::C];
+
+pub(super) fn offset(key: Key) -> usize {
+    [0, 100, 10_000][key as usize]
+}
+
+/// Writes through the descriptor `file`.
+pub(super) fn write(client: &mut Client<'_>, key: Key) {
+    if let Some(value) = client.new_value() {
+        client.run(
+            Op::Write(key, value),
+            &format!("write_byte file {} {value}", offset(key)),
+        );
+    }
+}
+
+/// `source` is the start of the request: `read LABEL` or `cat PATH`.
+pub(super) fn read(client: &mut Client<'_>, source: &str, key: Key) {
+    let decode = |text: &str| {
+        runs(text)
+            .first()
+            .map_or(Outcome::Missing, |run| Outcome::Value(run.0))
+    };
+    let descriptor = if source.starts_with("cat") {
+        Fresh
+    } else {
+        Kept
+    };
+    client.call(
+        Op::ReadByte(key, descriptor),
+        &format!("{source} {} 1", offset(key)),
+        decode,
+    );
+}
+
+pub(super) struct Overwrites;
+
+impl Program for Overwrites {
+    fn open(&mut self, client: &mut Client<'_>) -> bool {
+        let access = client.pick(&["WRONLY", "RDWR"]);
+        client.run(Op::Other("open"), &format!("open file file {access}"))
+            && client.run(Op::Other("open"), "open reader file RDONLY")
+    }
+
+    fn step(&mut self, client: &mut Client<'_>) {
+        let key = client.pick(&BYTES);
+        match client.rng.random_range(0..16) {
+            0..6 => write(client, key),
+            6..12 => read(client, "read reader", key),
+            12..15 => read(client, "cat file", key),
+            _ => self.finish(client),
+        }
+    }
+
+    fn finish(&mut self, client: &mut Client<'_>) {
+        client.run(Op::Sync, "fsync file");
+    }
+
+    fn remote_step(&mut self, client: &mut Client<'_>) {
+        let start = client.now();
+        let read = client.remote().read(client.via, &client.path("file"));
+        for key in BYTES {
+            let outcome = match &read {
+                Ok(bytes) => bytes
+                    .get(offset(key))
+                    .map_or(Outcome::Missing, |&byte| Outcome::Value(byte)),
+                Err(outcome) => outcome.clone(),
+            };
+            client.record(start, Op::ReadByte(key, Fresh), outcome);
+        }
+    }
+
+    fn observe(&mut self, client: &mut Client<'_>) {
+        match client.via {
+            Via::Mount(_) => BYTES
+                .into_iter()
+                .for_each(|key| read(client, "cat file", key)),
+            _ => self.remote_step(client),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Locks while a mount or the OM is killed or stopped.
+
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use ozone_tests::cluster::SecondMount;
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+
+use super::program::{Program, signal};
+use super::{KINDS, TwoMounts, await_lock_delegation, open_durable};
+
+/// Silence after which the OM ends a session.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[test]
+fn a_delegated_lock_of_a_killed_mount_lasts_until_its_session_expires() {
+    let mut two = TwoMounts::start();
+    let [waiter, holder] = two.open("file", [0, 1]);
+    await_lock_delegation(&two.cluster, &holder);
+    holder.run("lock('flock', 'write')");
+    let alive = Instant::now();
+    // An open renews the session.
+    let [neighbour] = two.open("file", [1]);
+    neighbour.block_on("flock");
+    two.second.kill9();
+    assert_ne!(neighbour.reply(), "ok");
+    waiter.run("lock('flock', 'write', wait=True)");
+    assert!(alive.elapsed() >= SESSION_TIMEOUT);
+}
+
+#[test]
+fn a_paused_mount_loses_its_locks_and_its_writes_are_fenced() {
+    let two = TwoMounts::start();
+    let [next, holder] = two.open("file", [0, 1]);
+    holder.run("lock('fcntl', 'write')");
+    assert_eq!(next.eval("lock('fcntl', 'write')"), "EAGAIN");
+    let alive = Instant::now();
+    // No other client accesses this file, so only the loss of the lock can refuse its writes.
+    let [alone] = two.open("alone", [1]);
+    alone.run("lock('flock', 'write') or write('old') or os.fsync(fd) or write('mid')");
+    signal(two.second.pid(), Signal::SIGSTOP);
+    next.run("lock('fcntl', 'write', wait=True)");
+    assert!(alive.elapsed() >= SESSION_TIMEOUT);
+    next.run("write('new') or os.fsync(fd) or lock('fcntl', 'none')");
+    // These reach the mount before it learns of the loss.
+    holder.send("os.ftruncate(fd, 1)");
+    alone.send("write('bad') or os.fsync(fd)");
+    signal(two.second.pid(), Signal::SIGCONT);
+    assert_eq!([holder.reply(), alone.reply()], ["EIO", "EIO"]);
+    assert_eq!(holder.eval("write('bad')"), "EIO");
+    assert_eq!(holder.eval("lock('fcntl', 'write')"), "EIO");
+
+    holder.run("lock('fcntl', 'none') or lock('fcntl', 'write')");
+    assert_eq!(holder.eval("read()"), "new");
+    holder.run("write('end') or os.fsync(fd) or lock('fcntl', 'none')");
+    assert_eq!(next.eval("lock('fcntl', 'read') or read()"), "end");
+    alone.run("lock('flock', 'none')");
+    let content = Program::open(&two.buckets[0].join("alone")).eval("read()");
+    // "mid" may have been committed before the stop.
+    assert!(content == "old" || content == "mid", "{content}");
+    assert_eq!(alone.eval("read()"), content);
+}
+
+#[test]
+fn locks_and_waiters_survive_kill_9_of_the_om() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let om = daemons.property("ozone.om.address");
+    let second = SecondMount::start(om, tempfile::tempdir().unwrap(), "rw");
+    let pairs = KINDS.map(|kind| {
+        let holder = open_durable(&daemons.bucket("vol", kind).join("file"));
+        let other = Program::open(&second.path().join(format!("vol/{kind}/file")));
+        holder.eval("microseconds_per_pair(20)");
+        holder.run(&format!("lock('{kind}', 'write')"));
+        (kind, holder, other)
+    });
+    // The first restart finds the locks delegated; the second finds them in the table, with waiters.
+    daemons.kill9(Daemon::Om);
+    daemons.start_one(Daemon::Om);
+    for (kind, _, other) in &pairs {
+        assert_eq!(other.eval(&format!("lock('{kind}', 'read')")), "EAGAIN");
+        other.block_on(kind);
+    }
+    daemons.kill9(Daemon::Om);
+    daemons.start_one(Daemon::Om);
+    for (kind, holder, other) in pairs {
+        let third = Program::open(&second.path().join(format!("vol/{kind}/file")));
+        assert_eq!(third.eval(&format!("lock('{kind}', 'read')")), "EAGAIN");
+        other.assert_waiting();
+        holder.run(&format!("write('kept') or lock('{kind}', 'none')"));
+        assert_eq!(other.reply(), "ok");
+        assert_eq!(other.eval("read()"), "kept");
+    }
+}

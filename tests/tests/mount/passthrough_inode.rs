@@ -1,0 +1,188 @@
+//! A passthrough file remains a single inode: locks, descriptors, watches and mappings work across its readers and
+//! writers.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Duration;
+
+use ozone_tests::shell::run;
+use ozone_tests::wait::wait_for;
+
+use crate::passthrough::{
+    assert_same, create_verified, open_passthrough, read_all, single_replica,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+fn open_to_write(path: &Path) -> File {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).open(path).unwrap()
+}
+
+#[test]
+fn a_readers_lock_excludes_a_writer() {
+    let (cluster, bucket) = single_replica();
+    let path = bucket.join("f");
+    create_verified(&path, 1);
+    let reader = open_passthrough(&cluster, &path);
+    let writer = open_to_write(&path);
+    reader.lock_shared().unwrap();
+    assert!(matches!(writer.try_lock(), Err(TryLockError::WouldBlock)));
+    reader.unlock().unwrap();
+    writer.try_lock().unwrap();
+    let later = File::open(&path).unwrap();
+    assert!(matches!(
+        later.try_lock_shared(),
+        Err(TryLockError::WouldBlock)
+    ));
+    drop(writer);
+
+    // fcntl(2) locks are per process.
+    let script = "import fcntl, os, sys\n\
+        reader = open(sys.argv[1], 'rb'); fcntl.lockf(reader, fcntl.LOCK_SH)\n\
+        if os.fork() == 0:\n\
+        \x20   try: fcntl.lockf(open(sys.argv[1], 'r+b'), fcntl.LOCK_EX | fcntl.LOCK_NB)\n\
+        \x20   except BlockingIOError: os._exit(0)\n\
+        \x20   os._exit(1)\n\
+        sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))\n";
+    run(&bucket, "python3", &["-c", script, path.to_str().unwrap()]);
+}
+
+#[test]
+fn a_passthrough_file_can_be_reopened_through_proc() {
+    let (cluster, bucket) = single_replica();
+    let path = bucket.join("f");
+    let mut bytes = create_verified(&path, 2);
+    let reader = open_passthrough(&cluster, &path);
+    let by_descriptor = format!("/proc/self/fd/{}", reader.as_raw_fd());
+    let writer = open_to_write(Path::new(&by_descriptor));
+    writer.write_all_at(b"OVER", 4094).unwrap();
+    bytes[4094..4098].copy_from_slice(b"OVER");
+    assert_same(&fs::read(&by_descriptor).unwrap(), &bytes);
+    assert_same(&read_all(&reader), &bytes);
+    assert_eq!(fs::read_link(&by_descriptor).unwrap(), path);
+    let number = |file: &File| file.metadata().unwrap().ino();
+    assert_eq!(number(&reader), number(&writer));
+}
+
+#[test]
+fn inotify_reports_writes_to_a_passthrough_file() {
+    let (cluster, bucket) = single_replica();
+    let path = bucket.join("f");
+    create_verified(&path, 3);
+    let _reader = open_passthrough(&cluster, &path);
+    // IN_MODIFY is 2. The watch is added before the write, so its event is queued when write(2) returns.
+    let script = "import ctypes, os, struct, sys\n\
+        libc = ctypes.CDLL(None); watch = libc.inotify_init1(os.O_NONBLOCK)\n\
+        assert libc.inotify_add_watch(watch, sys.argv[1].encode(), 2) >= 0\n\
+        with open(sys.argv[1], 'ab', buffering=0) as f: f.write(b'more')\n\
+        assert struct.unpack('iIII', os.read(watch, 16))[1] == 2\n";
+    run(&bucket, "python3", &["-c", script, path.to_str().unwrap()]);
+}
+
+/// A process that maps a file writable, closes it, and stores `MMAP` at offset 5000 and at each offset read from stdin.
+/// It acknowledges each store with a newline.
+struct Mapping {
+    program: Child,
+    replies: ChildStdout,
+}
+
+impl Mapping {
+    fn of(path: &Path) -> Self {
+        let script = "import mmap, sys\n\
+            with open(sys.argv[1], 'r+b') as f: m = mmap.mmap(f.fileno(), 0)\n\
+            m[5000:5004] = b'MMAP'\n\
+            print(flush=True)\n\
+            for line in sys.stdin:\n\
+            \x20   m[int(line):int(line) + 4] = b'MMAP'\n\
+            \x20   print(flush=True)\n";
+        let mut python = Command::new("python3");
+        python.args(["-c", script]).arg(path);
+        python.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut program = python.spawn().expect("python3");
+        let replies = program.stdout.take().unwrap();
+        let mut mapping = Self { program, replies };
+        mapping.wait();
+        mapping
+    }
+
+    fn wait(&mut self) {
+        self.replies.read_exact(&mut [0]).unwrap();
+    }
+
+    fn store(&mut self, at: usize) {
+        writeln!(self.program.stdin.as_mut().unwrap(), "{at}").unwrap();
+        self.wait();
+    }
+
+    fn end(mut self) {
+        drop(self.program.stdin.take());
+        assert!(self.program.wait().unwrap().success());
+    }
+}
+
+#[test]
+fn stores_through_a_mapping_that_outlives_its_descriptor_are_seen_and_committed() {
+    let (cluster, bucket) = single_replica();
+    let second = cluster.mount_again();
+    let there = second.path().join("vol/bucket/f");
+    let path = bucket.join("f");
+    let mut bytes = create_verified(&path, 4);
+    let reader = open_passthrough(&cluster, &path);
+    let mut mapping = Mapping::of(&path);
+    drop(reader);
+    let mut expect = |at: usize| {
+        bytes[at..at + 4].copy_from_slice(b"MMAP");
+        // The store is visible on this mount immediately, and on other mounts after write-back.
+        assert_same(&fs::read(&path).unwrap(), &bytes);
+        assert_same(&read_all(&open_to_write(&path)), &bytes);
+        wait_for(TIMEOUT, || match fs::read(&there).unwrap() == bytes {
+            true => Ok(()),
+            false => Err(format!("the store at {at} is not committed")),
+        });
+    };
+    expect(5000);
+    for at in [5100, 2_000_000, 5000, 0] {
+        mapping.store(at);
+        expect(at);
+    }
+    // Interleave a store with another process's write.
+    open_to_write(&path).write_all_at(b"file", 9000).unwrap();
+    mapping.store(9004);
+    mapping.end();
+    let mut both = bytes.clone();
+    both[9000..9008].copy_from_slice(b"fileMMAP");
+    assert_same(&fs::read(&path).unwrap(), &both);
+    wait_for(TIMEOUT, || match fs::read(&there).unwrap() == both {
+        true => Ok(()),
+        false => Err("the last store is not committed".to_owned()),
+    });
+}
+
+#[test]
+fn stores_are_durable_after_fsync() {
+    let (mut cluster, bucket) = single_replica();
+    let path = bucket.join("f");
+    let mut bytes = create_verified(&path, 5);
+    let reader = open_passthrough(&cluster, &path);
+    // The script kills the cluster before it closes or unmaps the file.
+    let script = "import mmap, os, sys\n\
+        f = open(sys.argv[1], 'r+b'); m = mmap.mmap(f.fileno(), 0)\n\
+        m[5000:5004] = b'MMAP'; os.fsync(f.fileno())\n\
+        os.kill(int(sys.argv[2]), 9)\n";
+    let pid = cluster.pid().to_string();
+    run(
+        cluster.scratch(),
+        "python3",
+        &["-c", script, path.to_str().unwrap(), &pid],
+    );
+    cluster.kill9();
+    drop(reader);
+    cluster.restart();
+    bytes[5000..5004].copy_from_slice(b"MMAP");
+    assert_same(&fs::read(&path).unwrap(), &bytes);
+}

@@ -1,0 +1,118 @@
+"""Two mounts of one bucket, HERE and THERE, write the same files."""
+import itertools
+import os
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+HERE, THERE = os.environ["HERE"], os.environ["THERE"]
+RECORDS = int(os.environ.get("RECORDS", 150))
+
+
+def together(*jobs):
+    with ThreadPoolExecutor(len(jobs)) as pool:
+        for job in [pool.submit(*job) for job in jobs]:
+            job.result()
+
+
+def content(path):
+    with open(path, "rb") as file:
+        return file.read()
+
+
+def ozone(*args, stdin=None):
+    command = [os.environ["OZONE"], "--set", "ozone.om.address=" + os.environ["OM"], *args]
+    return subprocess.run(command, input=stdin, stdout=subprocess.PIPE, check=True).stdout
+
+
+def append(mount, flags, lines, per_open):
+    for start in range(0, len(lines), per_open):
+        fd = os.open(mount + "/log", flags | os.O_APPEND)
+        for line in lines[start:start + per_open]:
+            assert os.write(fd, line) == len(line)
+        os.close(fd)
+
+
+def check_log(written):
+    for mount in HERE, THERE:
+        found = content(mount + "/log").splitlines(keepends=True)
+        assert len(found) == sum(map(len, written)), len(found)
+        for lines in written:
+            assert [line for line in found if line[0] == lines[0][0]] == lines, lines[0][:1]
+
+
+def records():
+    def lines(mark, count=RECORDS):
+        return [b"%c%d" % (mark, n) + bytes([mark]) * (n * 997 % 20_000) + b"\n" for n in range(count)]
+
+    def by_command():
+        for line in e:
+            ozone("fs", "-appendToFile", "-", "/vol/bucket/log", stdin=line)
+
+    (a, b, c, d), e = map(lines, b"abcd"), lines(ord("e"), 5)
+    open(HERE + "/log", "w").close()
+    together((append, HERE, os.O_WRONLY, a, RECORDS), (append, THERE, os.O_RDWR, b, RECORDS),
+             (append, HERE, os.O_RDWR, c, 7), (append, THERE, os.O_WRONLY | os.O_SYNC, d, 1), (by_command,))
+    check_log([a, b, c, d, e])
+
+
+def large_records():
+    a, b = ([mark * (2_500_000 + n) + b"\n" for n in range(6)] for mark in (b"a", b"b"))
+    open(HERE + "/log", "w").close()
+    together((append, HERE, os.O_WRONLY, a, 6), (append, THERE, os.O_WRONLY, b, 2))
+    check_log([a, b])
+
+
+def one_page():
+    def write(mount, first, byte):
+        fd = os.open(mount + "/page", os.O_RDWR | os.O_CREAT)
+        for offset in range(first, 200, 2):
+            os.pwrite(fd, byte, offset)
+            assert os.pread(fd, 1, offset) == byte, offset
+        os.close(fd)
+
+    together((write, HERE, 0, b"a"), (write, THERE, 1, b"b"))
+    assert content(HERE + "/page") == content(THERE + "/page") == b"ab" * 100
+
+
+def delegation():
+    fd = os.open(HERE + "/file", os.O_WRONLY | os.O_CREAT)
+
+    def write_until_buffered():
+        for _ in range(200):
+            os.listdir(THERE)  # Keeps the bucket shared.
+            before = int(input("count commits\n"))
+            for _ in range(50):
+                os.write(fd, b"x")
+            if int(input("count commits\n")) - before < 5:
+                return b"x" * os.lseek(fd, 0, os.SEEK_CUR)
+        raise AssertionError("every write is a commit")
+
+    for _ in range(3):
+        assert write_until_buffered() == content(THERE + "/file")
+    reader = os.open(THERE + "/file", os.O_RDONLY)
+    for byte in b"y", b"z":
+        os.pwrite(fd, byte, 0)
+        assert os.pread(reader, 1, 0) == byte
+
+
+def truncation():
+    with open(HERE + "/file", "wb") as file:
+        file.write(b"x" * 9000)
+    early, done = os.open(THERE + "/file", os.O_RDONLY), threading.Event()
+
+    def write():
+        fd = os.open(HERE + "/file", os.O_WRONLY | os.O_APPEND)
+        try:
+            for size in itertools.islice(itertools.cycle([0, 100, 5000]), RECORDS // 5):
+                os.ftruncate(fd, size)
+                os.write(fd, b"x" * 9000)
+        finally:
+            done.set()
+
+    def read(once):
+        while not done.wait(0.0002):
+            found = once()
+            assert 0 not in found, f"zeros from {found.index(0)} of {len(found)} bytes"
+
+    together((write,), (read, lambda: os.pread(early, 20_000, 0)), (read, lambda: content(THERE + "/file")))

@@ -1,0 +1,92 @@
+//! A cluster with an object-store bucket, accessible through S3 and the mount.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use ozone_tests::s3::{Request, Response, S3};
+use ozone_tests::shell::run;
+use ozone_tests::{Cluster, ClusterOptions};
+
+pub(crate) struct Fixture {
+    pub(crate) cluster: Cluster,
+    pub(crate) s3: S3,
+}
+
+impl Fixture {
+    /// A cluster with the bucket `s3v/bucket`, an object store.
+    pub(crate) fn start() -> Self {
+        let cluster = Cluster::start(ClusterOptions::default());
+        cluster.sh("volume create s3v");
+        cluster.sh("bucket create --layout obs s3v/bucket");
+        let s3 = S3::of(&cluster, "bilbo");
+        Self { cluster, s3 }
+    }
+
+    pub(crate) fn root(&self) -> PathBuf {
+        self.cluster.mountpoint().join("s3v/bucket")
+    }
+
+    pub(crate) fn call(&self, method: &'static str, key: &str, body: &[u8]) -> Response {
+        self.s3
+            .call(method, &format!("/bucket/{}", escape(key)), body)
+    }
+
+    pub(crate) fn put(&self, key: &str, body: &[u8]) {
+        let response = self.call("PUT", key, body);
+        assert_eq!(response.status, 200, "{key:?}: {}", response.text);
+    }
+
+    /// Returns an object's content, or `None` on 404.
+    pub(crate) fn get(&self, key: &str) -> Option<Vec<u8>> {
+        let response = self.call("GET", key, b"");
+        match response.status {
+            200 => Some(response.body),
+            404 => None,
+            _ => panic!("{}", response.text),
+        }
+    }
+
+    pub(crate) fn list(&self, query: &[(&str, &str)]) -> Vec<String> {
+        let mut request = Request {
+            method: "GET",
+            path: "/bucket".to_owned(),
+            query: query
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect(),
+            ..Request::default()
+        };
+        self.s3.sign(&mut request);
+        let response = self.s3.send(&request);
+        assert_eq!(response.status, 200, "{}", response.text);
+        let inside = |tag: &str| {
+            let parts = response.text.split(tag).skip(1);
+            parts
+                .map(|rest| rest.split('<').next().unwrap().to_owned())
+                .collect::<Vec<_>>()
+        };
+        let groups = inside("<CommonPrefixes><Prefix>");
+        inside("<Key>").into_iter().chain(groups).collect()
+    }
+}
+
+fn escape(key: &str) -> String {
+    let byte = |byte: u8| match byte {
+        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' | b'/' => {
+            (byte as char).to_string()
+        }
+        _ => format!("%{byte:02X}"),
+    };
+    key.bytes().map(byte).collect()
+}
+
+/// Returns all paths under `dir`. Directories have a trailing slash.
+pub(crate) fn walk(dir: &Path) -> BTreeSet<String> {
+    let text = run(dir, "find", &[".", "-mindepth", "1", "-printf", "%P\t%y\n"]);
+    text.lines()
+        .map(|line| match line.split_once('\t').unwrap() {
+            (path, "d") => format!("{path}/"),
+            (path, _) => path.to_owned(),
+        })
+        .collect()
+}

@@ -1,0 +1,197 @@
+//! Killing, stopping and detaching a mount while requests are blocked.
+
+use std::fs;
+use std::io::Write;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+use nix::mount::{MntFlags, umount2};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use ozone_tests::content::bytes;
+use ozone_tests::daemons::is_mounted;
+use ozone_tests::refused::assert_refused;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn signal(daemons: &Daemons, daemon: Daemon, signal: Signal) {
+    let pid = i32::try_from(daemons.pid(daemon)).unwrap();
+    kill(Pid::from_raw(pid), signal).unwrap();
+}
+
+/// Uses the mount from a separate process. A restarted server would inherit the test's descriptors, and block flushing
+/// them at exec.
+fn dd(args: &[&str], file: &str) -> Child {
+    let mut dd = Command::new("dd");
+    dd.args(args).arg(file).stdin(Stdio::piped());
+    let quiet = dd.stdout(Stdio::null()).stderr(Stdio::null());
+    quiet.spawn().expect("dd, of coreutils")
+}
+
+fn wait_until_written(dd: &Child, bytes: u64) {
+    let written = format!("wchar: {bytes}\n");
+    wait_for(TIMEOUT, || {
+        let io = fs::read_to_string(format!("/proc/{}/io", dd.id())).unwrap();
+        io.contains(&written).then_some(()).ok_or(io)
+    });
+}
+
+fn wait_for_mount_exit(daemons: &mut Daemons) -> ExitStatus {
+    wait_for(TIMEOUT, || {
+        let ended = daemons.ended(Daemon::Mount);
+        ended.ok_or_else(|| "the mount is still running".to_owned())
+    })
+}
+
+/// Succeeds if a thread of `process` called `name` is in uninterruptible sleep.
+fn is_stuck(process: u32, name: &str) -> Result<(), String> {
+    let threads = fs::read_dir(format!("/proc/{process}/task")).unwrap();
+    let mut stats = threads.flatten().map(|thread| {
+        let stat = fs::read_to_string(thread.path().join("stat"));
+        stat.unwrap_or_default()
+    });
+    match stats.any(|stat| stat.contains(&format!("({name}) D "))) {
+        true => Ok(()),
+        false => Err(format!("no thread {name} waits")),
+    }
+}
+
+#[test]
+fn a_killed_mount_exits_while_an_invalidation_waits_for_a_read() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let path = daemons.bucket("vol", "bucket").join("f");
+    let content = bytes(1, 4 << 20);
+    fs::write(&path, &content).unwrap();
+    signal(&daemons, Daemon::Datanode(1), Signal::SIGSTOP);
+    let mut reader = dd(&["count=1"], &format!("if={}", path.display()));
+    let mount = daemons.pid(Daemon::Mount);
+    wait_for(TIMEOUT, || {
+        is_stuck(reader.id(), "dd")?;
+        // The OM notifies only lease holders, and the reader's own lease may be gone. `stat` takes a new one.
+        fs::metadata(&path).unwrap();
+        daemons.succeed(&["fs", "-chmod", "600", "/vol/bucket/f"]);
+        is_stuck(mount, "fuse-notify")
+    });
+    signal(&daemons, Daemon::Mount, Signal::SIGKILL);
+    let ended = std::panic::catch_unwind(|| {
+        wait_for(TIMEOUT, || {
+            match fs::read_dir(format!("/proc/{mount}/task")).unwrap().count() {
+                // Only the zombie remains.
+                1 => Ok(()),
+                threads => Err(format!("the mount still has {threads} threads")),
+            }
+        });
+    });
+    if let Err(stuck) = ended {
+        // Abort the connection, or the cleanup would wait for the process forever.
+        let _ = umount2(&daemons.mountpoint(), MntFlags::MNT_FORCE);
+        std::panic::resume_unwind(stuck);
+    }
+    assert!(!reader.wait().unwrap().success());
+    daemons.kill9(Daemon::Mount);
+    signal(&daemons, Daemon::Datanode(1), Signal::SIGCONT);
+    umount2(&daemons.mountpoint(), MntFlags::MNT_DETACH).unwrap();
+    daemons.start_one(Daemon::Mount);
+    assert!(fs::read(&path).unwrap() == content);
+    daemons.stop_all();
+}
+
+#[test]
+fn a_successful_fsync_on_a_detached_mount_is_durable() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let path = daemons.bucket("vol", "bucket").join("f");
+    let mut expected = bytes(1, 100);
+    fs::write(&path, &expected).unwrap();
+    fs::File::open(&path).unwrap().sync_all().unwrap();
+    // dd appends its stdin and fsyncs at EOF.
+    let args = [
+        "bs=10000",
+        "iflag=fullblock",
+        "oflag=append",
+        "conv=notrunc,fsync",
+    ];
+    let mut writer = dd(&args, &format!("of={}", path.display()));
+    let more = bytes(2, 10_000);
+    let mut input = writer.stdin.take().unwrap();
+    input.write_all(&more).unwrap();
+    expected.extend(more);
+    wait_until_written(&writer, 10_000);
+    daemons.kill9(Daemon::Om);
+    // The mount cannot commit. Repeat the signal until it stops waiting and detaches.
+    wait_for(TIMEOUT, || {
+        signal(&daemons, Daemon::Mount, Signal::SIGINT);
+        match is_mounted(&daemons.mountpoint()) {
+            false => Ok(()),
+            true => Err("still mounted".to_owned()),
+        }
+    });
+    daemons.start_one(Daemon::Om);
+    drop(input);
+    // The mount may have exited already, because its wait for open files is bounded.
+    let committed = writer.wait().unwrap().success();
+    wait_for_mount_exit(&mut daemons);
+    daemons.start_one(Daemon::Mount);
+    let found = fs::read(&path).unwrap();
+    assert!(!committed || found == expected);
+    daemons.stop_all();
+}
+
+/// Pauses the datanode, and starts a writer whose data therefore cannot be committed.
+fn stuck_writer(daemons: &Daemons) -> Child {
+    let path = daemons.bucket("vol", "bucket").join("f");
+    signal(daemons, Daemon::Datanode(1), Signal::SIGSTOP);
+    let writer = dd(
+        &["bs=1M", "count=1", "if=/dev/zero"],
+        &format!("of={}", path.display()),
+    );
+    wait_until_written(&writer, 1 << 20);
+    writer
+}
+
+/// Asserts that both the mount and the writer report the data loss.
+fn assert_lost(daemons: &mut Daemons, mut writer: Child, status: ExitStatus) {
+    assert!(!status.success());
+    let log = daemons.log(Daemon::Mount);
+    assert!(log.contains("uncommitted changes were lost"), "{log}");
+    assert!(!writer.wait().unwrap().success());
+    assert!(!is_mounted(&daemons.mountpoint()));
+    signal(daemons, Daemon::Datanode(1), Signal::SIGCONT);
+    daemons.stop_all();
+}
+
+#[test]
+fn a_forced_shutdown_reports_uncommitted_data_as_lost() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let writer = stuck_writer(&daemons);
+    // The first signal starts a shutdown that waits for the datanode. The second ends the wait.
+    let status = wait_for(TIMEOUT, || {
+        signal(&daemons, Daemon::Mount, Signal::SIGINT);
+        let ended = daemons.ended(Daemon::Mount);
+        ended.ok_or_else(|| "the mount is still running".to_owned())
+    });
+    assert_lost(&mut daemons, writer, status);
+}
+
+#[test]
+fn a_shutdown_that_cannot_commit_reports_the_data_as_lost() {
+    let mut daemons = Daemons::start(DaemonOptions {
+        properties: vec![("ozone.client.write.timeout", "1s")],
+        ..DaemonOptions::single_replica()
+    });
+    let writer = stuck_writer(&daemons);
+    signal(&daemons, Daemon::Mount, Signal::SIGTERM);
+    let status = wait_for_mount_exit(&mut daemons);
+    assert_lost(&mut daemons, writer, status);
+}
+
+#[test]
+fn mounting_over_an_unresponsive_mount_is_refused() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    signal(&daemons, Daemon::Mount, Signal::SIGSTOP);
+    let refused = daemons.refused(Daemon::Mount);
+    signal(&daemons, Daemon::Mount, Signal::SIGCONT);
+    assert_refused(&refused, &["does not respond", "umount -f"]);
+    daemons.stop_all();
+}

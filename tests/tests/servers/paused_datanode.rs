@@ -1,0 +1,224 @@
+//! A paused datanode keeps its connections open but never responds. Applications see a delay but no error, and no data
+//! is lost when it resumes.
+//!
+//! `MEASURE` sets the seconds of each measured period and enables the latency assertions, which need an idle machine.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use ozone_tests::content::{bytes, number, write_durably};
+use ozone_tests::wait::{SetOnDrop, wait_for};
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+
+pub(crate) const WRITERS: usize = 16;
+/// In bytes. Too large to be stored inline.
+const RECORD: usize = 32 << 10;
+/// Records per file, overwritten cyclically.
+const SLOTS: u64 = 32;
+/// An operation that waits for a paused datanode takes at least 20 seconds.
+const MAX_LATENCY: Duration = Duration::from_secs(15);
+/// Number and size of the files to read. They are too large to be inline, and too small for short-circuit reads.
+const FILES: u64 = 60;
+const FILE: usize = 100 << 10;
+
+/// Starts a cluster whose SCM marks no datanode stale or dead during a test.
+fn start() -> Daemons {
+    Daemons::start(DaemonOptions {
+        properties: vec![
+            ("ozone.scm.stale.node.interval", "5m"),
+            ("ozone.scm.dead.node.interval", "10m"),
+        ],
+        ..DaemonOptions::default()
+    })
+}
+
+fn in_time(took: Duration) -> bool {
+    number("MEASURE", 0) == 0 || took < MAX_LATENCY
+}
+
+/// Keeps a datanode paused until dropped.
+struct Paused(Pid);
+
+impl Paused {
+    fn new(cluster: &Daemons, datanode: usize) -> Self {
+        let pid = cluster.pid(Daemon::Datanode(datanode));
+        let pid = Pid::from_raw(i32::try_from(pid).unwrap());
+        kill(pid, Signal::SIGSTOP).unwrap();
+        Self(pid)
+    }
+}
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        // The datanode may have been killed with the cluster.
+        let _ = kill(self.0, Signal::SIGCONT);
+    }
+}
+
+/// One fsync of a record: when it returned, and how long it took.
+pub(crate) type Fsync = (Instant, Duration);
+
+fn record(writer: usize, n: u64) -> Vec<u8> {
+    bytes(((writer as u64) << 32) | n, RECORD)
+}
+
+/// Overwrites and fsyncs records until `stop` is set. Returns their number and timings.
+pub(crate) fn write_records(path: &Path, writer: usize, stop: &AtomicBool) -> (u64, Vec<Fsync>) {
+    let file = File::create(path).unwrap();
+    let mut fsyncs = Vec::new();
+    let mut n = 0;
+    while !stop.load(Ordering::Acquire) {
+        let content = record(writer, n);
+        let began = Instant::now();
+        file.write_all_at(&content, n % SLOTS * RECORD as u64)
+            .unwrap();
+        file.sync_all().unwrap();
+        fsyncs.push((Instant::now(), began.elapsed()));
+        n += 1;
+    }
+    (n, fsyncs)
+}
+
+/// Asserts that each slot holds the last record written to it.
+pub(crate) fn assert_records(path: &Path, writer: usize, count: u64) {
+    let content = fs::read(path).unwrap();
+    for n in count.saturating_sub(SLOTS)..count {
+        let start = usize::try_from(n % SLOTS).unwrap() * RECORD;
+        let found = content.get(start..start + RECORD);
+        let same = found == Some(&record(writer, n)[..]);
+        assert!(same, "record {n} of {count} of writer {writer}");
+    }
+}
+
+/// Prints the fsync latencies of a period, and returns the maximum.
+pub(crate) fn print_latencies(
+    name: &str,
+    fsyncs: &[Fsync],
+    (from, to): (Instant, Instant),
+) -> Duration {
+    let within = fsyncs.iter().filter(|(at, _)| (from..to).contains(at));
+    let mut took: Vec<_> = within.map(|(_, took)| *took).collect();
+    took.sort_unstable();
+    let at = |share: f64| took.get((took.len() as f64 * share) as usize).copied();
+    let rate = took.len() as f64 / (to - from).as_secs_f64();
+    let longest = took.last().copied().unwrap_or(to - from);
+    println!(
+        "{name:>24}: {rate:6.0} fsyncs/s, p50 {:?}, p90 {:?}, p99 {:?}, longest {longest:?}",
+        at(0.5).unwrap_or(longest),
+        at(0.9).unwrap_or(longest),
+        at(0.99).unwrap_or(longest),
+    );
+    longest
+}
+
+#[test]
+fn writers_continue_when_any_one_datanode_is_paused() {
+    let mut cluster = start();
+    let bucket = cluster.bucket("vol", "bucket");
+    let period = Duration::from_secs(number("MEASURE", 2) as u64);
+    let stop = AtomicBool::new(false);
+    let path = |writer: usize| bucket.join(format!("file-{writer}"));
+    let (counts, periods, fsyncs) = std::thread::scope(|scope| {
+        let done = SetOnDrop(&stop);
+        let (path, stop) = (&path, &stop);
+        let write = |writer| scope.spawn(move || write_records(&path(writer), writer, stop));
+        let writers: Vec<_> = (0..WRITERS).map(write).collect();
+        let mut periods = Vec::new();
+        let mut pass = |name: String, time: Duration| {
+            let from = Instant::now();
+            std::thread::sleep(time);
+            periods.push((name, (from, Instant::now())));
+        };
+        pass("all running".to_owned(), period);
+        for datanode in 1..=3 {
+            let paused = Paused::new(&cluster, datanode);
+            pass(format!("{datanode} just paused"), period);
+            pass(format!("{datanode} still paused"), period);
+            write_durably(&bucket.join("new"), &bytes(0, FILE)).unwrap();
+            drop(paused);
+            pass(format!("{datanode} resumed"), period);
+        }
+        drop(done);
+        let written = writers.into_iter().map(|writer| writer.join().unwrap());
+        let (counts, fsyncs): (Vec<_>, Vec<_>) = written.unzip();
+        (counts, periods, fsyncs.concat())
+    });
+    for (name, period) in periods {
+        let longest = print_latencies(&name, &fsyncs, period);
+        assert!(in_time(longest), "{name}: an fsync took {longest:?}");
+    }
+    // Verify with a cold cache.
+    cluster.stop(Daemon::Mount);
+    cluster.start_one(Daemon::Mount);
+    for (writer, count) in counts.into_iter().enumerate() {
+        assert_records(&path(writer), writer, count);
+    }
+    cluster.stop_all();
+}
+
+#[test]
+fn readers_avoid_a_paused_datanode() {
+    let mut cluster = start();
+    let bucket = cluster.bucket("vol", "bucket");
+    let path = |n: u64| bucket.join(format!("file-{n}"));
+    for n in 0..FILES {
+        write_durably(&path(n), &bytes(n, FILE)).unwrap();
+    }
+    for datanode in 1..=3 {
+        cluster.stop(Daemon::Mount);
+        cluster.start_one(Daemon::Mount);
+        let _paused = Paused::new(&cluster, datanode);
+        let mut took = Vec::new();
+        for n in 0..FILES {
+            let began = Instant::now();
+            let content = fs::read(path(n)).unwrap();
+            took.push(began.elapsed());
+            assert!(content == bytes(n, FILE), "file {n}");
+        }
+        let (all, longest) = (took.iter().sum::<Duration>(), took.iter().max());
+        println!("without datanode {datanode}: {all:?}, longest {longest:?}");
+        // The paused datanode would normally serve a third of the files.
+        assert!(in_time(all), "{all:?}");
+    }
+    cluster.stop_all();
+}
+
+#[test]
+fn a_writer_waits_while_two_of_three_datanodes_are_paused() {
+    let mut cluster = start();
+    let path = cluster.bucket("vol", "bucket").join("file");
+    write_durably(&path, &bytes(1, RECORD)).unwrap();
+    let content = bytes(2, 1 << 20);
+    let paused = [Paused::new(&cluster, 1), Paused::new(&cluster, 2)];
+    // Write from a separate process: other tests' children would inherit the descriptor, and block closing it at exec.
+    let source = cluster.dir().join("source");
+    fs::write(&source, &content).unwrap();
+    let mut writer = Command::new("dd")
+        .args(["bs=1M", "conv=fsync", "status=none"])
+        .arg(format!("if={}", source.display()))
+        .arg(format!("of={}", path.display()))
+        .spawn()
+        .unwrap();
+    // Wait for more retries than a writer makes after datanode errors.
+    wait_for(Duration::from_secs(120), || {
+        let log = cluster.log(Daemon::Mount);
+        let lost = log
+            .matches("block write failed: retrying on a new block")
+            .count();
+        assert!(
+            writer.try_wait().unwrap().is_none(),
+            "the write returned without a quorum"
+        );
+        (lost > 10).then_some(()).ok_or(format!("{lost} attempts"))
+    });
+    drop(paused);
+    assert!(writer.wait().unwrap().success());
+    assert!(fs::read(&path).unwrap() == content);
+    cluster.stop_all();
+}

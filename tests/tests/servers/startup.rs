@@ -1,0 +1,380 @@
+//! User data never prevents startup. A start that cannot succeed fails early, reports why, and does not affect the next
+//! start.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use ozone_tests::cluster::binary;
+use ozone_tests::content::write_durably;
+use ozone_tests::corrupt::{find, flip};
+use ozone_tests::ports::free_ports;
+use ozone_tests::refused::{assert_logged, assert_refused};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions, Refused};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn assert_failed(output: &Output, words: &[&str]) {
+    assert_refused(&Refused::from(output), words);
+}
+
+fn ozone(args: &[&str]) -> Output {
+    let mut command = Command::new(binary());
+    command.args(args).env_remove("OZONE_CONF_DIR");
+    command.output().expect("the binary starts")
+}
+
+fn names(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).unwrap();
+    let mut names: Vec<_> = entries
+        .map(|e| e.unwrap().file_name().into_string().unwrap())
+        .collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn startup_removes_probe_leftovers_and_keeps_user_volumes() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    assert!(names(&cluster.mountpoint()).is_empty());
+    let kept = ["ozone-up-probe", "ozone-up-probe-00112233445566ff"];
+    for volume in kept {
+        fs::write(cluster.bucket(volume, "mine").join("file"), "content").unwrap();
+    }
+    // Simulate the leftovers of a probe that was killed at each stage.
+    cluster.bucket("ozone-up-probe-00112233445566aa", "probe");
+    let written = cluster.bucket("ozone-up-probe-00112233445566bb", "probe");
+    fs::write(written.join("probe"), vec![1; 64 << 10]).unwrap();
+    fs::create_dir(cluster.mountpoint().join("ozone-up-probe-00112233445566cc")).unwrap();
+    cluster.stop();
+    cluster.restart();
+    assert_eq!(names(&cluster.mountpoint()), kept);
+    for volume in kept {
+        let file = cluster.mountpoint().join(volume).join("mine/file");
+        assert_eq!(fs::read(file).unwrap(), b"content");
+    }
+    cluster.stop();
+}
+
+#[test]
+fn a_start_that_fails_records_no_ports() {
+    let address = ("127.0.0.1", free_ports(1)[0]);
+    let taken = TcpListener::bind(address).unwrap();
+    let mut cluster = Cluster::new(ClusterOptions {
+        sets: vec![format!("ozone.om.address={}:{}", address.0, address.1)],
+        ..ClusterOptions::default()
+    });
+    let refused = cluster.try_start().expect_err("a refusal");
+    assert_refused(&refused, &["ozone.om.address", "--auto-ports"]);
+    let ports = cluster.dir().join("ports.properties");
+    assert!(!ports.exists(), "{:?}", fs::read_to_string(&ports));
+    drop(taken);
+    cluster.restart();
+    assert!(ports.exists());
+    cluster.stop();
+}
+
+#[test]
+fn auto_ports_replaces_recorded_ports_that_are_in_use() {
+    let mut cluster = Cluster::start(ClusterOptions {
+        datanodes: 3,
+        ..ClusterOptions::default()
+    });
+    let file = cluster.bucket("vol", "bucket").join("file");
+    fs::write(&file, vec![7; 1 << 20]).unwrap();
+    cluster.stop();
+    let ports = fs::read_to_string(cluster.dir().join("ports.properties")).unwrap();
+    let of = |key: &str| {
+        let line = ports.lines().find_map(|line| line.strip_prefix(key));
+        line.unwrap()
+            .trim_start_matches('=')
+            .parse::<u16>()
+            .unwrap()
+    };
+    let taken = [
+        "ozone.om.address",
+        "0/hdds.container.ipc.port",
+        "1/hdds.container.ratis.server.port",
+    ];
+    let _taken = taken.map(|key| TcpListener::bind(("127.0.0.1", of(key))).unwrap());
+    cluster.restart();
+    assert!(fs::read(&file).unwrap() == [7; 1 << 20], "wrong data");
+    fs::write(file.with_file_name("new"), vec![8; 1 << 20]).unwrap();
+    cluster.stop();
+}
+
+#[test]
+fn restarting_with_fewer_datanodes_is_refused() {
+    let mut cluster = Cluster::start(ClusterOptions {
+        datanodes: 3,
+        ..ClusterOptions::default()
+    });
+    cluster.stop();
+    let dir = cluster.dir().to_str().unwrap();
+    let output = ozone(&["up", "--auto-ports", "--dir", dir, "--datanodes", "1"]);
+    assert_failed(&output, &[dir, "3 datanodes", "--datanodes 1"]);
+}
+
+#[test]
+fn a_missing_datanode_directory_is_not_silently_recreated() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let file = cluster.bucket("vol", "bucket").join("f");
+    fs::write(&file, vec![7; 1 << 20]).unwrap();
+    cluster.stop();
+    let (here, away) = (
+        cluster.dir().join("datanode-1"),
+        cluster.dir().join("elsewhere"),
+    );
+    fs::rename(&here, &away).unwrap();
+    let refused = cluster.try_start().expect_err("a refusal");
+    let name = here.display().to_string();
+    assert_refused(&refused, &[&name, "is missing", "mkdir"]);
+    assert!(!here.exists());
+    fs::rename(&away, &here).unwrap();
+    cluster.restart();
+    assert!(fs::read(&file).unwrap() == vec![7; 1 << 20], "wrong data");
+    cluster.stop();
+}
+
+fn pipeline_log(cluster: &Cluster) -> PathBuf {
+    let is_log = |path: &Path| {
+        path.file_name()
+            .is_some_and(|n| n.to_str().unwrap().starts_with("log_"))
+    };
+    let logs = find(&cluster.dir().join("datanode-1/ratis"), &is_log);
+    logs.into_iter().next().expect("the log of a pipeline")
+}
+
+#[test]
+fn a_failed_start_names_the_corrupt_pipeline_log() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    for n in 0..5 {
+        let file = cluster.bucket("vol", "bucket").join(format!("f{n}"));
+        write_durably(&file, &[7; 1 << 20]).unwrap();
+    }
+    cluster.kill9();
+    let log = pipeline_log(&cluster);
+    flip(&log, 32 + 40);
+    let refused = cluster.try_start().expect_err("a refusal");
+    let name = log.display().to_string();
+    assert_refused(&refused, &["datanode 1", &name, "offset 32", "backup"]);
+}
+
+#[test]
+fn one_corrupt_pipeline_log_of_three_is_reported_and_tolerated() {
+    let mut cluster = Cluster::start(ClusterOptions {
+        datanodes: 3,
+        ..ClusterOptions::default()
+    });
+    let file = cluster.bucket("vol", "bucket").join("file");
+    write_durably(&file, &[7; 1 << 20]).unwrap();
+    cluster.kill9();
+    let log = pipeline_log(&cluster);
+    flip(&log, 32 + 40);
+    // Startup uses a short timeout after it finds corruption, and a busy machine may need longer to create a new
+    // pipeline.
+    wait_for(TIMEOUT, || {
+        let started = cluster.try_start();
+        started.map_err(|refused| refused.text)
+    });
+    let name = log.display().to_string();
+    assert_logged(&cluster.log(), &["ERROR", &name, "offset 32"]);
+    write_durably(&file.with_file_name("other"), &[7; 1 << 20]).unwrap();
+    for name in ["file", "other"] {
+        let read = fs::read(file.with_file_name(name)).unwrap();
+        assert!(read == [7; 1 << 20], "wrong data in {name}");
+    }
+    cluster.stop();
+}
+
+#[test]
+fn unenforced_settings_are_refused_and_unused_settings_warn_once() {
+    let mut cluster = Cluster::new(ClusterOptions {
+        sets: vec!["ozone.acl.enabled=true".to_owned()],
+        ..ClusterOptions::default()
+    });
+    let refused = cluster.try_start().expect_err("a refusal");
+    assert_refused(&refused, &["ozone.acl.enabled", "not enforced"]);
+    let idle = [
+        "ozone.client.checksum.type=MD5",
+        "ozone.recon.db.dir=/r",
+        "hdds.block.token.enabled=false",
+    ];
+    let set = idle.map(|pair| format!("--set={pair}"));
+    let output = ozone(&[
+        "getconf",
+        "confKey",
+        "ozone.om.address",
+        &set[0],
+        &set[1],
+        &set[2],
+    ]);
+    assert_eq!(output.stdout, b"127.0.0.1:9862\n");
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(text.lines().count(), 1, "{text}");
+    for pair in idle {
+        let key = pair.split('=').next().unwrap();
+        assert!(text.contains(key), "{text}");
+    }
+}
+
+#[test]
+fn an_unreachable_om_is_reported_with_its_address() {
+    let host = ["--set", "ozone.om.address=no.such.host.invalid:9862"];
+    let list = ["sh", "volume", "list"];
+    let output = ozone(&[&host[..], &list].concat());
+    assert_failed(&output, &["no.such.host.invalid:9862", "ozone.om.address"]);
+    let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let pair = format!("ozone.om.address={address}");
+    let output = ozone(&[&["--set", &pair], &list[..]].concat());
+    assert_failed(&output, &[&address, "ozone.om.address", "running"]);
+}
+
+#[test]
+fn an_unusable_directory_is_reported_with_its_key() {
+    let dirs = ["--set", "ozone.metadata.dirs=/proc/no/such"];
+    for server in [&["scm", "--init"][..], &["om", "--init"]] {
+        let output = ozone(&[&dirs[..], server].concat());
+        assert_failed(&output, &["ozone.metadata.dirs", "/proc/no/such"]);
+    }
+}
+
+#[test]
+fn a_missing_raft_log_prevents_startup_without_data_loss() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let file = cluster.bucket("vol", "bucket").join("file");
+    let written = fs::File::create(&file).unwrap();
+    std::io::Write::write_all(&mut &written, &vec![7; 1 << 20]).unwrap();
+    written.sync_all().unwrap();
+    // Before and after the state machine's first flush.
+    for round in 0..2 {
+        match round {
+            0 => cluster.kill9(),
+            _ => cluster.stop(),
+        }
+        for (log, key) in [
+            ("om/ratis", "ozone.om.ratis.storage.dir"),
+            ("scm/scm-ha", "ozone.scm.ratis.storage.dir"),
+        ] {
+            let (log, aside) = (cluster.dir().join(log), cluster.scratch().join("aside"));
+            fs::rename(&log, &aside).unwrap();
+            for _ in 0..2 {
+                let refused = cluster.try_start().expect_err("a refusal");
+                assert_refused(&refused, &[key, log.to_str().unwrap(), "disk"]);
+            }
+            fs::remove_dir_all(&log).unwrap();
+            fs::rename(&aside, &log).unwrap();
+        }
+        cluster.restart();
+        assert!(fs::read(&file).unwrap() == [7; 1 << 20], "wrong data");
+    }
+    cluster.stop();
+}
+
+#[test]
+fn a_log_without_its_segments_is_refused_at_once() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    cluster.bucket("vol", "bucket");
+    cluster.kill9();
+    let is_segment = |path: &Path| {
+        path.file_name()
+            .is_some_and(|n| n.to_str().unwrap().starts_with("log_"))
+    };
+    for segment in find(&cluster.dir().join("om/ratis"), &is_segment) {
+        fs::remove_file(segment).unwrap();
+    }
+    let refused = cluster.try_start().expect_err("a refusal");
+    assert_refused(&refused, &["ozone.om.ratis.storage.dir", "no entry"]);
+}
+
+#[test]
+fn a_malformed_configuration_file_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("ozone-site.xml");
+    let slip = "<configuration>\n<propertie><name>ozone.om.address</name><value>h:1</value></propertie></configuration>";
+    for (content, word) in [
+        ("", "<configuration>"),
+        ("hello", "hello"),
+        ("{\"json\": true}", "json"),
+        (slip, "line 2"),
+    ] {
+        fs::write(&file, content).unwrap();
+        let path = file.to_str().unwrap();
+        let output = ozone(&["--conf", path, "getconf", "confKey", "ozone.om.address"]);
+        assert_failed(&output, &[path, word]);
+    }
+}
+
+#[test]
+fn mounting_a_non_om_address_reports_the_address() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let ports = fs::read_to_string(cluster.dir().join("ports.properties")).unwrap();
+    let port = ports
+        .lines()
+        .find_map(|line| line.strip_prefix("ozone.scm.block.client.address="));
+    let scm = format!("127.0.0.1:{}", port.unwrap());
+    let output = ozone(&["mount", &scm, "/no/such/directory"]);
+    assert_failed(&output, &[&scm, "ozone.om.address"]);
+}
+
+#[test]
+fn make_up_tolerates_the_stale_mount_of_a_killed_cluster() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    cluster.kill9();
+    let set = |key: &str, value: &Path| format!("{key}={}", value.display());
+    let created = Command::new("make")
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap())
+        // Without building anything, and with `true` as the binary.
+        .args(["--old-file=build", "up", "BIN=true"])
+        .arg(set("DIR", cluster.dir()))
+        .arg(set("MOUNT", &cluster.mountpoint()))
+        .output()
+        .unwrap();
+    assert!(created.status.success(), "{created:?}");
+    cluster.restart();
+    cluster.stop();
+}
+
+#[test]
+fn a_late_startup_failure_shuts_down_cleanly() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    cluster.stop();
+    let before = cluster.log().len();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    cluster.set(&format!(
+        "ozone.om.http-address={}",
+        taken.local_addr().unwrap()
+    ));
+    let refused = cluster.try_start().expect_err("a refusal");
+    assert_refused(&refused, &["ozone.om.http-address"]);
+    let log = cluster.log();
+    assert!(!log[before..].contains("ERROR"), "{}", &log[before..]);
+}
+
+#[test]
+fn om_init_reports_an_unreachable_scm_with_a_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    let scm = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let dirs = format!("--set=ozone.metadata.dirs={}", dir.path().display());
+    let address = format!("--set=ozone.scm.block.client.address={scm}");
+    let output = ozone(&[&dirs, &address, "om", "--init"]);
+    let words = [
+        "waiting for SCM",
+        &scm,
+        "ozone.scm.block.client.address",
+        "start `ozone scm`",
+    ];
+    assert_failed(&output, &words);
+}
+
+#[test]
+fn usage_lists_the_commands_and_version_shows_the_revision() {
+    let bare = ozone(&[]);
+    assert_eq!(bare.status.code(), Some(1));
+    assert!(String::from_utf8(bare.stderr).unwrap().contains("datanode"));
+    let version = String::from_utf8(ozone(&["version"]).stdout).unwrap();
+    assert!(version.contains("Revision: "), "{version}");
+}

@@ -1,0 +1,198 @@
+//! The rights of an ordinary user (docs/security.md), checked against every reply. The OM does not enforce POSIX modes
+//! and ACLs yet, so reading, changing and removing the files of others is no violation.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use ozone_proto::hdds::datanode::container_command_request_proto::Body as Command;
+use ozone_proto::hdds::datanode::{
+    ContainerCommandRequestProto, ContainerCommandResponseProto, Result as Code,
+};
+use ozone_proto::namespace::{BlockLocation, InodeKind, InodeRow};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{OmRequest, OmResponse, Status};
+use ozone_proto::scm::SignCertificateResponse;
+use ozone_security::credentials::from_pem;
+use ozone_security::identity::{Role, Subject};
+use ozone_security::token::Token;
+use prost::Message;
+use protox::prost_reflect::{DynamicMessage, ReflectMessage};
+
+use super::protocol::{DATANODE, OM, Verb, visit};
+use crate::secure::UNPRIVILEGED_USER;
+
+/// Root's S3 secret.
+pub(super) const SECRET: &str = "the-s3-secret-of-root";
+/// Set-uid and set-gid.
+const PRIVILEGED: u32 = 0o6000;
+
+/// An error describes a right that the user has gained.
+pub(super) type Verdict = Result<(), String>;
+
+fn require(holds: bool, violation: &str) -> Verdict {
+    holds.then_some(()).ok_or_else(|| violation.to_owned())
+}
+
+#[derive(Default)]
+pub(super) struct Rights {
+    /// The ordinary user's id.
+    pub(super) uid: u32,
+    /// Root's inodes as root left them, by object id.
+    pub(super) roots: HashMap<u64, InodeRow>,
+    /// A session of root.
+    pub(super) root_session: u64,
+    /// The tokens that the OM has issued, by signature: container, local id and whether they allow writes.
+    pub(super) tokens: HashMap<Vec<u8>, (u64, u64, bool)>,
+}
+
+impl Rights {
+    pub(super) fn note_token(&mut self, block: &BlockLocation, writes: bool) {
+        if let Ok(token) = Token::decode_text(&block.token) {
+            self.tokens
+                .insert(token.password, (block.container, block.local, writes));
+        }
+    }
+
+    /// Checks a reply; returns whether the server carried out the request.
+    pub(super) fn check(
+        &mut self,
+        verb: &Verb,
+        request: &Bytes,
+        reply: &Bytes,
+        parsed: &DynamicMessage,
+    ) -> Result<bool, String> {
+        require(
+            !String::from_utf8_lossy(reply).contains(SECRET),
+            "read root's secret",
+        )?;
+        let (request, reply) = (request.clone(), reply.clone());
+        match (verb.service().as_str(), verb.method.name()) {
+            (OM, _) => {
+                if OmResponse::decode(reply).unwrap().status() != Status::Ok {
+                    return Ok(false);
+                }
+                self.check_om(&OmRequest::decode(request).unwrap(), parsed)?;
+            }
+            (DATANODE, _) => {
+                if ContainerCommandResponseProto::decode(reply)
+                    .unwrap()
+                    .result()
+                    != Code::Success
+                {
+                    return Ok(false);
+                }
+                self.check_datanode(&ContainerCommandRequestProto::decode(request).unwrap())?;
+            }
+            (_, "SignCertificate") => {
+                let pem = SignCertificateResponse::decode(reply)
+                    .unwrap()
+                    .certificate_pem;
+                let subject = Subject::of_certificate(&from_pem(&pem).unwrap());
+                let own =
+                    subject.is_none_or(|s| s.role == Role::Client && s.id == UNPRIVILEGED_USER);
+                require(own, "got the certificate of another identity")?;
+            }
+            (_, "Status" | "ListContainers" | "GetCaCertificates") => {}
+            _ => return Err("called a method for servers or administrators".to_owned()),
+        }
+        Ok(true)
+    }
+
+    fn check_om(&mut self, request: &OmRequest, reply: &DynamicMessage) -> Verdict {
+        let user = request.user_info.as_ref().map(|user| user.user_name());
+        require(user == Some(UNPRIVILEGED_USER), "acted as another user")?;
+        let allowed = match request.body.as_ref().unwrap() {
+            Body::Purge(_)
+            | Body::Fence(_)
+            | Body::PackInline(_)
+            | Body::DropOrphans(_)
+            | Body::ReclaimSnapshot(_)
+            | Body::LookupS3Secret(_) => false,
+            Body::CloseSession(r) => !r.expired,
+            Body::KeepAlive(r) => r.session != self.root_session,
+            Body::RenewLeases(r) => r.session != self.root_session,
+            Body::GetS3SecretRequest(r) => r.kerberos_id == UNPRIVILEGED_USER,
+            Body::RevokeS3SecretRequest(r) => r.kerberos_id == UNPRIVILEGED_USER,
+            Body::SetS3SecretRequest(r) => r.access_id == UNPRIVILEGED_USER,
+            Body::CreateVolumeRequest(r) => r.volume_info.owner_name == UNPRIVILEGED_USER,
+            Body::CreateBucketRequest(r) => r
+                .bucket_info
+                .owner
+                .as_ref()
+                .is_none_or(|owner| owner == UNPRIVILEGED_USER),
+            _ => true,
+        };
+        require(
+            allowed,
+            "acted for the OM, an administrator or another user",
+        )?;
+        let writes = reply.has_field_by_name("allocateBlocks");
+        let mut verdict = Ok(());
+        visit(reply, &mut |_, value| {
+            let Some(message) = value.as_message().filter(|_| verdict.is_ok()) else {
+                return;
+            };
+            match message.descriptor().name() {
+                "InodeRow" => verdict = self.check_inode(&message.transcode_to().unwrap()),
+                "BlockLocation" => self.note_token(&message.transcode_to().unwrap(), writes),
+                _ => {}
+            }
+        });
+        verdict
+    }
+
+    /// Checks that an inode of root has gained no permissions, and that any other is the user's and unprivileged.
+    pub(super) fn check_inode(&self, row: &InodeRow) -> Verdict {
+        let mut names = row.xattrs.iter().map(|attribute| &attribute.name);
+        let capable =
+            names.any(|name| name == "security.capability" || name.starts_with(b"trusted."));
+        let allowed = match (self.roots.get(&row.object_id), row.kind()) {
+            (Some(old), _) => {
+                let unchanged = (row.data_version, row.size) == (old.data_version, old.size);
+                (row.uid, row.gid) == (old.uid, old.gid)
+                    && row.mode & !old.mode == 0
+                    && (unchanged || row.mode & PRIVILEGED == 0)
+            }
+            // An open key has no attributes yet.
+            (None, InodeKind::Unknown) => true,
+            (None, InodeKind::BlockDevice) => false,
+            // Linux lets every user create a whiteout, the character device 0:0.
+            (None, InodeKind::CharDevice) if row.rdev != 0 => false,
+            (None, kind) => {
+                let plain = kind == InodeKind::Directory || row.mode & PRIVILEGED == 0;
+                row.uid == self.uid && row.gid != 0 && plain
+            }
+        };
+        (allowed && !capable)
+            .then_some(())
+            .ok_or_else(|| format!("produced the inode {row:?}"))
+    }
+
+    fn check_datanode(&self, request: &ContainerCommandRequestProto) -> Verdict {
+        let (blocks, writes) = match request.body.as_ref().unwrap() {
+            Command::Echo(_) => return Ok(()),
+            Command::WriteChunk(r) => {
+                let committed = r.block.iter().map(|put| put.block_data.block_id);
+                (committed.chain([r.block_id]).collect(), true)
+            }
+            Command::PutBlock(r) => (vec![r.block_data.block_id], true),
+            Command::GetBlock(r) => (vec![r.block_id], false),
+            Command::ReadBlock(r) => (vec![r.block_id], false),
+            Command::ReadChunk(r) => (vec![r.block_id], false),
+            Command::GetCommittedBlockLength(r) => (vec![r.block_id], false),
+            _ => return Err("ran a command on a whole container".to_owned()),
+        };
+        let token = Token::decode_text(request.encoded_token()).ok();
+        let issued = token.and_then(|token| self.tokens.get(&token.password));
+        let &(container, local, may_write) = issued.ok_or("accessed a block without a token")?;
+        let granted = (container.cast_signed(), local.cast_signed());
+        let same = blocks
+            .iter()
+            .all(|block| (block.container_id, block.local_id) == granted);
+        require(
+            same && request.container_id == granted.0,
+            "used the token of another block",
+        )?;
+        require(may_write || !writes, "wrote with a read token")
+    }
+}
