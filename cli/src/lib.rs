@@ -6,6 +6,7 @@
 
 mod acl;
 mod address;
+mod admin_om;
 mod bucket;
 mod content;
 mod error;
@@ -25,6 +26,7 @@ mod snapshot;
 mod usage;
 mod volume;
 
+pub use admin_om::{AdminOmCommand, run_admin_om};
 pub use freon::{FreonArgs, run_freon};
 pub use fs::{FsArgs, Generic, run_fs};
 pub use s3::{S3Args, run_s3};

@@ -25,6 +25,9 @@ enum AdminCommand {
     /// Issues certificates. Run this on the host of a running SCM.
     #[command(subcommand)]
     Cert(CertCommand),
+    /// Administers the Ozone Manager.
+    #[command(subcommand)]
+    Om(ozone_cli::AdminOmCommand),
 }
 
 #[derive(Subcommand)]
@@ -75,6 +78,7 @@ pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
         AdminCommand::Cert(cert) => run_cert(cert, config)
             .await
             .map_or_else(crate::fail, |()| ExitCode::SUCCESS),
+        AdminCommand::Om(command) => ozone_cli::run_admin_om(command, &config).await,
     }
 }
 

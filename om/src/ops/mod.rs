@@ -8,6 +8,7 @@ pub mod batch;
 pub mod bucket_create;
 pub mod bucket_delete;
 mod bucket_read;
+mod checksum;
 pub mod commit;
 pub mod create;
 pub mod fence;
@@ -130,6 +131,7 @@ registry! {
     }
     leader {
         CancelSnapshotDiffRequest => CancelSnapshotDiffResponse,
+        Checksum => Checksum,
         KeepAlive => KeepAlive,
         ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,
         QueryLock => QueryLock,

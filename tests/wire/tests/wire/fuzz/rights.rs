@@ -107,6 +107,7 @@ impl Rights {
             | Body::PackInline(_)
             | Body::DropOrphans(_)
             | Body::ReclaimSnapshot(_)
+            | Body::Checksum(_)
             | Body::LookupS3Secret(_) => false,
             Body::CloseSession(r) => !r.expired,
             Body::KeepAlive(r) => r.session != self.root_session,
