@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use ozone_common::clock::Clock;
 
+/// The OM counts as unavailable after this long without a reply to a renewal. It normally replies every 250 ms.
+const OUTAGE_DELAY: Duration = Duration::from_millis(900);
+
 /// The logical time at which a request was sent. Its reply is not cached if a later change affects it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RequestEpoch {
@@ -27,6 +30,10 @@ pub(crate) struct Leases {
     until: AtomicU64,
     /// Number of changes by this mount whose outcome is unknown.
     suspended: AtomicU64,
+    /// Number of replies to renewals, counted from 1.
+    replies: AtomicU64,
+    /// The value of `replies` when the OM was last found unavailable.
+    outage_at: AtomicU64,
 }
 
 impl Leases {
@@ -38,6 +45,8 @@ impl Leases {
             generation: AtomicU64::new(1),
             until: AtomicU64::new(0),
             suspended: AtomicU64::new(0),
+            replies: AtomicU64::new(1),
+            outage_at: AtomicU64::new(0),
         }
     }
 
@@ -93,9 +102,53 @@ impl Leases {
         self.until.fetch_max(until, Ordering::AcqRel);
     }
 
+    /// Records a reply to a renewal, even one that extends no lease.
+    pub(crate) fn replied(&self) {
+        self.replies.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Completes when the OM is found unavailable; at once if it has not replied since then. Expired leases do not
+    /// prove an outage: they also expire during a cache reset, and while the mount is paused.
+    pub(crate) async fn outage(&self) {
+        loop {
+            let replies = self.replies.load(Ordering::Acquire);
+            if self.outage_at.load(Ordering::Acquire) >= replies {
+                return;
+            }
+            self.clock.sleep(OUTAGE_DELAY).await;
+            self.outage_at.fetch_max(replies, Ordering::AcqRel);
+        }
+    }
+
     /// Voids all leases granted or requested so far.
     pub(crate) fn invalidate_all(&self) {
         self.generation.fetch_add(1, Ordering::AcqRel);
         self.next_epoch();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::poll;
+    use ozone_common::clock::ManualClock;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_outage_begins_with_silence_and_ends_with_a_reply() {
+        let clock = Arc::new(ManualClock::new(0));
+        let leases = Leases::new(clock.clone());
+        let mut outage = pin!(leases.outage());
+        assert!(!leases.alive() && poll!(&mut outage).is_pending());
+        leases.replied();
+        clock.advance(OUTAGE_DELAY);
+        assert!(poll!(&mut outage).is_pending());
+        clock.advance(OUTAGE_DELAY);
+        assert!(poll!(&mut outage).is_ready());
+        assert!(poll!(pin!(leases.outage())).is_ready());
+        leases.replied();
+        assert!(poll!(pin!(leases.outage())).is_pending());
     }
 }

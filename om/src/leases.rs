@@ -122,7 +122,7 @@ impl Leases {
             holder.close();
         }
         self.end_grace_for(session);
-        self.unregister(session);
+        self.unregister(session, |_| false);
         let now = self.clock.monotonic();
         self.delegations.session_closed(session, now);
         self.in_flight.session_closed(session);
@@ -186,7 +186,7 @@ impl Leases {
             self.end_grace_for(session);
         }
         if holder.begin_unregister(seen) {
-            self.unregister(session);
+            self.unregister(session, |object| holder.was_read_during_reset(object));
             holder.finish_unregister();
         }
         if holder.renew(now, seen) {
@@ -236,16 +236,15 @@ impl Leases {
             return false;
         };
         let Some(epoch) = holder.cache_epoch(self.clock.monotonic()) else {
+            for object in objects {
+                if holder.record_unleased_read(*object) {
+                    self.register(session, *object);
+                }
+            }
             return false;
         };
-        let mut new = 0;
-        for object in objects {
-            let mut held = self.holders.entry(*object).or_default();
-            if !held.contains(&session) {
-                held.push(session);
-                new += 1;
-            }
-        }
+        let new = objects.iter().filter(|id| self.register(session, **id));
+        let new = new.count();
         if holder.count(new) > MAX_LEASED_INODES {
             holder.invalidate_all();
         }
@@ -261,10 +260,20 @@ impl Leases {
         })
     }
 
-    /// Removes the session from the holders of every object.
-    fn unregister(&self, session: u64) {
-        self.holders.retain(|_, held| {
-            held.retain(|s| *s != session);
+    /// Adds the session to the holders of `object`. Returns false if it was one already.
+    fn register(&self, session: u64, object: u64) -> bool {
+        let mut held = self.holders.entry(object).or_default();
+        let new = !held.contains(&session);
+        if new {
+            held.push(session);
+        }
+        new
+    }
+
+    /// Removes the session from the holders of every object, except those to `keep`.
+    fn unregister(&self, session: u64, keep: impl Fn(u64) -> bool) {
+        self.holders.retain(|object, held| {
+            held.retain(|s| *s != session || keep(*object));
             !held.is_empty()
         });
     }

@@ -178,6 +178,20 @@ async fn a_change_waits_for_a_pending_cache_reset() {
 }
 
 #[tokio::test]
+async fn a_session_is_notified_about_objects_that_it_read_during_a_cache_reset() {
+    let (clock, leases) = leases();
+    let seen = attach(&leases, &clock, 7).await;
+    assert!(leases.grant(7, leases.read_stamp(), &[FILE, FILE + 1]));
+    leases.holder(7).unwrap().invalidate_all();
+    let reset = renew(&leases, &clock, 7, seen).await;
+    assert!(!leases.grant(7, leases.read_stamp(), &[FILE, FILE + 2]));
+    renew(&leases, &clock, 7, reset.seq).await;
+    let held = [FILE, FILE + 1, FILE + 2].map(|object| leases.holders(object).count());
+    assert_eq!(held, [1, 0, 1]);
+    assert!(poll!(Box::pin(leases.changed(change(), 8))).is_pending());
+}
+
+#[tokio::test]
 async fn the_grace_period_does_not_wait_for_the_author() {
     let (clock, leases) = leases();
     leases.take_over(&[7], clock.monotonic());

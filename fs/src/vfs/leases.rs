@@ -73,7 +73,8 @@ impl Vfs {
         if renewal.invalidate_all {
             self.leases.invalidate_all();
             // Names and attributes in the kernel expire with the leases. Pages do not.
-            self.clock.sleep(self.leases.remaining()).await;
+            let expiry = self.clock.sleep(self.leases.remaining());
+            with_renewals(&*self.clock, expiry, renew).await;
             with_renewals(&*self.clock, self.invalidate_open_files(), renew).await;
         }
         if renewal.invalidations.is_empty() {
@@ -124,7 +125,8 @@ impl Vfs {
         let sent = self.leases.now();
         let renewal = session.acknowledge_revocations(seen, revoked).await;
         let renewal = renewal.inspect_err(|error| tracing::debug!(%error, "cannot renew leases"));
-        let renewal = renewal.ok().filter(|renewal| !renewal.invalidate_all)?;
+        let renewal = renewal.ok().inspect(|_| self.leases.replied());
+        let renewal = renewal.filter(|renewal| !renewal.invalidate_all)?;
         self.leases.renewed(sent + lifetime(&renewal));
         Some(renewal)
     }
@@ -187,8 +189,8 @@ async fn with_renewals<R: Future<Output = ()>>(
 /// Renews the mount's leases and handles invalidations, until `stop`.
 pub(crate) async fn renewal_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>) {
     let (mut seen, mut session_id) = (0, 0);
-    // Whether the last reply demanded a cache reset. Until the reset is acknowledged, the OM sends no invalidations, so
-    // pages read meanwhile are dropped again.
+    // Whether the last reply demanded a cache reset. Pages read during the reset are dropped again: they may come from
+    // a cached row, or exceed the number of reads that the OM tracks.
     let mut was_reset = false;
     loop {
         let session = vfs.current_session();
@@ -202,6 +204,7 @@ pub(crate) async fn renewal_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>)
         };
         match reply {
             Ok(renewal) => {
+                vfs.leases.replied();
                 vfs.resetting
                     .fetch_or(renewal.invalidate_all, Ordering::AcqRel);
                 vfs.recall_locks(&renewal.invalidations);
@@ -225,6 +228,7 @@ pub(crate) async fn renewal_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>)
                 seen = renewal.seq;
             }
             Err(ClientError::SessionExpired) => {
+                vfs.leases.replied();
                 vfs.leases.invalidate_all();
                 seen = 0;
                 if let Err(error) = vfs.session().await {

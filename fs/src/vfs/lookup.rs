@@ -144,6 +144,18 @@ impl Vfs {
         self.refresh(inode).await
     }
 
+    /// Like [`Vfs::revalidate`], but keeps the cached row while the OM is unavailable, so open files stay readable.
+    pub(crate) async fn revalidate_unless_outage(&self, inode: &Inode) -> Result<()> {
+        if inode.is_leased() {
+            return Ok(());
+        }
+        tokio::select! {
+            biased;
+            () = self.leases.outage() => Ok(()),
+            refreshed = self.refresh(inode) => refreshed,
+        }
+    }
+
     /// Fetches the inode's row. An unlinked inode that the OM has deleted keeps its cached row.
     pub(crate) async fn refresh(&self, inode: &Inode) -> Result<()> {
         let issued = inode.request_epoch();

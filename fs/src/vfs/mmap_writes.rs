@@ -155,6 +155,7 @@ impl Vfs {
         let backing_file = inode
             .backing_file()
             .filter(|backing_file| backing_file.mmap_tracker.is_enabled())?;
+        self.revalidate_unless_outage(inode).await.ok()?;
         if self.leases.alive() {
             self.sync_backing_file(inode).await;
         }

@@ -40,9 +40,7 @@ impl Vfs {
 
     /// Returns `None` if a concurrent change made the committed data shorter than expected.
     async fn read_once(&self, inode: &Inode, offset: u64, len: usize) -> Result<Option<Bytes>> {
-        if self.leases.alive() {
-            self.revalidate(inode).await?;
-        }
+        self.revalidate_unless_outage(inode).await?;
         // Reads the buffer first, so that a concurrent commit is seen twice rather than missed.
         let (pieces, buffer_end) = match inode.data_if_any() {
             Some(data) => {

@@ -2,6 +2,7 @@
 //!
 //! A *cache reset* invalidates the session's whole cache, and replaces all invalidations queued before it.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
@@ -13,6 +14,8 @@ use super::LEASE_DURATION;
 
 /// Maximum number of pending invalidations. An overflow becomes a cache reset.
 const MAX_PENDING: usize = 10_000;
+/// Maximum number of objects that are tracked as read during a cache reset.
+const MAX_READ_DURING_RESET: usize = 10_000;
 /// How long a session that keeps renewing may leave a notice unacknowledged. Then its lease is no longer extended.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -46,6 +49,9 @@ struct State {
     inodes: usize,
     /// The session is being removed from the holders of all objects.
     unregistering: bool,
+    /// The objects read during a cache reset. The kernel caches their pages without a lease, so the session stays their
+    /// holder.
+    read_during_reset: HashSet<u64>,
 }
 
 /// The content of the reply to a renewal.
@@ -74,6 +80,7 @@ impl LeaseHolder {
                 queue: Vec::new(),
                 inodes: 0,
                 unregistering: false,
+                read_during_reset: HashSet::new(),
             }),
             wakeup: Notify::new(),
             seen: watch::Sender::new(0),
@@ -91,15 +98,31 @@ impl LeaseHolder {
     pub(super) fn begin_unregister(&self, seen: u64) -> bool {
         let mut state = self.state.lock();
         let acked = state.acks_reset(seen);
-        let first = acked && state.inodes > 0 && !state.unregistering;
+        let registered = state.inodes > 0 || !state.read_during_reset.is_empty();
+        let first = acked && registered && !state.unregistering;
         state.unregistering |= first;
         first
+    }
+
+    /// Records a read of `object` that gets no lease. Returns whether the session must become a holder nevertheless.
+    pub(super) fn record_unleased_read(&self, object: u64) -> bool {
+        let mut state = self.state.lock();
+        let tracked = state.read_during_reset.len() < MAX_READ_DURING_RESET;
+        if tracked {
+            state.read_during_reset.insert(object);
+        }
+        tracked
+    }
+
+    /// Whether the session stays a holder of `object` after its cache reset.
+    pub(super) fn was_read_during_reset(&self, object: u64) -> bool {
+        self.state.lock().read_during_reset.contains(&object)
     }
 
     /// Records that all leases of the session are unregistered.
     pub(super) fn finish_unregister(&self) {
         let mut state = self.state.lock();
-        state.inodes = 0;
+        state.inodes = std::mem::take(&mut state.read_during_reset).len();
         state.unregistering = false;
     }
 

@@ -3,6 +3,8 @@ import contextlib
 import errno
 import os
 import signal
+import threading
+import time
 
 HERE, THERE = os.environ["HERE"], os.environ["THERE"]
 OLD, LATE, NEW = b"old", b"late" * 25_000, b"newer"
@@ -98,3 +100,38 @@ def restart():
     os.fsync(untouched)
     for mount in THERE, HERE:
         assert content(mount + "/replaced") == NEW and content(mount + "/untouched") == LATE
+
+
+def read_after_pause():
+    pid = int(os.environ["THERE_PID"])
+    for attempt in range(5):
+        name = f"/file{attempt}"
+        store(HERE + name, OLD)
+        fd = os.open(THERE + name, os.O_RDONLY)
+        os.kill(pid, signal.SIGSTOP)
+        found = []
+        reader = threading.Thread(target=lambda: found.append(os.pread(fd, len(OLD), 0)))
+        try:
+            # This waits until the lease of the paused mount has expired.
+            store(HERE + name, NEW)
+            reader.start()
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        reader.join()
+        assert found == [NEW[: len(OLD)]], found
+        os.close(fd)
+
+
+def read_during_outage():
+    pid = int(os.environ["HERE_PID"])
+    store(HERE + "/file", OLD)
+    fd = os.open(THERE + "/file", os.O_RDONLY)
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        # The lease expires meanwhile.
+        until = time.monotonic() + 3
+        while time.monotonic() < until:
+            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+            assert os.pread(fd, len(OLD), 0) == OLD
+    finally:
+        os.kill(pid, signal.SIGCONT)

@@ -24,6 +24,7 @@ fn run(script: &str, scenario: &str) {
         .args(["-u", "-c", &format!("{script}\n{scenario}()")])
         .envs([("HERE", &here), ("THERE", &there), ("OZONE", &binary())])
         .env("OM", cluster.om_address())
+        .env("HERE_PID", cluster.pid().to_string())
         .env("THERE_PID", second.pid().to_string())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -81,4 +82,14 @@ fn a_mount_paused_beyond_its_session_loses_only_writes_to_files_that_others_acce
 #[test]
 fn a_late_write_is_refused_although_the_om_restarted_during_the_pause() {
     run(FENCING, "restart");
+}
+
+#[test]
+fn a_mount_whose_lease_has_expired_reads_the_current_content_of_an_open_file() {
+    run(FENCING, "read_after_pause");
+}
+
+#[test]
+fn an_open_file_stays_readable_while_the_om_is_paused() {
+    run(FENCING, "read_during_outage");
 }
