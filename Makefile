@@ -52,7 +52,7 @@ dist: build
 	@scripts/setup.sh dist
 	scripts/dist.sh "$(BIN)" dist/out
 
-lint:
+lint: setup
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
 

@@ -44,6 +44,8 @@ xargs -d '\n' -n 2 -P "$jobs" bash -c 'run_test "$@"' _ <"$logs/tests"
 passed=$(grep -c ' ok$' "$logs/results")
 if ((passed != total)); then
   cat "$logs"/*.failed >&2
+  # Repeat the assertions after the server logs, so that the end of the output names every cause.
+  grep -h -A 4 -e ' panicked at ' "$logs"/*.failed | cut -c1-500 >&2
   echo "test result: FAILED. $passed passed; $((total - passed)) failed"
   exit 1
 fi
