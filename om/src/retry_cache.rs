@@ -143,10 +143,10 @@ impl RetryCache {
             && let Ok(client) = ClientId::try_from(client)
         {
             let row: RetryCacheRow = decode(tables::REPLY, value)?;
-            if !self.clients.contains_key(&client) {
-                // An older version stored no client rows.
-                self.idle.insert((0, client));
-            }
+            debug_assert!(
+                self.clients.contains_key(&client),
+                "a cached reply has no client row"
+            );
             self.add_reply(client, u64::from_be_bytes(*call), row.index, row.response);
         }
         Ok(())

@@ -34,7 +34,7 @@ tables! {
     DIRECTORY_ID = "directoryIdTable";
     /// object id, bucket id (8 bytes each, big endian) -> InodeRef of a bucket (under bucket id 0),
     /// or of an inode in a bucket with directories
-    LOCATION = "placeTable";
+    LOCATION = "locationTable";
     /// `/<volumeId>/<bucketId>/<parentId>/<name>` -> InodeRow of anything else
     FILE = "fileTable";
     /// `/<volume>/<bucket>/<key>` -> InodeRow of a key of an object-store bucket
@@ -51,7 +51,7 @@ tables! {
     INLINE = "inlineTable";
     /// 0, due time in ms, bucket id, object id (8 bytes each, big endian) -> empty;
     /// and 1, bucket id, object id -> FoldRow
-    PACKING_QUEUE = "inlineFoldTable";
+    PACKING_QUEUE = "packingQueueTable";
     /// container, local id, bucket id, object id (8 bytes each, big endian) -> BlockRefRow. A reference that only
     /// snapshots hold appends its birth index to the key, and has an empty value.
     BLOCK_REF = "blockRefTable";
