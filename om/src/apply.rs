@@ -16,6 +16,7 @@ use ozone_proto::om::Status;
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
+use crate::limits::MAX_DEPTH;
 use crate::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, layout};
 use crate::retry_cache::ClientId;
 use crate::rows::{Row, Rows};
@@ -50,6 +51,10 @@ pub struct CommandContext {
     pub default_replication: Option<Replication>,
     /// Rows of file maps that the operations of the command have scanned so far.
     pub scanned_rows: Cell<usize>,
+    /// Extents and ancestor directories that the operations have read so far. A batch ends when they are many.
+    pub items_read: Cell<usize>,
+    /// Inline bytes that the command has copied from other files so far.
+    pub copied_bytes: Cell<usize>,
     pub caller: Caller,
     /// The calling client; `None` for the OM's own commands.
     pub client: Option<ClientId>,
@@ -63,6 +68,10 @@ impl CommandContext {
     /// Log time, milliseconds since the epoch.
     pub fn time_ms(&self) -> i64 {
         i64::try_from(self.time_ns / 1_000_000).unwrap_or(i64::MAX)
+    }
+
+    pub(crate) fn count_items_read(&self, items: usize) {
+        self.items_read.update(|read| read + items);
     }
 
     /// Applies one operation atomically: `rows` is unchanged if it fails. Returns the reply and the cache
@@ -164,7 +173,13 @@ impl Apply<'_> {
     /// Refuses a directory [below a deleted directory](namespace::check_reachable).
     pub fn check_reachable(&mut self, dir: &DirRef) -> Result<()> {
         let mut reachable_dirs = std::mem::take(&mut self.reachable_dirs);
+        let known = reachable_dirs.len();
         let checked = namespace::check_reachable(self, dir, &mut reachable_dirs);
+        self.command.count_items_read(match checked {
+            Ok(()) => reachable_dirs.len() - known,
+            // A failed walk is not cached, and may have had any length.
+            Err(_) => MAX_DEPTH,
+        });
         self.reachable_dirs = reachable_dirs;
         checked
     }

@@ -276,6 +276,8 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
         time_ns: decided.time_ns(),
         default_replication: decided.replication,
         scanned_rows: 0.into(),
+        items_read: 0.into(),
+        copied_bytes: 0.into(),
         caller: Caller {
             user: user.map(|u| u.user_name().to_owned()).unwrap_or_default(),
             uid: context.and_then(|c| c.uid).unwrap_or(NOBODY),

@@ -48,6 +48,8 @@ impl SegmentEditor {
             editor.read(apply, floor, from, to)?;
             floor = to / SEGMENT + 1;
         }
+        let loaded = editor.before.values().map(Vec::len).sum();
+        apply.command.count_items_read(loaded);
         editor.edited.clone_from(&editor.before);
         Ok(editor)
     }

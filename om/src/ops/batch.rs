@@ -24,6 +24,8 @@ use crate::rights::Owner;
 
 /// Bytes of outcomes after which a batch ends. Each outcome has a whole inode, however small its part is.
 const MAX_REPLY: usize = 1 << 20;
+/// Extents and ancestor directories read, after which a batch ends. A small part can rewrite a large row of extents.
+const MAX_ITEMS_READ: usize = 100_000;
 /// Maximum number of parts. Each reads, writes and returns a whole inode, however small the part is.
 const MAX_PARTS: usize = 1000;
 
@@ -153,8 +155,8 @@ impl WriteOperation for BatchRequest {
     }
 }
 
-/// Applies the parts in order. Stops when the reply is full: parts without an outcome have had no effect, and the
-/// client sends them again.
+/// Applies the parts in order. Stops when the reply is full or the work is too much: parts without an outcome have had
+/// no effect, and the client sends them again.
 pub fn apply(
     request: &BatchRequest,
     command: &CommandContext,
@@ -188,7 +190,7 @@ pub fn apply(
         };
         reply_bytes += outcome.encoded_len();
         outcomes.push(outcome);
-        if reply_bytes >= MAX_REPLY {
+        if reply_bytes >= MAX_REPLY || command.items_read.get() >= MAX_ITEMS_READ {
             break;
         }
     }

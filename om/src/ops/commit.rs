@@ -26,8 +26,6 @@ use crate::{block_refs, fencing, inline_packing, limits, tables};
 
 /// Bytes that one commit may carry inline.
 pub const MAX_INLINE: usize = 64 << 10;
-/// Maximum inline bytes that one command copies from a file. Packing soon moves them to blocks.
-const MAX_COPIED: usize = 64 << 20;
 /// Maximum number of inline values in one command. An inline id is the log index followed by a 16-bit counter.
 const MAX_VALUES: u64 = 1 << 16;
 
@@ -182,13 +180,13 @@ pub fn store_extents(
     store_with_limit(apply, file, extents, MAX_INLINE)
 }
 
-/// Like [`store_extents`], for extents that the OM copies from another file. The limit is [`MAX_COPIED`].
+/// Like [`store_extents`], for extents that the OM copies from another file. The caller limits their size.
 pub fn store_copied_extents(
     apply: &mut Apply<'_>,
     file: FileId,
     extents: &[Extent],
 ) -> Result<Vec<Extent>> {
-    store_with_limit(apply, file, extents, MAX_COPIED)
+    store_with_limit(apply, file, extents, usize::MAX)
 }
 
 fn store_with_limit(

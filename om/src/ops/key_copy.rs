@@ -21,6 +21,8 @@ use crate::{etag, extents, file_map, key_path, limits};
 
 /// Maximum number of extents that one command copies.
 pub const MAX_EXTENTS: usize = 50_000;
+/// Maximum inline bytes that one command copies. Packing soon moves a file's inline data to blocks.
+const MAX_COPIED: usize = 64 << 20;
 
 impl Operation for CopyKeyRequest {
     type Reply = CopyKeyResponse;
@@ -188,6 +190,13 @@ pub fn share_extents(
         };
         let length = usize::try_from(extent.length).unwrap_or(usize::MAX);
         if let Some(Source::Inline(inline)) = &mut extent.source {
+            let total = &apply.command.copied_bytes;
+            total.update(|bytes| bytes.saturating_add(length));
+            if total.get() > MAX_COPIED {
+                return Err(refuse::invalid(format!(
+                    "cannot copy over {MAX_COPIED} bytes of inline data: store the data in blocks, or retry after packing"
+                )));
+            }
             inline.data = file_map::inline_bytes(&*apply, file, inline, length)?;
             inline.offset = 0;
         }

@@ -31,6 +31,8 @@ use crate::{etag, key_path, limits, tables};
 pub const MAX_PARTS: u32 = 10_000;
 /// Minimum size in bytes of every part except the last.
 pub const MIN_PART: u64 = 5 << 20;
+/// Maximum bytes of a part's ETag. The end of an upload reads the rows of all its parts.
+const MAX_ETAG: usize = 128;
 
 /// An upload with its table key and the root of its bucket.
 struct Upload {
@@ -161,6 +163,11 @@ fn put_part(
         let message = format!("Part number must be between 1 and {MAX_PARTS}, not {number}");
         return Err(refuse::invalid(message));
     }
+    let etag = digest(args);
+    if etag.len() > MAX_ETAG {
+        let message = format!("an ETag of {} bytes: the limit is {MAX_ETAG}", etag.len());
+        return Err(refuse::invalid(message));
+    }
     let inode = with_content(args, inode, (size, extents), &upload.root, apply)?;
     let inode = InodeRow { nlink: 0, ..inode };
     apply.account(&upload.root, 0, replicated(&inode, inode.allocated as i64))?;
@@ -171,7 +178,7 @@ fn put_part(
     let row = PartRow {
         version: ROW_VERSION,
         number,
-        etag: digest(args),
+        etag,
         modified_ms: apply.time_ms(),
         inode: Some(inode),
     };

@@ -147,6 +147,69 @@ fn a_fragmented_file_is_truncated_and_punched_in_bounded_steps() {
     assert_eq!(left.len(), 27);
 }
 
+/// Returns how many of 1,000 copies of a change one batch applies or refuses.
+fn answered_parts(om: &mut Om, session: u64, change: batch_part::Change) -> usize {
+    let part = BatchPart {
+        change: Some(change),
+        ..Default::default()
+    };
+    let parts = vec![part; 1000];
+    match om.call_as(session, Body::Batch(BatchRequest { parts })).body {
+        Some(Reply::Batch(done)) => done.outcomes.len(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_batch_of_small_commits_to_a_fragmented_file_ends_early() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, session) = om.bucket();
+    let file = om.create(root, "f", InodeKind::File);
+    om.block(session, 1);
+    let pieces = (0..10_000).map(|n| extent(2 * n, 1, 1, n));
+    om.commit(&file, session, pieces.collect());
+    let commit = batch_part::Change::Commit(CommitRequest {
+        r#ref: file.r#ref.clone(),
+        extents: vec![extent(0, 1, 1, 0)],
+        session,
+        ..Default::default()
+    });
+    assert_eq!(answered_parts(&mut om, session, commit), 10);
+}
+
+#[test]
+fn a_batch_of_creates_in_a_directory_that_is_too_deep_ends_early() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (mut deepest, session) = om.bucket();
+    let first = om.reserve(session, 5000);
+    let create = |dir, object_id| {
+        batch_part::Change::Create(CreateRequest {
+            dir: Some(dir),
+            name: "d".into(),
+            kind: InodeKind::Directory.into(),
+            exclusive: true,
+            object_id,
+            ..Default::default()
+        })
+    };
+    let chain = (first..=first + ozone_om::limits::MAX_DEPTH as u64).map(|id| {
+        let change = Some(create(deepest, id));
+        deepest.parent_id = id;
+        BatchPart {
+            change,
+            ..Default::default()
+        }
+    });
+    for parts in chain.collect::<Vec<_>>().chunks(500) {
+        let outcomes = om.batch(session, parts.to_vec());
+        assert!(outcomes.iter().all(|outcome| outcome.inode.is_some()));
+    }
+    let refused = create(deepest, first + 4999);
+    assert_eq!(answered_parts(&mut om, session, refused), 25);
+}
+
 #[test]
 fn deep_trees_are_listed_without_recursion() {
     const DEPTH: usize = 3000;

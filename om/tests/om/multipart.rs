@@ -200,6 +200,33 @@ fn a_completed_upload_refers_to_the_blocks_of_its_parts() {
 }
 
 #[test]
+fn the_inline_data_and_etags_of_an_upload_are_bounded() {
+    const INLINE: usize = 64 << 10;
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    om.bucket();
+    let id = initiate(&mut om, "key");
+    let numbers: Vec<u32> = (1..=1025).collect();
+    for number in &numbers {
+        let tail = inline(5 * MIB, &[7; INLINE]);
+        assert_eq!(part(&mut om, ("key", &id, *number), vec![tail]), Status::Ok);
+    }
+    let key_args = KeyArgs {
+        multipart_upload_id: Some(id.clone()),
+        multipart_number: Some(1),
+        ..with_etag(args("key"), &"e".repeat(129))
+    };
+    let long_etag = Body::CommitMultiPartUploadRequest(MultipartCommitUploadPartRequest {
+        key_args,
+        client_id: 0,
+    });
+    assert_eq!(om.call(long_etag).status(), Status::InvalidRequest);
+    let too_much = complete(&mut om, "key", &id, &numbers);
+    assert_eq!(too_much, Status::InvalidRequest);
+    assert_eq!(complete(&mut om, "key", &id, &numbers[..3]), Status::Ok);
+}
+
+#[test]
 fn an_aborted_or_expired_upload_leaves_no_rows() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
