@@ -124,6 +124,8 @@ struct InodeState {
     queued_changes: u32,
     /// Whether the inode's create has not been sent to the OM yet.
     create_unsent: bool,
+    /// Whether the inode's create is queued or awaits its reply.
+    create_unanswered: bool,
     /// Whether a reply was ignored because changes were queued.
     ignored_reply: bool,
 }
@@ -153,6 +155,7 @@ impl Inode {
             invalidated_at: 0,
             queued_changes: 0,
             create_unsent: false,
+            create_unanswered: false,
             ignored_reply: false,
         };
         Self {

@@ -175,6 +175,13 @@ impl Runner {
         let Some(leasable) = body.leasable(reply) else {
             return;
         };
+        let delegations = &self.leader.delegations;
+        if leasable
+            .inode_ids()
+            .any(|id| delegations.bypasses(id, session))
+        {
+            return;
+        }
         let mut late = leasable.buckets();
         late.retain(|bucket| !guard.holds(*bucket));
         // Invariant: no bucket is delegated while another session holds a lease on it.

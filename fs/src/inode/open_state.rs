@@ -7,7 +7,7 @@ impl Inode {
     pub(crate) fn mark_create_queued(&self) {
         let mut state = self.state.lock();
         state.queued_changes += 1;
-        state.create_unsent = true;
+        (state.create_unsent, state.create_unanswered) = (true, true);
     }
 
     /// Marks the create as sent. Returns whether it must also open the file at the OM, which then needs a release. A
@@ -22,6 +22,15 @@ impl Inode {
 
     pub(crate) fn is_create_unsent(&self) -> bool {
         self.state.lock().create_unsent
+    }
+
+    /// Records a reply to a queued change. The first one belongs to the create, if that was queued.
+    pub(crate) fn mark_create_answered(&self) {
+        self.state.lock().create_unanswered = false;
+    }
+
+    pub(crate) fn is_create_unanswered(&self) -> bool {
+        self.state.lock().create_unanswered
     }
 
     /// Counts a handle that the OM knows about. Unless it is `direct`, it can fill the page cache.

@@ -112,6 +112,7 @@ impl Vfs {
         if outcome.as_ref().is_ok_and(|found| found.delegated) {
             self.accept_delegation(inode, issued);
         }
+        inode.mark_create_answered();
         if let Some(parent) = &part.parent {
             parent.complete_queued_change(None, issued);
             self.inodes.drop_unused(parent.id);

@@ -32,10 +32,15 @@ pub(crate) struct Recalls {
 pub(crate) type Admission<'a> = RwLockReadGuard<'a, ()>;
 
 impl Vfs {
-    /// Whether a delegation of the file or of its bucket allows buffering.
+    /// Whether a write may be buffered. The bucket's delegation covers only files whose create is buffered too: readers
+    /// fence a paused mount by the delegation of the file.
     pub(super) fn may_buffer(&self, inode: &Inode) -> bool {
+        // Read first: the reply to the create brings the delegation.
+        let is_new = inode.is_create_unanswered();
         self.is_delegated(inode)
-            || (self.write_back.is_delegated(inode.parent().bucket_id) && inode.is_leased())
+            || (is_new
+                && self.write_back.is_delegated(inode.parent().bucket_id)
+                && inode.is_leased())
     }
 
     pub(super) fn is_delegated(&self, inode: &Inode) -> bool {

@@ -3,6 +3,9 @@
 //! The leader grants a delegation with the reply to a create, an open for writing or a write-through commit, if no other
 //! responsive session has the file open. It recalls the delegation before another client opens, reads, truncates or
 //! writes the file. The holder commits its buffer and returns the delegation; an unresponsive holder is fenced.
+//!
+//! An unresponsive session that has the file open may resume, and read without another open. While a delegation
+//! *bypasses* such a session, other sessions get no lease on the file, and their GetAttr recalls the delegation.
 
 mod table;
 
@@ -40,6 +43,10 @@ impl Leader {
         };
         let (file, writes) = match access {
             ContentAccess::Read(file) => (Some(file.clone()), false),
+            ContentAccess::Revalidate(file) => {
+                let recalls = self.delegations.bypasses(file.object_id, session);
+                (recalls.then(|| file.clone()), false)
+            }
             ContentAccess::ReadKey(args) => (self.delegated_key(args).await?, false),
             ContentAccess::Write(file) | ContentAccess::WriteThrough(file) => {
                 (Some(file.clone()), true)
@@ -147,10 +154,12 @@ impl Leader {
                 .silence(id, now)
                 .is_some_and(|time| time < FENCE_TIMEOUT)
         };
-        let mut openers = self.open_files.holders(guard.object).into_iter();
-        let shared = openers.any(|other| other != session && responsive(other));
+        let mut others = self.open_files.holders(guard.object);
+        others.retain(|other| *other != session);
+        let shared = others.iter().any(|other| responsive(*other));
         if let Some(inode) = inode.filter(|_| !shared && responsive(session)) {
-            self.delegations.grant(session, guard.object);
+            let bypassing = !others.is_empty();
+            self.delegations.grant(session, guard.object, bypassing);
             inode.delegated = true;
         }
     }
@@ -175,7 +184,10 @@ impl Grantor<'_> {
     /// Delegates the locked file even if it is shared, so that the parts of a split append stay adjacent.
     pub(crate) fn reserve_for_append(&self) {
         if let Some(file) = self.file {
-            self.leader.delegations.grant(self.session, file.object);
+            let (delegations, object) = (&self.leader.delegations, file.object);
+            // This may replace a grant of `grant_if_unshared`.
+            let bypassing = delegations.bypasses(object, 0);
+            delegations.grant(self.session, object, bypassing);
         }
     }
 

@@ -41,6 +41,8 @@ struct Delegation {
     number: u64,
     /// Whether the delegation is only inferred from an announcement of open files.
     presumed: bool,
+    /// Whether an unresponsive session had the file open at the grant.
+    bypassing: bool,
     recalled: Option<Duration>,
 }
 
@@ -102,9 +104,21 @@ impl Delegations {
     }
 
     /// Records that `session` may have buffered writes of the file. A return of an earlier grant does not end this one.
-    pub(super) fn grant(&self, session: u64, object: u64) {
+    pub(super) fn grant(&self, session: u64, object: u64, bypassing: bool) {
+        let delegation = Delegation {
+            bypassing,
+            ..self.new_delegation(false)
+        };
         let mut file = self.files.entry(object).or_default();
-        file.holders.insert(session, self.new_delegation(false));
+        file.holders.insert(session, delegation);
+    }
+
+    /// Whether a session other than `requester` got a delegation while an unresponsive one had the file open.
+    pub(crate) fn bypasses(&self, object: u64, requester: u64) -> bool {
+        self.files.get(&object).is_some_and(|file| {
+            let mut holders = file.holders.iter();
+            holders.any(|(id, held)| held.bypassing && first_id(*id) != first_id(requester))
+        })
     }
 
     /// Records a file that `session` announces as open: an earlier leader may have delegated it, unless this one has.
@@ -119,6 +133,7 @@ impl Delegations {
         Delegation {
             number: self.last_number.fetch_add(1, Ordering::Relaxed) + 1,
             presumed,
+            bypassing: false,
             recalled: None,
         }
     }
@@ -189,9 +204,9 @@ mod tests {
                 .conflict(42, 8, Duration::ZERO)
                 .map(|held| held.number)
         };
-        table.grant(7, 42);
+        table.grant(7, 42, false);
         let first = number();
-        table.grant(7, 42);
+        table.grant(7, 42, false);
         table.end(7, 42, first);
         assert!(number().is_some());
         table.end(7, 42, number());
@@ -201,7 +216,7 @@ mod tests {
     #[test]
     fn neither_its_own_successor_nor_an_announcement_conflicts_with_a_holder() {
         let table = Delegations::default();
-        table.grant(7, 42);
+        table.grant(7, 42, false);
         table.presume(8, 42);
         table.session_ended(7, crate::retained_sessions::successor(7));
         assert_eq!(table.conflict(42, 7, Duration::ZERO), None);

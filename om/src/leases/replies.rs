@@ -46,6 +46,11 @@ impl<'r> Leasable<'r> {
         }
     }
 
+    /// Returns the object ids of the inodes.
+    pub(crate) fn inode_ids(&self) -> impl Iterator<Item = u64> {
+        self.inodes.iter().map(|inode| id_of(inode))
+    }
+
     /// Returns the buckets among the entries. They may have been created after the targets were resolved.
     pub(crate) fn buckets(&self) -> Vec<u64> {
         let entries = self.inodes.iter().filter(|_| self.may_reveal_buckets);
@@ -58,8 +63,7 @@ impl<'r> Leasable<'r> {
 impl Leases {
     /// Grants `session` leases on a reply that was read after `read_stamp`, and marks them in the reply.
     pub(crate) fn grant_reply(&self, session: u64, read_stamp: ReadStamp, reply: Leasable<'_>) {
-        let inodes = reply.inodes.iter().map(|inode| id_of(inode));
-        let objects: Vec<u64> = reply.directory.into_iter().chain(inodes).collect();
+        let objects: Vec<u64> = reply.inode_ids().chain(reply.directory).collect();
         if !self.grant(session, read_stamp, &objects) {
             return;
         }

@@ -152,9 +152,18 @@ impl Space {
 pub(crate) enum ContentAccess<'a> {
     Read(&'a InodeRef),
     ReadKey(&'a KeyArgs),
+    /// A read of attributes, by which a mount validates the content of a file that it may have open.
+    Revalidate(&'a InodeRef),
     Write(&'a InodeRef),
     /// A write that also ends the caller's own delegation.
     WriteThrough(&'a InodeRef),
+}
+
+impl<'a> ContentAccess<'a> {
+    /// The access of a change that may depend on the key's ETag, and so on its buffered writes.
+    pub(crate) fn of_condition(args: &'a KeyArgs) -> Option<Self> {
+        args.expected_e_tag.is_some().then_some(Self::ReadKey(args))
+    }
 }
 
 /// How a write affects the caches of mounts.

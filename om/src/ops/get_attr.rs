@@ -5,7 +5,9 @@ use ozone_proto::namespace::{GetAttrRequest, GetAttrResponse};
 use crate::error::Result;
 use crate::leader::Leader;
 use crate::leases::Leasable;
-use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::operation::{
+    Access, ContentAccess, Operation, ReadOperation, RowBound, Target, Visitor,
+};
 use crate::reads::inode;
 use crate::rows::Rows;
 
@@ -30,6 +32,10 @@ impl Operation for GetAttrRequest {
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
         Some(Leasable::inodes(&mut reply.inode))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        self.r#ref.as_ref().map(ContentAccess::Revalidate)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::file_map::{self, Change};
 use crate::key_path;
 use crate::namespace;
 use crate::operation::{
-    Access, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+    Access, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::rights::{Owner, PRIVILEGED};
 use crate::rows::Rows;
@@ -37,6 +37,10 @@ impl Operation for CommitKeyRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        ContentAccess::of_condition(&self.key_args)
     }
 }
 

@@ -9,7 +9,8 @@ use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::namespace::{self, StoredInode, layout};
 use crate::operation::{
-    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+    Access, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
+    WriteOperation, visit_key,
 };
 use crate::{etag, key_path, unlink};
 
@@ -26,6 +27,10 @@ impl Operation for DeleteKeyRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Few
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        ContentAccess::of_condition(&self.key_args)
     }
 }
 

@@ -9,7 +9,8 @@ use crate::apply::Apply;
 use crate::error::{OmError, Result, refuse};
 use crate::namespace::{self, layout};
 use crate::operation::{
-    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+    Access, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
+    WriteOperation, visit_key,
 };
 use crate::rights::Owner;
 use crate::{etag, key_path, limits};
@@ -27,6 +28,10 @@ impl Operation for PutKeyRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        ContentAccess::of_condition(&self.key_args)
     }
 }
 

@@ -11,7 +11,8 @@ use crate::apply::Apply;
 use crate::error::Result;
 use crate::limits;
 use crate::operation::{
-    Access, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation, visit_key,
+    Access, ContentAccess, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+    visit_key,
 };
 use crate::rights::Owner;
 
@@ -104,6 +105,10 @@ impl Operation for MultipartUploadCompleteRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::PerItem(limits::key_pieces(&self.key_args) + self.parts_list.len())
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        ContentAccess::of_condition(&self.key_args)
     }
 }
 

@@ -154,7 +154,10 @@ fn answered_parts(om: &mut Om, session: u64, change: batch_part::Change) -> usiz
         ..Default::default()
     };
     let parts = vec![part; 1000];
-    match om.call_as(session, Body::Batch(BatchRequest { parts })).body {
+    match om
+        .call_as(session, Body::Batch(BatchRequest { parts }))
+        .body
+    {
         Some(Reply::Batch(done)) => done.outcomes.len(),
         other => panic!("{other:?}"),
     }

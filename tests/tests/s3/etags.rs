@@ -103,3 +103,20 @@ fn every_change_of_content_changes_the_etag() {
         key.put(b"the end");
     }
 }
+
+#[test]
+fn a_conditional_change_fails_after_a_write_that_a_mount_has_only_buffered() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let s3 = S3::of(&cluster, "bilbo");
+    let path = cluster.bucket("s3v", "files").join("key");
+    for method in ["PUT", "DELETE"] {
+        let put = s3.call("PUT", "/files/key", b"old");
+        let condition = [("if-match", put.header("etag").unwrap())];
+        let file = File::options().write(true).open(&path).unwrap();
+        file.write_all_at(b"new", 0).unwrap();
+        let changed = s3.call_with_headers((method, "/files/key", &[]), &condition, b"");
+        assert_eq!(changed.status, 412, "{method}: {}", changed.text);
+        drop(file);
+        assert_eq!(fs::read(&path).unwrap(), b"new");
+    }
+}

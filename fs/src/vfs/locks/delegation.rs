@@ -92,8 +92,8 @@ impl Vfs {
         }
     }
 
-    /// Sends the bucket's locks to the OM. Buffered data need not follow: the next holder recalls it by opening the
-    /// file.
+    /// Sends the bucket's locks to the OM. Buffered data need not follow: the next holder recalls it when it opens or
+    /// revalidates the file.
     async fn hand_over_locks(&self, bucket: u64) {
         let files = self.locks.table.lock().files_in(bucket);
         let send = |id| async move {

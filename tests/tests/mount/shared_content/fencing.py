@@ -135,3 +135,37 @@ def read_during_outage():
             assert os.pread(fd, len(OLD), 0) == OLD
     finally:
         os.kill(pid, signal.SIGCONT)
+
+
+def opener_resumes():
+    pid = int(os.environ["THERE_PID"])
+    store(HERE + "/file", OLD)
+    reader = os.open(THERE + "/file", os.O_RDONLY)
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        writer = os.open(HERE + "/file", os.O_RDWR)
+        # Each write is a commit until the OM takes the reader for dead.
+        commits = None
+        while commits != (commits := input("count commits\n")):
+            os.pwrite(writer, OLD, 0)
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    os.stat(THERE + "/file")
+    os.pwrite(writer, NEW[: len(OLD)], 0)
+    assert os.pread(reader, len(OLD), 0) == NEW[: len(OLD)]
+
+
+def late_write_after_a_recall():
+    pid = int(os.environ["THERE_PID"])
+    store(THERE + "/file", OLD)
+    fd = os.open(THERE + "/file", os.O_RDWR)
+    assert content(HERE + "/file") == OLD
+    input("await the delegation\n")
+    os.pwrite(fd, OLD, 0)
+    os.pwrite(fd, NEW, 0)
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        seen = content(HERE + "/file")
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    assert seen == NEW or fails(os.fsync, fd)

@@ -93,3 +93,13 @@ fn a_mount_whose_lease_has_expired_reads_the_current_content_of_an_open_file() {
 fn an_open_file_stays_readable_while_the_om_is_paused() {
     run(FENCING, "read_during_outage");
 }
+
+#[test]
+fn a_resumed_mount_reads_the_writes_that_another_mount_began_to_buffer_during_its_pause() {
+    run(FENCING, "opener_resumes");
+}
+
+#[test]
+fn a_reader_fences_a_paused_writer_that_has_regained_its_bucket() {
+    run(FENCING, "late_write_after_a_recall");
+}
