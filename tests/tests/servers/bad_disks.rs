@@ -16,7 +16,9 @@ use ozone_tests::shell::run;
 use ozone_tests::wait::{SetOnDrop, wait_for};
 use ozone_tests::{Daemon, DaemonOptions, Daemons, http};
 
-use crate::paused_datanode::{Fsync, WRITERS, assert_records, print_latencies, write_records};
+use crate::paused_datanode::{
+    WRITERS, assert_records, check_fsyncs, check_longest_read, period, write_records,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// Files that are read while a disk hangs. They have multiples of `FILE` bytes, to take every read path.
@@ -46,13 +48,6 @@ fn start(disks: &[PowerDisk], whole: usize) -> Daemons {
     cluster.start_servers();
     cluster.start_one(Daemon::Mount);
     cluster
-}
-
-/// Lets the writers run for a period.
-fn period() -> (Instant, Instant) {
-    let from = Instant::now();
-    std::thread::sleep(Duration::from_secs(number("MEASURE", 1) as u64));
-    (from, Instant::now())
 }
 
 /// Freezes a disk under the writers, which end before it is thawed. Returns the number of records of each.
@@ -85,11 +80,8 @@ fn hang_under_writers(
         let written = writers.into_iter().map(|writer| writer.join().unwrap());
         let (counts, fsyncs): (Vec<_>, Vec<_>) = written.unzip();
         println!("disk of datanode {datanode}");
-        check_performance(
-            &fsyncs.concat(),
-            [before, (before.1, first.1), second],
-            read_old_files(bucket),
-        );
+        check_fsyncs(&fsyncs.concat(), [before, (before.1, first.1), second]);
+        check_longest_read(read_old_files(bucket));
         counts
     })
 }
@@ -104,33 +96,6 @@ fn read_old_files(bucket: &Path) -> Duration {
         took
     };
     (1..=FILES).map(read).max().unwrap()
-}
-
-fn check_performance(
-    fsyncs: &[Fsync],
-    [before, first, second]: [(Instant, Instant); 3],
-    read: Duration,
-) {
-    print_latencies("before", fsyncs, before);
-    print_latencies("just frozen", fsyncs, first);
-    print_latencies("still frozen", fsyncs, second);
-    let frozen = (first.0, Instant::now());
-    print_latencies("all of the hang", fsyncs, frozen);
-    println!("{:>24}: {read:?}", "longest read");
-    if number("MEASURE", 0) == 0 {
-        return;
-    }
-    let within = |(from, to)| fsyncs.iter().filter(move |(at, _)| (from..to).contains(at));
-    let slow = within(frozen).filter(|(_, took)| *took >= Duration::from_secs(3));
-    assert!(
-        slow.count() * 100 <= within(frozen).count(),
-        "p99 is 3 s or more"
-    );
-    assert!(
-        within(second).count() * 2 >= within(before).count(),
-        "less than half the throughput"
-    );
-    assert!(read < Duration::from_secs(1), "a read took {read:?}");
 }
 
 #[test]

@@ -21,8 +21,6 @@ pub(crate) const WRITERS: usize = 16;
 const RECORD: usize = 32 << 10;
 /// Records per file, overwritten cyclically.
 const SLOTS: u64 = 32;
-/// An operation that waits for a paused datanode takes at least 20 seconds.
-const MAX_LATENCY: Duration = Duration::from_secs(15);
 /// Number and size of the files to read. They are too large to be inline, and too small for short-circuit reads.
 const FILES: u64 = 60;
 const FILE: usize = 100 << 10;
@@ -38,8 +36,44 @@ fn start() -> Daemons {
     })
 }
 
-fn in_time(took: Duration) -> bool {
-    number("MEASURE", 0) == 0 || took < MAX_LATENCY
+/// With `MEASURE`, asserts that reads moved to another replica within a second.
+pub(crate) fn check_longest_read(took: Duration) {
+    println!("{:>24}: {took:?}", "longest read");
+    let in_time = number("MEASURE", 0) == 0 || took < Duration::from_secs(1);
+    assert!(in_time, "a read took {took:?}");
+}
+
+/// Prints the fsync latencies of three periods: before a hang, at its start, and later. With `MEASURE`, asserts that
+/// writes continued within 3 s, and at half the throughput or more.
+pub(crate) fn check_fsyncs(fsyncs: &[Fsync], [before, first, second]: [(Instant, Instant); 3]) {
+    print_latencies("before", fsyncs, before);
+    print_latencies("start of the hang", fsyncs, first);
+    print_latencies("later in the hang", fsyncs, second);
+    let longest = print_latencies("all of the hang", fsyncs, (first.0, second.1));
+    if number("MEASURE", 0) == 0 {
+        return;
+    }
+    assert!(
+        longest < Duration::from_secs(3),
+        "an fsync took {longest:?}"
+    );
+    let count = |(from, to)| {
+        fsyncs
+            .iter()
+            .filter(|(at, _)| (from..to).contains(at))
+            .count()
+    };
+    assert!(
+        count(second) * 2 >= count(before),
+        "less than half the throughput"
+    );
+}
+
+/// Lets the writers run for a period.
+pub(crate) fn period() -> (Instant, Instant) {
+    let from = Instant::now();
+    std::thread::sleep(Duration::from_secs(number("MEASURE", 1) as u64));
+    (from, Instant::now())
 }
 
 /// Keeps a datanode paused until dropped.
@@ -97,11 +131,7 @@ pub(crate) fn assert_records(path: &Path, writer: usize, count: u64) {
 }
 
 /// Prints the fsync latencies of a period, and returns the maximum.
-pub(crate) fn print_latencies(
-    name: &str,
-    fsyncs: &[Fsync],
-    (from, to): (Instant, Instant),
-) -> Duration {
+fn print_latencies(name: &str, fsyncs: &[Fsync], (from, to): (Instant, Instant)) -> Duration {
     let within = fsyncs.iter().filter(|(at, _)| (from..to).contains(at));
     let mut took: Vec<_> = within.map(|(_, took)| *took).collect();
     took.sort_unstable();
@@ -121,7 +151,6 @@ pub(crate) fn print_latencies(
 fn writers_continue_when_any_one_datanode_is_paused() {
     let mut cluster = start();
     let bucket = cluster.bucket("vol", "bucket");
-    let period = Duration::from_secs(number("MEASURE", 2) as u64);
     let stop = AtomicBool::new(false);
     let path = |writer: usize| bucket.join(format!("file-{writer}"));
     let (counts, periods, fsyncs) = std::thread::scope(|scope| {
@@ -130,28 +159,23 @@ fn writers_continue_when_any_one_datanode_is_paused() {
         let write = |writer| scope.spawn(move || write_records(&path(writer), writer, stop));
         let writers: Vec<_> = (0..WRITERS).map(write).collect();
         let mut periods = Vec::new();
-        let mut pass = |name: String, time: Duration| {
-            let from = Instant::now();
-            std::thread::sleep(time);
-            periods.push((name, (from, Instant::now())));
-        };
-        pass("all running".to_owned(), period);
         for datanode in 1..=3 {
+            let before = period();
             let paused = Paused::new(&cluster, datanode);
-            pass(format!("{datanode} just paused"), period);
-            pass(format!("{datanode} still paused"), period);
+            periods.push([before, period(), period()]);
             write_durably(&bucket.join("new"), &bytes(0, FILE)).unwrap();
             drop(paused);
-            pass(format!("{datanode} resumed"), period);
+            // The datanode catches up meanwhile.
+            period();
         }
         drop(done);
         let written = writers.into_iter().map(|writer| writer.join().unwrap());
         let (counts, fsyncs): (Vec<_>, Vec<_>) = written.unzip();
         (counts, periods, fsyncs.concat())
     });
-    for (name, period) in periods {
-        let longest = print_latencies(&name, &fsyncs, period);
-        assert!(in_time(longest), "{name}: an fsync took {longest:?}");
+    for (periods, datanode) in periods.into_iter().zip(1..) {
+        println!("datanode {datanode}");
+        check_fsyncs(&fsyncs, periods);
     }
     // Verify with a cold cache.
     cluster.stop(Daemon::Mount);
@@ -181,10 +205,9 @@ fn readers_avoid_a_paused_datanode() {
             took.push(began.elapsed());
             assert!(content == bytes(n, FILE), "file {n}");
         }
-        let (all, longest) = (took.iter().sum::<Duration>(), took.iter().max());
-        println!("without datanode {datanode}: {all:?}, longest {longest:?}");
-        // The paused datanode would normally serve a third of the files.
-        assert!(in_time(all), "{all:?}");
+        let all: Duration = took.iter().sum();
+        println!("without datanode {datanode}: {FILES} files in {all:?}");
+        check_longest_read(took.into_iter().max().unwrap());
     }
     cluster.stop_all();
 }
