@@ -96,7 +96,7 @@ async fn remove(
         let to = cluster.address(&moved);
         return run
             .notify(&format!(
-                "TrashOutcome: '{}' to trash at: {to}",
+                "Moved: '{}' to trash at: {to}",
                 item.full()
             ))
             .await;
