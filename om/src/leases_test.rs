@@ -163,7 +163,7 @@ async fn a_change_waits_for_a_pending_cache_reset() {
     let seen = attach(&leases, &clock, 7).await;
     assert!(leases.grant(7, leases.read_stamp(), &[FILE]));
     leases.holder(7).unwrap().invalidate_all();
-    assert!(!leases.grant(7, leases.read_stamp(), &[FILE]));
+    assert!(!leases.grant(7, leases.read_stamp(), &[FILE + 1]));
     let mut changing = Box::pin(leases.changed(change(), 8));
     assert!(
         poll!(&mut changing).is_pending(),

@@ -4,6 +4,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::wait::wait_for;
 
 /// Returns the files under `dir` whose path satisfies `wanted`. Skips directories that are deleted concurrently.
 pub fn find(dir: &Path, wanted: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
@@ -24,6 +27,22 @@ pub fn find(dir: &Path, wanted: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
         }
     }
     found
+}
+
+/// Waits until a pipeline's Raft log under `dir` holds the commit of a block of 1 MiB or more, and returns it. In an
+/// idle pipeline or on a lagging member, damage to the first entry would look like a torn write.
+pub fn await_log_with_commit(dir: &Path) -> PathBuf {
+    /// More bytes than the entries of a new pipeline take.
+    const IDLE_LOG: usize = 600;
+    let has_commit = |path: &Path| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_used = |log: Vec<u8>| log.iter().skip(IDLE_LOG).any(|byte| *byte != 0);
+        name.starts_with("log_inprogress_") && fs::read(path).is_ok_and(is_used)
+    };
+    wait_for(Duration::from_secs(120), || {
+        let log = find(dir, &has_commit).pop();
+        log.ok_or(format!("no log in {} has a commit", dir.display()))
+    })
 }
 
 /// Inverts the byte at `offset`.

@@ -95,10 +95,7 @@ async fn remove(
     {
         let to = cluster.address(&moved);
         return run
-            .notify(&format!(
-                "Moved: '{}' to trash at: {to}",
-                item.full()
-            ))
+            .notify(&format!("Moved: '{}' to trash at: {to}", item.full()))
             .await;
     }
     let removed = item.system.delete(&item.path, recursive).await;

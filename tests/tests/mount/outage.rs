@@ -2,10 +2,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use ozone_tests::daemons::{is_mounted, unmount};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, content};
@@ -57,6 +59,35 @@ fn writes_during_a_long_om_outage_are_committed_afterwards() {
     assert!(writer.wait().unwrap().success());
     assert!(fs::read(&path).unwrap() == bytes);
     daemons.stop_all();
+}
+
+#[test]
+fn an_open_file_stays_readable_while_the_om_is_down() {
+    // Too large to be stored inline, and too small for passthrough.
+    const SIZE: usize = 100 << 10;
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let path = daemons.bucket("vol", "bucket").join("f");
+    let bytes = content::bytes(1, SIZE);
+    write_durably(&path, &bytes).unwrap();
+    let file = File::open(&path).unwrap();
+    let read_past_the_page_cache = || {
+        posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+        let mut found = vec![0; SIZE];
+        file.read_exact_at(&mut found, 0).unwrap();
+        assert!(found == bytes);
+    };
+    // The mount fetches the block's location.
+    read_past_the_page_cache();
+    daemons.kill9(Daemon::Om);
+    let since = Instant::now();
+    wait_for(TIMEOUT, || {
+        read_past_the_page_cache();
+        let expired = since.elapsed() > Duration::from_secs(3);
+        expired
+            .then_some(())
+            .ok_or("the lease may be valid".to_owned())
+    });
+    daemons.kill9(Daemon::Mount);
 }
 
 /// Repeats a call while it times out: a busy OM may need longer than a soft mount waits. Other errors fail the test.

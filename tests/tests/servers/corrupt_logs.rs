@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ozone_tests::blocks::BlockLocation;
 use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::corrupt::await_log_with_commit;
 use ozone_tests::power::PowerDisk;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
@@ -60,6 +61,9 @@ fn fsynced_data_survives_a_power_cut_with_two_corrupt_logs() {
                 .read(&survivor)
                 .ok_or(format!("datanode 3 lacks {location:?}"))
         });
+    }
+    for n in 1..=3 {
+        await_log_with_commit(&disk.path().join(format!("datanode-{n}")));
     }
     for n in 1..=3 {
         cluster.kill9(Daemon::Datanode(n));

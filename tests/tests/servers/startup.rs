@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ozone_tests::cluster::binary;
 use ozone_tests::content::write_durably;
-use ozone_tests::corrupt::{find, flip};
+use ozone_tests::corrupt::{await_log_with_commit, find, flip};
 use ozone_tests::ports::free_ports;
 use ozone_tests::refused::{assert_logged, assert_refused};
 use ozone_tests::wait::wait_for;
@@ -140,12 +140,7 @@ fn a_missing_datanode_directory_is_not_silently_recreated() {
 }
 
 fn pipeline_log(cluster: &Cluster) -> PathBuf {
-    let is_log = |path: &Path| {
-        path.file_name()
-            .is_some_and(|n| n.to_str().unwrap().starts_with("log_"))
-    };
-    let logs = find(&cluster.dir().join("datanode-1/ratis"), &is_log);
-    logs.into_iter().next().expect("the log of a pipeline")
+    await_log_with_commit(&cluster.dir().join("datanode-1/ratis"))
 }
 
 #[test]
@@ -155,8 +150,8 @@ fn a_failed_start_names_the_corrupt_pipeline_log() {
         let file = cluster.bucket("vol", "bucket").join(format!("f{n}"));
         write_durably(&file, &[7; 1 << 20]).unwrap();
     }
-    cluster.kill9();
     let log = pipeline_log(&cluster);
+    cluster.kill9();
     flip(&log, 32 + 40);
     let refused = cluster.try_start().expect_err("a refusal");
     let name = log.display().to_string();
@@ -171,8 +166,8 @@ fn one_corrupt_pipeline_log_of_three_is_reported_and_tolerated() {
     });
     let file = cluster.bucket("vol", "bucket").join("file");
     write_durably(&file, &[7; 1 << 20]).unwrap();
-    cluster.kill9();
     let log = pipeline_log(&cluster);
+    cluster.kill9();
     flip(&log, 32 + 40);
     // Startup uses a short timeout after it finds corruption, and a busy machine may need longer to create a new
     // pipeline.

@@ -4,7 +4,6 @@ import errno
 import os
 import signal
 import threading
-import time
 
 HERE, THERE = os.environ["HERE"], os.environ["THERE"]
 OLD, LATE, NEW = b"old", b"late" * 25_000, b"newer"
@@ -120,21 +119,6 @@ def read_after_pause():
         reader.join()
         assert found == [NEW[: len(OLD)]], found
         os.close(fd)
-
-
-def read_during_outage():
-    pid = int(os.environ["HERE_PID"])
-    store(HERE + "/file", OLD)
-    fd = os.open(THERE + "/file", os.O_RDONLY)
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        # The lease expires meanwhile.
-        until = time.monotonic() + 3
-        while time.monotonic() < until:
-            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
-            assert os.pread(fd, len(OLD), 0) == OLD
-    finally:
-        os.kill(pid, signal.SIGCONT)
 
 
 def opener_resumes():

@@ -24,7 +24,6 @@ fn run(script: &str, scenario: &str) {
         .args(["-u", "-c", &format!("{script}\n{scenario}()")])
         .envs([("HERE", &here), ("THERE", &there), ("OZONE", &binary())])
         .env("OM", cluster.om_address())
-        .env("HERE_PID", cluster.pid().to_string())
         .env("THERE_PID", second.pid().to_string())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -87,11 +86,6 @@ fn a_late_write_is_refused_although_the_om_restarted_during_the_pause() {
 #[test]
 fn a_mount_whose_lease_has_expired_reads_the_current_content_of_an_open_file() {
     run(FENCING, "read_after_pause");
-}
-
-#[test]
-fn an_open_file_stays_readable_while_the_om_is_paused() {
-    run(FENCING, "read_during_outage");
 }
 
 #[test]
