@@ -1,8 +1,8 @@
 //! Calls to the OM, with leader failover. A retry keeps its call id, so the OM's retry cache makes it idempotent.
 
 use std::error::Error as _;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -15,12 +15,13 @@ use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
 use ozone_proto::om::{CallContext, OmRequest, OmResponse, Status, UserInfo};
-use ozone_rpc::MAX_MESSAGE;
 use ozone_rpc::call::{Call, CallIds};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::failover::{Classify, Failover, FailoverError, FailoverPolicy, Verdict};
 use ozone_rpc::trust::describe;
+use ozone_rpc::{CLUSTER_ID_HEADER, MAX_MESSAGE};
 use parking_lot::Mutex;
+use tonic::metadata::AsciiMetadataValue;
 
 use crate::config::ClientConfig;
 use crate::{ClientError, Result};
@@ -54,6 +55,8 @@ struct Shared {
     clock: Arc<dyn Clock>,
     /// Whether any OM has ever replied.
     reached: AtomicBool,
+    /// The cluster of the first OM that replied. OMs of other clusters refuse this client.
+    cluster_id: OnceLock<AsciiMetadataValue>,
     last_transport_error: Mutex<String>,
 }
 
@@ -90,6 +93,7 @@ impl OmClient {
             first_deadline: config.first_deadline,
             clock,
             reached: AtomicBool::new(false),
+            cluster_id: OnceLock::new(),
             last_transport_error: Mutex::default(),
         };
         Ok(Self {
@@ -256,13 +260,16 @@ impl Shared {
         let mut stub = OzoneManagerServiceClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
-        let response = match stub.submit_request(request).await {
-            Ok(response) => response.into_inner(),
-            Err(status) => {
-                *self.last_transport_error.lock() = describe(&status);
-                return Err(AttemptError::Transport(status));
-            }
-        };
+        let mut request = tonic::Request::new(request);
+        if let Some(id) = self.cluster_id.get() {
+            request.metadata_mut().insert(CLUSTER_ID_HEADER, id.clone());
+        }
+        let response = stub.submit_request(request).await;
+        let response = response.map_err(|status| self.transport_error(&server, status))?;
+        if let Some(id) = response.metadata().get(CLUSTER_ID_HEADER) {
+            self.cluster_id.get_or_init(|| id.clone());
+        }
+        let response = response.into_inner();
         self.reached.store(true, Ordering::Relaxed);
         match response.status() {
             Status::NotLeader
@@ -272,6 +279,15 @@ impl Shared {
             | Status::ScmInSafeMode => Err(AttemptError::Deferred(Box::new(response))),
             _ => Ok(response),
         }
+    }
+
+    fn transport_error(&self, server: &str, status: tonic::Status) -> AttemptError {
+        let reason = describe(&status);
+        let previous = std::mem::replace(&mut *self.last_transport_error.lock(), reason.clone());
+        if previous != reason && status.metadata().contains_key(CLUSTER_ID_HEADER) {
+            tracing::error!(server, "{reason}");
+        }
+        AttemptError::Transport(status)
     }
 
     /// Completes with the last error if no OM has ever replied by `first_deadline`. Otherwise it never completes.

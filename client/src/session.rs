@@ -158,6 +158,8 @@ impl Session {
 
     /// Sends a keepalive, and announces the open files if the OM requests them.
     async fn renew(&self) -> Result<()> {
+        // The client has abandoned an expired session, so no OM may see it alive.
+        self.check()?;
         if self.keep_alive(false).await?.reannounce {
             self.keep_alive(true).await?;
         }

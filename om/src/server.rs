@@ -291,6 +291,7 @@ impl OmServer {
             runner: runner.clone(),
             guard: guard(&[Role::Client]),
             callers: Callers::new(options.clock.clone()),
+            cluster_id: version.cluster_id.parse().map_err(start)?,
         });
         let service = service
             .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
 use ozone_proto::om::{OmRequest, OmResponse};
+use ozone_rpc::CLUSTER_ID_HEADER;
 use ozone_security::guard::Guard;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 
 use crate::callers::Callers;
@@ -20,6 +22,7 @@ pub struct OmService {
     pub guard: Guard,
     /// Verifies the user that a request claims.
     pub callers: Callers,
+    pub cluster_id: AsciiMetadataValue,
 }
 
 #[tonic::async_trait]
@@ -28,6 +31,29 @@ impl OzoneManagerService for OmService {
         &self,
         request: Request<OmRequest>,
     ) -> Result<Response<OmResponse>, Status> {
+        let expected = request.metadata().get(CLUSTER_ID_HEADER);
+        if expected.is_some_and(|expected| *expected != self.cluster_id) {
+            return Err(self.other_cluster());
+        }
+        let mut response = self.serve(request).await?;
+        let metadata = response.metadata_mut();
+        metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
+        Ok(response)
+    }
+}
+
+impl OmService {
+    /// The client's session and object ids mean something else here. It retries, because its own OM may return.
+    fn other_cluster(&self) -> Status {
+        let mut status = Status::unavailable(
+            "the OM at this address belongs to another cluster: start the original OM again, or restart this client",
+        );
+        let metadata = status.metadata_mut();
+        metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
+        status
+    }
+
+    async fn serve(&self, request: Request<OmRequest>) -> Result<Response<OmResponse>, Status> {
         let caller = self.guard.admit(&request)?;
         let mut request = request.into_inner();
         let admins = &self.runner.leader.admins;

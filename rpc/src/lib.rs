@@ -19,6 +19,8 @@ pub mod trust;
 
 /// Maximum message size in bytes. Both clients and services must set it: `.max_decoding_message_size(MAX_MESSAGE)`.
 pub const MAX_MESSAGE: usize = 64 << 20;
+/// gRPC metadata with a cluster id. An OM's reply names its cluster, and the client repeats that in later requests.
+pub const CLUSTER_ID_HEADER: &str = "ozone-cluster-id";
 /// Flow-control window of one call, in bytes. Unread data beyond it causes backpressure.
 pub const STREAM_WINDOW: u32 = 8 << 20;
 /// Flow-control window of a connection, in bytes.

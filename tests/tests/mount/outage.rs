@@ -90,6 +90,27 @@ fn an_open_file_stays_readable_while_the_om_is_down() {
     daemons.kill9(Daemon::Mount);
 }
 
+#[test]
+fn a_mount_waits_for_its_om_while_another_cluster_uses_the_address() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let path = daemons.bucket("vol", "bucket").join("f");
+    write_durably(&path, b"before").unwrap();
+    let mut other = Daemons::new(DaemonOptions::single_replica());
+    other.copy_properties_from(&daemons, &["ozone.om.address"]);
+    daemons.kill9(Daemon::Om);
+    other.start_servers();
+    wait_for(TIMEOUT, || {
+        let log = daemons.log(Daemon::Mount);
+        assert!(!log.contains("opening a new one"), "{log}");
+        log.contains("another cluster").then_some(()).ok_or(log)
+    });
+    other.kill9(Daemon::Om);
+    daemons.start_one(Daemon::Om);
+    assert_eq!(fs::read(&path).unwrap(), b"before");
+    write_durably(&path, b"after").unwrap();
+    daemons.stop_all();
+}
+
 /// Repeats a call while it times out: a busy OM may need longer than a soft mount waits. Other errors fail the test.
 fn retry_on_timeout<T>(call: impl Fn() -> io::Result<T>) -> T {
     wait_for(TIMEOUT, || match call() {
