@@ -34,6 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(crate) struct EndOfFile {
     /// Where the padding of the last short reply begins, and when its request arrived.
     padding: Option<(u64, Duration)>,
+    /// When a read for the page cache last began or ended, unless all pages were dropped since.
+    pub(super) last_read: Option<Duration>,
     /// Requests that arrive before this time may be older than an invalidation.
     suspect_until: Duration,
     /// No invalidation begins before this time.
@@ -51,6 +53,13 @@ impl EndOfFile {
     /// Records the end of an invalidation of all pages that started at `began`.
     pub(super) fn pages_dropped(&mut self, began: Duration) {
         self.padding.take_if(|(_, arrived)| *arrived <= began);
+        self.last_read.take_if(|read| *read < began);
+    }
+
+    /// Whether a read may have filled a page after the kernel made a request that arrived at `arrived`.
+    pub(super) fn was_read_around(&self, arrived: Duration) -> bool {
+        self.last_read
+            .is_some_and(|read| arrived < read + MAX_QUEUE_DELAY)
     }
 }
 

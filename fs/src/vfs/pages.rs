@@ -23,22 +23,30 @@ const LOCKED_PAGE_TIMEOUT: Duration = Duration::from_millis(50);
 impl Vfs {
     pub(super) fn count_page_read(&self, handle: u64) {
         if let Ok(file) = self.handles.file(handle) {
-            file.inode.data().page_reads.fetch_add(1, Ordering::Relaxed);
+            let data = file.inode.data();
+            data.page_reads.fetch_add(1, Ordering::Relaxed);
+            data.end.lock().last_read = Some(self.now());
         }
     }
 
     /// Drops the pages of a committed write that came through the page cache. The kernel unlocks a valid page before it
-    /// sends the write, so an invalidation and a read may have replaced it with the old data. `page_reads` is the count
-    /// from the start of the write.
+    /// sends the write, so an invalidation and a read may have replaced it with the old data. The write began at
+    /// `arrived`, with the count `page_reads`.
     pub(super) async fn drop_reread_pages(
         &self,
         inode: &Inode,
         bytes: Range<u64>,
-        page_reads: u64,
+        (arrived, page_reads): (Duration, u64),
     ) {
+        if !inode.data().end.lock().was_read_around(arrived) {
+            return;
+        }
         self.before_invalidation(inode).await;
         let stale = vec![vec![Stale::Bytes(inode.id, bytes)]];
-        if inode.data().page_reads.load(Ordering::Relaxed) == page_reads {
+        // An invalidation in the background would make the kernel discard a new size that the next call requests.
+        if !inode.recently_resized()
+            && inode.data().page_reads.load(Ordering::Relaxed) == page_reads
+        {
             let running = inode.data().end.lock().background.clone();
             let done = self.spawn_invalidation(stale);
             self.runtime.spawn(async move {

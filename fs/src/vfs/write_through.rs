@@ -32,7 +32,7 @@ impl Vfs {
         let (inode, data) = (&file.inode, file.inode.data());
         // The kernel may keep a page locked until the reply to this write.
         let _changing = (!file.direct).then(|| ChangeGuard::new(inode));
-        let page_reads = data.page_reads.load(Ordering::Relaxed);
+        let start = (self.now(), data.page_reads.load(Ordering::Relaxed));
         let mut writer = data.writer.lock().await;
         if self.may_buffer(inode) {
             return Ok(None);
@@ -49,7 +49,7 @@ impl Vfs {
         metrics::counter!(metric::FS_WRITE_THROUGH).increment(1);
         self.sync_backing_file(inode).await;
         if !file.direct {
-            self.drop_reread_pages(inode, offset..offset + write.length as u64, page_reads)
+            self.drop_reread_pages(inode, offset..offset + write.length as u64, start)
                 .await;
         }
         Ok(Some(offset))
@@ -105,6 +105,10 @@ impl Vfs {
             found.delegated,
             found.row.as_ref().map_or(0, |row| row.size),
         );
+        let known = inode.with_row(|row| row.size);
+        if !write.append && size != known.max(write.offset + write.length as u64) {
+            inode.note_resized(known);
+        }
         inode.update_from_change(found, issued);
         inode.note_shared_write();
         // The commit has ended every other grant at the OM. Recalls of this one wait for the writer's lock.

@@ -96,6 +96,21 @@ def delegation():
         assert os.pread(reader, 1, 0) == byte
 
 
+def size_after_own_write():
+    fds = [os.open(mount + "/file", os.O_RDWR | os.O_CREAT) for mount in (HERE, THERE)]
+    size = os.pwrite(fds[0], b"x" * 100, 0)
+    for n in range(RECORDS):
+        fd = fds[n % 2]
+        os.pwrite(fd, b"w", 0)
+        found = len(os.pread(fd, 100_000, 0)) if n % 3 else os.lseek(fd, 0, os.SEEK_END)
+        assert found == size, (n, found, size)
+        if n % 5 == 4:
+            size -= 15
+            os.ftruncate(fd, size)
+        else:
+            size += os.pwrite(fd, b"x" * 10, size)
+
+
 def truncation():
     with open(HERE + "/file", "wb") as file:
         file.write(b"x" * 9000)

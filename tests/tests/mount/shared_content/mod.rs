@@ -69,6 +69,11 @@ fn writes_are_buffered_until_another_client_opens_the_file_and_again_afterwards(
 }
 
 #[test]
+fn a_descriptor_that_has_just_written_sees_the_size_that_another_mount_has_set() {
+    run(APPENDS, "size_after_own_write");
+}
+
+#[test]
 fn a_reader_sees_no_zeros_during_concurrent_truncation() {
     run(APPENDS, "truncation");
 }
