@@ -27,6 +27,8 @@ const SETTLE_TIME: Duration = Duration::from_millis(50);
 const HOLD_TIME: Duration = Duration::from_millis(250);
 /// Longest wait for invalidations that are due.
 const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The largest page size of common platforms, in bytes.
+const MAX_PAGE_SIZE: u64 = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The end of one file in the kernel's page cache. Times are monotonic.
@@ -103,10 +105,31 @@ impl Vfs {
             inode.kernel_shrank(end);
             return Ok(());
         }
-        self.clock.sleep(SETTLE_TIME).await;
-        let mut state = inode.data().end.lock();
-        state.suspect_until = state.suspect_until.min(self.now());
+        self.settle(inode).await;
         Err(Errno::EINTR.into())
+    }
+
+    /// Waits until no request that arrives can be older than an invalidation.
+    async fn settle(&self, inode: &Inode) {
+        let end = &inode.data().end;
+        {
+            let mut state = end.lock();
+            state.held_until = state.held_until.max(self.now() + SETTLE_TIME);
+        }
+        self.clock.sleep(SETTLE_TIME).await;
+        let mut state = end.lock();
+        state.suspect_until = state.suspect_until.min(self.now());
+    }
+
+    /// Called before the reply to a cached write that ends at `written`. A partial write leaves an incomplete page, which
+    /// the kernel reads without read-ahead and so without a second attempt. That read must not fail.
+    pub(super) async fn before_partial_page(&self, inode: &Inode, written: u64) {
+        let size = inode.attr().size;
+        let is_last_page = size.saturating_sub(written) < MAX_PAGE_SIZE;
+        let suspect = self.now() < inode.data().end.lock().suspect_until;
+        if is_last_page && suspect && inode.size_before_shrink() > size {
+            self.settle(inode).await;
+        }
     }
 
     /// Waits until the kernel's attributes or pages of the inode may be invalidated.

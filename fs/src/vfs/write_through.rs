@@ -49,8 +49,9 @@ impl Vfs {
         metrics::counter!(metric::FS_WRITE_THROUGH).increment(1);
         self.sync_backing_file(inode).await;
         if !file.direct {
-            self.drop_reread_pages(inode, offset..offset + write.length as u64, start)
-                .await;
+            let end = offset + write.length as u64;
+            self.drop_reread_pages(inode, offset..end, start).await;
+            self.before_partial_page(inode, end).await;
         }
         Ok(Some(offset))
     }

@@ -1,7 +1,9 @@
 """Two mounts of one bucket, HERE and THERE, write the same files."""
 import itertools
 import os
+import random
 import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -109,6 +111,32 @@ def size_after_own_write():
             os.ftruncate(fd, size)
         else:
             size += os.pwrite(fd, b"x" * 10, size)
+
+
+def exerciser():
+    """Random calls, one at a time, each on a random mount. Every result must be that of a local file."""
+    seed = int(os.environ.get("SEED") or random.getrandbits(63))
+    print(f"SEED={seed} reproduces this run", file=sys.stderr)
+    rng, model = random.Random(seed), bytearray()
+    paths = [mount + "/file" for mount in (HERE, THERE)]
+    fds = [os.open(path, os.O_RDWR | os.O_CREAT) for path in paths]
+    for n in range(4 * RECORDS):
+        side, call = rng.randrange(2), rng.choice(["write"] * 4 + ["read"] * 4 + ["truncate", "reopen"])
+        offset, length = rng.randrange(60_000), rng.randrange(1, 20_000)
+        if call == "write":
+            data = rng.randbytes(length)
+            assert os.pwrite(fds[side], data, offset) == length
+            model[offset:offset + length] = bytes(max(0, offset - len(model))) + data
+        elif call == "read":
+            found = os.pread(fds[side], length, offset)
+            assert found == model[offset:offset + length], (n, offset, length, len(found), len(model))
+        elif call == "truncate":
+            os.ftruncate(fds[side], offset)
+            model = model[:offset].ljust(offset, b"\0")
+        else:
+            os.close(fds[side])
+            fds[side] = os.open(paths[side], os.O_RDWR)
+            assert os.fstat(fds[side]).st_size == len(model), n
 
 
 def truncation():

@@ -74,6 +74,11 @@ fn a_descriptor_that_has_just_written_sees_the_size_that_another_mount_has_set()
 }
 
 #[test]
+fn random_calls_that_alternate_between_two_mounts_have_the_results_of_a_local_file() {
+    run(APPENDS, "exerciser");
+}
+
+#[test]
 fn a_reader_sees_no_zeros_during_concurrent_truncation() {
     run(APPENDS, "truncation");
 }
