@@ -8,11 +8,14 @@ ARGS ?=
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
 BIN := $(CARGO_TARGET_DIR)/debug/ozone
 TEST_THREADS ?= 4
+# `test` recompiles a changed crate in seconds, and runs slower.
+PROFILE ?= dev
 
 .PHONY: help setup tools build binaries test-binaries up dist check lint docs deny root test one soak bench
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
+	@echo '             PROFILE=test   with assertions and incremental builds, while you change the code'
 	@echo 'make test    set up, and run every check and test; needs root to mount test disks'
 	@echo 'make one     run selected cluster tests   (TEST="--test mount posix::")'
 	@echo 'make check   run the quick checks: formatting, lints and unit tests'
@@ -35,7 +38,7 @@ tools: setup
 	@scripts/setup.sh test
 
 build: setup
-	cargo build -p ozone
+	cargo build --profile $(PROFILE) -p ozone
 
 binaries: setup
 	cargo build --workspace --bins
