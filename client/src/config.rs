@@ -80,7 +80,8 @@ impl ClientConfig {
             first_deadline: Duration::from_secs(60),
             connect_timeout: Duration::from_secs(5),
             read_timeout: Duration::from_secs(30),
-            hedge_after: Duration::from_millis(500),
+            // A read can meet a paused datanode twice, and still has to end within a second.
+            hedge_after: Duration::from_millis(400),
             write_timeout: Duration::from_secs(30),
             write_attempts: 8,
             exclude_ttl: Duration::from_secs(30),
