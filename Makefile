@@ -10,6 +10,7 @@ BIN := $(CARGO_TARGET_DIR)/debug/ozone
 TEST_THREADS ?= 4
 # `test` recompiles a changed crate in seconds, and runs slower.
 PROFILE ?= dev
+TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml)
 
 .PHONY: help setup tools build binaries test-binaries up dist check lint docs deny root test one soak bench
 
@@ -18,6 +19,7 @@ help:
 	@echo '             PROFILE=test   with assertions and incremental builds, while you change the code'
 	@echo 'make test    set up, and run every check and test; needs root to mount test disks'
 	@echo 'make one     run selected cluster tests   (TEST="--test mount posix::")'
+	@echo '             OPTIMIZE=no   builds the servers without optimisation: the fastest way from a change to a test'
 	@echo 'make check   run the quick checks: formatting, lints and unit tests'
 	@echo 'make soak    run the long tests   (FILES=100000 REAL_FILES=10000 MIB=2048 KEYS=10000 S3_MIB=5120 REPEAT=5)'
 	@echo '             ROUNDS=50   rounds per kill, power-cut and snapshot test'
@@ -45,7 +47,7 @@ binaries: setup
 
 # Tests run servers with debug assertions. These binaries replace those of `build` until the next `make build`.
 test-binaries: setup
-	cargo build --profile test --workspace --bins --examples
+	cargo build $(TEST_CONFIG) --profile test --workspace --bins --examples
 
 up: build
 	@mkdir -p "$(DIR)"; mkdir -p "$(MOUNT)" 2>/dev/null || true # ozone up cleans up a stale mount.
