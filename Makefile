@@ -74,7 +74,14 @@ root:
 	@[ "$$(id -u)" = 0 ] || { echo 'The tests mount loop devices and tmpfs: run them as root.' \
 	  '"make check" does not need root.' >&2; exit 1; }
 
-one: root test-binaries
+# Only the tests of commands run the benchmark and the examples.
+ONE_BINARIES := $(if $(filter mount servers s3 history,$(TEST)),-p ozone,--workspace --bins --examples)
+
+.cargo/native.toml: Cargo.lock .cargo/config.toml scripts/native.sh scripts/setup.sh
+	@$(MAKE) --no-print-directory setup && touch -c $@
+
+one: root .cargo/native.toml
+	cargo build $(TEST_CONFIG) --profile test $(ONE_BINARIES)
 	cargo test -p ozone-tests $(TEST) -- --test-threads=1 --nocapture
 
 test: root tools test-binaries
