@@ -54,6 +54,8 @@ pub(crate) enum Part {
     Plain,
     /// Source trees: tar and git.
     Tree,
+    /// npm ci and cargo build, offline. Needs both programs.
+    Builds,
     /// Raft commits per second.
     Raft,
     /// Bucket snapshots.

@@ -64,11 +64,7 @@ pub(crate) fn header(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<String
             kernel.release().display()
         ),
         format!("disk         {filesystem} on {device}: {rate:.0} fdatasync/s"),
-        "fsync        on: fsynced data is durable. On the mount, so are renames, unlinks and data committed by"
-            .to_owned(),
-        "             close; the last 16 KiB of a file and new names follow within two seconds."
-            .to_owned(),
-        "             On the raw disk, only fsync waits for the device".to_owned(),
+        "fsync        on: fsynced data is durable. Other changes follow within seconds, on the mount as on the raw disk".to_owned(),
         format!(
             "cluster      replication {}, datanodes {}, one process with the mount",
             args.replication.name(),

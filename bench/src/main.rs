@@ -27,7 +27,9 @@ use crate::args::{Args, Helper, Part, RunArgs, Sizes};
 use crate::error::{BenchError, Result, io_error};
 use crate::measure::Results;
 use crate::targets::Targets;
-use crate::workloads::{BigFile, DurableFiles, PlainFiles, Scenario, SourceTree, run_rounds};
+use crate::workloads::{
+    BigFile, Builds, DurableFiles, PlainFiles, Scenario, SourceTree, run_rounds,
+};
 
 fn main() -> ExitCode {
     let args = Args::parse();
@@ -64,12 +66,21 @@ fn bench(args: &RunArgs) -> Result<()> {
         .map_err(io_error("create a directory in", &base))?;
     let sizes = args.sizes();
     println!("{}\n", machine::header(dir.path(), args, &sizes)?);
-    if [Part::Big, Part::Durable, Part::Plain, Part::Tree]
-        .iter()
-        .any(|part| args.wants(*part))
+    if [
+        Part::Big,
+        Part::Durable,
+        Part::Plain,
+        Part::Tree,
+        Part::Builds,
+    ]
+    .iter()
+    .any(|part| args.wants(*part))
     {
         let results = files(dir.path(), args, &sizes)?;
         println!("{}\n", table::render(&results, args.replication));
+        if !results.requests.is_empty() {
+            println!("{}\n", table::render_requests(&results));
+        }
     }
     if args.wants(Part::Raft) {
         commits::run(&dir.path().join("raft"), sizes.raft_seconds)?;
@@ -111,14 +122,16 @@ fn scenarios(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<Vec<Box<dyn Sc
     if args.wants(Part::Plain) {
         scenarios.push(Box::new(PlainFiles::new(sizes.plain_files)));
     }
-    if args.wants(Part::Tree) {
+    if args.wants(Part::Tree) || args.wants(Part::Builds) {
         let sources = args.sources.clone().or_else(sources::registry);
         let sources = sources.ok_or(BenchError::NoSources)?;
-        scenarios.push(Box::new(SourceTree::create(
-            dir,
-            &sources,
-            sizes.tree_files,
-        )?));
+        let tree = SourceTree::create(dir, &sources, sizes.tree_files)?;
+        if args.wants(Part::Builds) {
+            scenarios.push(Box::new(Builds::create(dir, &tree)?));
+        }
+        if args.wants(Part::Tree) {
+            scenarios.push(Box::new(tree));
+        }
     }
     Ok(scenarios)
 }

@@ -1,5 +1,6 @@
 //! Samples and their statistics.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::error::Result;
@@ -14,6 +15,20 @@ pub(crate) struct Workload {
     /// The mount's goal with replication ONE, as a fraction of the raw disk's rate.
     pub(crate) goal: Option<f64>,
 }
+
+impl Workload {
+    /// A row in files per second, without a goal.
+    pub(crate) const fn files(name: &'static str) -> Self {
+        Self {
+            name,
+            unit: "files/s",
+            goal: None,
+        }
+    }
+}
+
+/// Counts of FUSE requests, of OM requests, and of the write-back batches among those.
+pub(crate) type Requests = [f64; 3];
 
 /// A workload's rates, indexed by target and round.
 #[derive(Debug)]
@@ -52,6 +67,8 @@ impl Row {
 #[derive(Debug, Default)]
 pub(crate) struct Results {
     pub(crate) rows: Vec<Row>,
+    /// The mount's requests for each unit of work, by workload, in the last round.
+    pub(crate) requests: BTreeMap<&'static str, Requests>,
 }
 
 impl Results {

@@ -49,6 +49,18 @@ pub(crate) fn render(results: &Results, replication: Replication) -> String {
     lines.join("\n")
 }
 
+/// Renders the mount's requests for each file or crate. Each batch is one write of the OM's log.
+pub(crate) fn render_requests(results: &Results) -> String {
+    let mut lines = vec![format!(
+        "{:<30} {:>8} {:>8} {:>8}",
+        "requests for each item", "FUSE", "OM", "batches"
+    )];
+    for (name, [fuse, om, batches]) in &results.requests {
+        lines.push(format!("  {name:<28} {fuse:>8.2} {om:>8.3} {batches:>8.3}"));
+    }
+    lines.join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

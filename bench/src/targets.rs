@@ -14,6 +14,7 @@ use ozone_tests::{Cluster, ClusterOptions};
 use crate::args::RunArgs;
 use crate::error::{BenchError, Result, io_error};
 use crate::machine::memory_field;
+use crate::measure::Requests;
 
 /// Writing 3 evicts clean pages, dentries and inodes.
 const DROP_CACHES: &str = "/proc/sys/vm/drop_caches";
@@ -76,6 +77,9 @@ impl Targets {
             TargetKind::Mount => &self.bucket,
             TargetKind::Floor => &self.floor.mountpoint,
         };
+        if kind == TargetKind::Mount {
+            self.cluster.await_delegation(root);
+        }
         let dir = root.join("work");
         fs::create_dir(&dir).map_err(io_error("create", &dir))?;
         Ok(dir)
@@ -86,8 +90,20 @@ impl Targets {
         self.cluster.metric("fs_passthrough_files_total", &[])
     }
 
+    /// Returns the mount's requests since the cluster last started.
+    pub(crate) fn requests(&self) -> Requests {
+        let counters = [
+            "fs_request_seconds_count",
+            "om_requests_total",
+            "fs_batch_changes_count",
+        ];
+        counters.map(|name| self.cluster.metric_sum(name) as f64)
+    }
+
     /// Flushes pending writes, so that they do not slow down the next workload.
     pub(crate) fn sync_disk(&self) -> Result<()> {
+        let synced = File::open(&self.bucket).and_then(|bucket| bucket.sync_all());
+        synced.map_err(io_error("sync", &self.bucket))?;
         let dir = File::open(&self.disk).map_err(io_error("open", &self.disk))?;
         syncfs(dir).map_err(|e| io_error("sync", &self.disk)(e.into()))
     }

@@ -31,7 +31,7 @@ pub use ozone_proto::namespace as proto;
 
 /// POSIX ACLs of inodes.
 pub use ozone_proto::acl;
-pub use session::Session;
+pub use session::{Session, WantedBuckets};
 
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {

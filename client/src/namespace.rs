@@ -169,13 +169,23 @@ impl Namespace {
         after: &[u8],
         limit: u32,
     ) -> Result<(Vec<Inode>, bool)> {
+        let page = self.read_page(dir, after, limit).await?;
+        Ok((page.entries, page.more))
+    }
+
+    /// Like [`read_dir`](Self::read_dir), and also returns whether a lease covers the page.
+    pub async fn read_page(
+        &self,
+        dir: DirRef,
+        after: &[u8],
+        limit: u32,
+    ) -> Result<ozone_proto::namespace::ReadDirResponse> {
         let request = ReadDirRequest {
             dir: Some(dir),
             after: after.to_vec().into(),
             limit,
         };
-        let response = call!(self.om, ReadDir, request)?;
-        Ok((response.entries, response.more))
+        call!(self.om, ReadDir, request)
     }
 
     /// Returns up to `limit` extents for `length` bytes at `offset`, with their block locations. A length of 0 means
@@ -217,6 +227,17 @@ impl Namespace {
         let request = ReleaseRequest {
             session,
             object_ids,
+            ..Default::default()
+        };
+        call!(self.om, Release, request).map(drop)
+    }
+
+    /// Reports inodes that the session has opened under a bucket delegation, without [`open`](Self::open).
+    pub async fn report_opens(&self, session: u64, opened_ids: Vec<u64>) -> Result<()> {
+        let request = ReleaseRequest {
+            session,
+            opened_ids,
+            ..Default::default()
         };
         call!(self.om, Release, request).map(drop)
     }
@@ -267,8 +288,9 @@ impl Namespace {
     }
 
     /// Applies several changes in order, as one command, and returns a separate outcome for each. The OM stops when its
-    /// reply is full, after at least one part. Parts without an outcome had no effect and must be sent again.
-    pub async fn batch(&self, parts: Vec<BatchPart>) -> Result<Vec<Result<Inode>>> {
+    /// reply is full, after at least one part. Parts without an outcome had no effect and must be sent again. An
+    /// unlink returns no inode.
+    pub async fn batch(&self, parts: Vec<BatchPart>) -> Result<Vec<Result<Option<Inode>>>> {
         let count = parts.len();
         let outcomes = call!(self.om, Batch, BatchRequest { parts })?.outcomes;
         if !(count.min(1)..=count).contains(&outcomes.len()) {
@@ -341,10 +363,11 @@ pub fn location_of(inode: &Inode) -> Result<&InodeRef> {
     inode.r#ref.as_ref().ok_or_else(missing)
 }
 
-fn outcome(outcome: BatchOutcome) -> Result<Inode> {
+fn outcome(outcome: BatchOutcome) -> Result<Option<Inode>> {
     let status = i32::try_from(outcome.status).unwrap_or_default();
     match Status::try_from(status) {
-        Ok(Status::Ok) => complete_inode(outcome.inode),
+        Ok(Status::Ok) if outcome.inode.is_none() => Ok(None),
+        Ok(Status::Ok) => complete_inode(outcome.inode).map(Some),
         Ok(Status::SessionExpired) => Err(ClientError::SessionExpired),
         Ok(status) => Err(ClientError::om(status, outcome.message)),
         Err(_) => Err(ClientError::protocol("OM", outcome.message)),

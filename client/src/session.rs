@@ -21,6 +21,15 @@ use crate::namespace::Namespace;
 use crate::om::OmClient;
 use crate::{Client, ClientError, Result};
 
+/// The ids of the buckets whose delegation a session requests.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct WantedBuckets {
+    /// Granted once other clients are idle. Their caches are reset.
+    pub for_writing: Vec<u64>,
+    /// Granted only if no other session caches the bucket.
+    pub for_reading: Vec<u64>,
+}
+
 /// A session with the OM, renewed in the background until it is closed or dropped.
 #[derive(Debug)]
 pub struct Session {
@@ -168,7 +177,11 @@ impl Session {
 
     /// Renews the leases, acknowledges invalidations up to `seen`, and requests delegations of the `wanted` buckets.
     /// This is a long poll: the OM replies when it has invalidations, or after a short time.
-    pub async fn renew_leases(&self, seen: u64, wanted: Vec<u64>) -> Result<RenewLeasesResponse> {
+    pub async fn renew_leases(
+        &self,
+        seen: u64,
+        wanted: WantedBuckets,
+    ) -> Result<RenewLeasesResponse> {
         self.send_renewal(seen, 0, wanted).await
     }
 
@@ -178,19 +191,21 @@ impl Session {
         seen: u64,
         revoked: u64,
     ) -> Result<RenewLeasesResponse> {
-        self.send_renewal(seen, revoked, Vec::new()).await
+        self.send_renewal(seen, revoked, WantedBuckets::default())
+            .await
     }
 
     async fn send_renewal(
         &self,
         seen: u64,
         revoked: u64,
-        wanted: Vec<u64>,
+        wanted: WantedBuckets,
     ) -> Result<RenewLeasesResponse> {
         let request = RenewLeasesRequest {
             session: self.id,
             acked_seq: seen,
-            requested_buckets: wanted,
+            requested_buckets: wanted.for_writing,
+            optional_buckets: wanted.for_reading,
             revoked_seq: revoked,
         };
         match self

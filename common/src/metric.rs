@@ -73,6 +73,10 @@ table! {
         "Requests rejected for a missing, expired or invalid token.";
     DATANODE_VOLUME_FAILURES = Counter("datanode_volume_failures_total", "volumes", []):
         "Volumes taken out of service after an I/O error.";
+    FS_BATCH_CHANGES = Summary("fs_batch_changes", "changes", []):
+        "Queued changes in one batch, which costs the OM one write of its log.";
+    FS_CACHED_INODES = Gauge("fs_cached_inodes", "inodes", []):
+        "Inodes in the mount's memory.";
     FS_DIRTY_BYTES = Gauge("fs_dirty_bytes", "bytes", []):
         "Written data that the mount has not committed yet.";
     FS_DENTRY_CACHE_RESETS = Counter("fs_dentry_cache_resets_total", "resets", []):

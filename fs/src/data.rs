@@ -8,7 +8,7 @@ mod state;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -21,7 +21,7 @@ use crate::inode::Version;
 use crate::vfs::dirty::{DirtyMap, LONG_PIECE, Piece};
 use crate::vfs::end_of_file::EndOfFile;
 
-use state::{CloseCommit, InFlight, PageCache, Pump, WriterUse};
+use state::{InFlight, PageCache, Pump, WriterUse};
 
 /// Minimum length of a contiguous run that is sent without waiting for a flush, in bytes.
 const MIN_RUN: usize = 1 << 20;
@@ -29,6 +29,8 @@ const MIN_RUN: usize = 1 << 20;
 const LONG_RUN_OFFSET: u64 = 32 << 20;
 /// An unfinished stream is split at multiples of this size, so that its remainder stays page-aligned in the block.
 const PAGE_SIZE: usize = 4096;
+/// Most pieces in a queued commit. Each becomes an extent.
+const MAX_QUEUED_PIECES: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct FileData {
@@ -45,6 +47,10 @@ pub(crate) struct FileData {
     pub(crate) writer: tokio::sync::Mutex<Option<FileWriter>>,
     /// Held while the mount populates the kernel's page cache for the file.
     pub(crate) populating: tokio::sync::Mutex<()>,
+    /// Notified when a flush has put its last commit into the write-back queue.
+    pub(crate) commit_queued: tokio::sync::Notify,
+    /// Whether a program has called fsync on the file.
+    pub(crate) was_synced: AtomicBool,
     /// Reads committed data. Created by the first read.
     pub(crate) reader: Mutex<Option<Reader>>,
 }
@@ -72,7 +78,9 @@ pub(crate) struct WriteBuffer {
     since: Option<Duration>,
     writer: WriterUse,
     pump: Pump,
-    close: CloseCommit,
+    /// The ticket under which the write-back queue holds all data: as a copy of `dirty`, or as the extents of
+    /// `in_flight`. The other map is empty then.
+    queued: Option<u64>,
     page_cache: PageCache,
 }
 
@@ -132,20 +140,52 @@ impl WriteBuffer {
         self.mtime_ns = mtime_ns;
     }
 
-    /// Defers the commit on close to the background. Returns false if more than `max_bytes` bytes are dirty or any are
-    /// in flight.
-    pub(crate) fn defer_commit(&mut self, max_bytes: usize) -> bool {
-        let small = self.in_flight.map().is_empty() && self.dirty.bytes() <= max_bytes;
-        self.close = match small && !self.is_clean() {
-            true => CloseCommit::Deferred,
-            false => CloseCommit::NotDeferred,
-        };
-        small
+    /// Returns the buffered data for the write-back queue, where it has the unique number `ticket`. Returns `None` if
+    /// more than `max_bytes` bytes are dirty, they are fragmented, or any are in flight.
+    pub(crate) fn queue_commit(&mut self, max_bytes: usize, ticket: u64) -> Option<Vec<Piece>> {
+        if !self.is_idle() || self.dirty.bytes() > max_bytes {
+            return None;
+        }
+        let pieces = self.dirty.all();
+        (pieces.len() <= MAX_QUEUED_PIECES).then(|| {
+            self.queued = Some(ticket);
+            pieces
+        })
     }
 
-    /// Whether a close has deferred its commit to the background.
-    pub(crate) fn is_deferred(&self) -> bool {
-        self.close == CloseCommit::Deferred
+    /// Records that the write-back queue holds the commit of all data in flight, as `ticket`. Returns whether no other
+    /// data is buffered.
+    pub(crate) fn queue_in_flight(&mut self, ticket: u64) -> bool {
+        self.queued = self.dirty.is_empty().then_some(ticket);
+        self.is_queued()
+    }
+
+    /// Whether the write-back queue holds all buffered data.
+    pub(crate) fn is_queued(&self) -> bool {
+        self.queued.is_some()
+    }
+
+    /// Drops the data that was queued as `ticket`, unless the buffer has changed since. Returns the bytes freed.
+    pub(crate) fn finish_queued_commit(&mut self, ticket: u64) -> usize {
+        match self.queued == Some(ticket) {
+            true => self.discard_dirty(),
+            false => 0,
+        }
+    }
+
+    /// Truncates the file to `size`, and returns the number of bytes freed. Returns `None`, without an effect, if
+    /// uncommitted data would remain or is in flight.
+    pub(crate) fn truncate(&mut self, size: u64) -> Option<usize> {
+        (self.is_idle() && (size == 0 || self.is_clean())).then(|| self.discard_dirty())
+    }
+
+    fn is_idle(&self) -> bool {
+        self.in_flight.map().is_empty() && !self.is_pumping()
+    }
+
+    fn discard_dirty(&mut self) -> usize {
+        (self.queued, self.since) = (None, None);
+        std::mem::take(&mut self.dirty).bytes()
     }
 
     /// Whether a close has populated the page cache. Other descriptors of the handle may still write.
@@ -189,6 +229,7 @@ impl WriteBuffer {
     pub(crate) fn write(&mut self, write: (u64, &[u8]), wall_ns: u64, now: Duration) -> Written {
         let (first, before) = (self.is_clean(), self.bytes());
         let (offset, data) = write;
+        self.queued = None;
         let replaced = self.dirty.copy_in(offset, data);
         (self.mtime_ns, self.written_ns) = (wall_ns, wall_ns);
         self.since.get_or_insert(now);
@@ -235,11 +276,7 @@ impl WriteBuffer {
     /// Marks the data selected by `scope` as in flight. Returns the pieces to write (after a writer failure, all in
     /// flight) and the number of in-flight bytes replaced. `block_offset` is the block offset of the first byte.
     pub(crate) fn take(&mut self, scope: Commit, block_offset: u64) -> (Vec<Piece>, usize) {
-        let scope = match scope {
-            // A closed file is not a stream that may continue.
-            Commit::Pages | Commit::Aged if self.is_deferred() => Commit::All,
-            scope => scope,
-        };
+        self.queued = None;
         let before = self.bytes();
         let pieces = match scope {
             Commit::All => self.dirty.take_all(),
@@ -293,6 +330,7 @@ impl WriteBuffer {
     /// Marks all in-flight data to be sent again.
     pub(crate) fn writer_failed(&mut self) {
         self.in_flight.writer_failed();
+        self.queued.take_if(|_| self.dirty.is_empty());
     }
 
     /// Marks the writer as in use. Returns true if the previous use was cancelled: the writer's state is then unknown,
@@ -316,11 +354,7 @@ impl WriteBuffer {
     pub(crate) fn finish_flush(&mut self, scope: Commit, now: Duration) -> usize {
         let before = self.bytes();
         let freed = self.in_flight.clear().bytes();
-        // A close may have deferred data that this flush did not take.
-        let not_taken = freed == 0 || scope == Commit::Sent;
-        if !not_taken || self.dirty.is_empty() {
-            self.close = CloseCommit::NotDeferred;
-        }
+        self.queued.take_if(|_| self.dirty.is_empty());
         // After `Commit::Sent`, the remaining data may be older than the committed data, so it keeps its age.
         let younger = freed > 0 && scope != Commit::Sent;
         self.since = match self.dirty.is_empty() {

@@ -116,46 +116,29 @@ fn an_unfinished_stream_is_split_at_page_boundaries() {
 }
 
 #[test]
-fn a_deferred_commit_includes_the_partial_page() {
-    for scope in [Commit::Pages, Commit::Aged] {
-        let mut buffer = WriteBuffer::default();
-        buffer.write((0, &[1; 5000]), 7, Duration::ZERO);
-        buffer.take(Commit::All, 0);
-        buffer.finish_flush(Commit::All, Duration::ZERO);
-        buffer.write((5000, &[1; 5000]), 7, Duration::ZERO);
-        assert!(buffer.defer_commit(1 << 14));
-        buffer.take(scope, 0);
-        buffer.finish_flush(scope, Duration::ZERO);
-        assert!(buffer.is_clean() && !buffer.is_deferred(), "{scope:?}");
-    }
+fn a_queued_commit_frees_the_buffer_unless_it_was_written_again() {
+    let mut buffer = WriteBuffer::default();
+    write(&mut buffer, 0, "first");
+    assert_eq!(buffer.queue_commit(5, 1).map(|all| all.len()), Some(1));
+    assert!(buffer.is_queued() && !buffer.is_clean());
+    write(&mut buffer, 5, "second");
+    assert_eq!(buffer.finish_queued_commit(1), 0);
+    assert!(buffer.queue_commit(5, 2).is_none() && !buffer.is_queued());
+    assert!(buffer.queue_commit(11, 3).is_some());
+    assert_eq!(buffer.finish_queued_commit(3), 11);
+    assert!(buffer.is_clean() && buffer.since().is_none());
 }
 
 #[test]
-fn an_empty_flush_keeps_a_commit_deferred() {
+fn data_in_flight_is_neither_queued_nor_truncated() {
     let mut buffer = WriteBuffer::default();
-    buffer.write((0, &[1; 5000]), 7, Duration::ZERO);
+    write(&mut buffer, 0, "sent");
     buffer.take(Commit::All, 0);
+    assert!(buffer.queue_commit(100, 1).is_none() && buffer.truncate(0).is_none());
     buffer.finish_flush(Commit::All, Duration::ZERO);
-    buffer.write((5000, &[1; 10]), 7, Duration::ZERO);
-    assert!(buffer.take(Commit::Pages, 5000).0.is_empty());
-    assert!(buffer.defer_commit(1 << 14));
-    buffer.finish_flush(Commit::Pages, Duration::ZERO);
-    assert!(buffer.is_deferred());
-}
-
-#[test]
-fn a_stream_commit_keeps_other_data_deferred() {
-    let mut buffer = WriteBuffer::default();
-    write(&mut buffer, 1 << 30, "left");
-    assert!(buffer.defer_commit(1 << 14));
-    buffer.write((0, &vec![1; MIN_RUN]), 7, Duration::ZERO);
-    buffer.take_runs(0);
-    buffer.take(Commit::Sent, 0);
-    assert_eq!(buffer.finish_flush(Commit::Sent, Duration::ZERO), MIN_RUN);
-    assert!(buffer.is_deferred());
-    buffer.take(Commit::Aged, 0);
-    buffer.finish_flush(Commit::Aged, Duration::ZERO);
-    assert!(!buffer.is_deferred());
+    write(&mut buffer, 0, "dirty");
+    assert_eq!(buffer.truncate(2), None);
+    assert_eq!(buffer.truncate(0), Some(5));
 }
 
 #[test]

@@ -417,10 +417,10 @@ impl Filesystem for Fuse {
     }
 
     fn opendir(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        match self.vfs.open_dir(ino.0) {
-            Ok(handle) => reply.opened(FileHandle(handle), FopenFlags::empty()),
-            Err(error) => reply::refuse("opendir", reply, &error),
-        }
+        let opened = std::future::ready(self.vfs.open_dir(ino.0));
+        self.run("opendir", reply, opened, |reply, handle| {
+            reply.opened(FileHandle(handle), FopenFlags::empty())
+        });
     }
 
     fn readdir(
@@ -447,7 +447,7 @@ impl Filesystem for Fuse {
 
     fn releasedir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
         self.vfs.release_dir(fh.0);
-        reply.ok();
+        self.run("releasedir", reply, std::future::ready(Ok(())), done);
     }
 
     fn fsyncdir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {

@@ -122,6 +122,14 @@ struct InodeState {
     invalidated_at: u64,
     /// Number of queued changes that the row includes and the OM has not acknowledged.
     queued_changes: u32,
+    /// How many of them are truncations.
+    queued_truncations: u32,
+    /// Epoch of the last request whose reply showed that no other session has a write delegation.
+    unshared_at: u64,
+    /// Whether an open without the OM has begun, and has no handle yet.
+    opening_locally: bool,
+    /// The table's count of inserts when the inode was last looked up.
+    last_used: u64,
     /// Whether the inode's create has not been sent to the OM yet.
     create_unsent: bool,
     /// Whether the inode's create is queued or awaits its reply.
@@ -154,6 +162,10 @@ impl Inode {
             leased: 0,
             invalidated_at: 0,
             queued_changes: 0,
+            queued_truncations: 0,
+            unshared_at: 0,
+            opening_locally: false,
+            last_used: 0,
             create_unsent: false,
             create_unanswered: false,
             ignored_reply: false,
@@ -223,10 +235,10 @@ impl Inode {
         )
     }
 
-    /// Whether `name` in `dir` may refer to this file: it is the last known location, or the file has several links.
-    pub(crate) fn may_be_at(&self, dir: &wire::DirRef, name: &[u8]) -> bool {
+    /// Whether `name` in `dir` is the last known location.
+    pub(crate) fn is_at(&self, dir: &wire::DirRef, name: &[u8]) -> bool {
         let state = self.state.lock();
-        (state.dir == *dir && state.name == name) || state.row.nlink > 1
+        state.dir == *dir && state.name == name && !state.unlinked
     }
 
     /// Whether the last name is gone, as far as this mount knows.
@@ -267,6 +279,19 @@ impl Inode {
         self.data.get().map(|data| &**data)
     }
 
+    /// Whether the file has uncommitted data that the write-back queue does not hold.
+    pub(crate) fn has_unqueued_data(&self) -> bool {
+        self.data_if_any().is_some_and(|data| {
+            let buffer = data.buffer.lock();
+            !buffer.is_clean() && !buffer.is_queued()
+        })
+    }
+
+    /// Returns the fencing token for a queued change of the content.
+    pub(crate) fn content_token(&self) -> u64 {
+        self.with_row(|row| row.content_stamp.unwrap_or_default().index)
+    }
+
     /// Records that a change of this inode, or of one of its entries, was lost.
     pub(crate) fn record_failure(&self, error: FsError) {
         self.failures.get_or_init(Box::default).lock().add(error);
@@ -296,6 +321,14 @@ impl Inode {
         match self.failures.get() {
             Some(failures) => failures.lock().report(seen),
             None => Ok(()),
+        }
+    }
+
+    /// Fails with an unreported write-back error of a file that has no handle left to report it.
+    pub(crate) fn report_loss_if_closed(&self) -> Result<()> {
+        match self.is_directory() || (self.is_open() && !self.only_closing()) {
+            true => Ok(()),
+            false => self.report_failure(&AtomicU64::new(self.failures_reported())),
         }
     }
 

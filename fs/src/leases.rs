@@ -63,6 +63,14 @@ impl Leases {
         self.epoch.fetch_add(1, Ordering::AcqRel) + 1
     }
 
+    /// Like [`request_epoch`](Self::request_epoch), with an epoch that no other call returns.
+    pub(crate) fn change_epoch(&self) -> RequestEpoch {
+        RequestEpoch {
+            epoch: self.next_epoch(),
+            ..self.request_epoch()
+        }
+    }
+
     /// Returns the time until the leases expire.
     pub(crate) fn remaining(&self) -> Duration {
         let until = Duration::from_nanos(self.until.load(Ordering::Acquire));

@@ -197,6 +197,7 @@ fn vfs_options(path: &Path, options: &MountOptions) -> VfsOptions {
     VfsOptions {
         description,
         dirty_limit: options.dirty_limit,
+        cached_inodes: options.cached_inodes,
         ttl: options.ttl,
         soft: options.soft,
         sync: options.sync,

@@ -1,6 +1,7 @@
 //! The name cache of a directory: positive and negative entries that are covered by leases.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,12 +39,33 @@ impl Validity {
     }
 }
 
+/// The range in which the cache holds every name of the directory.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+enum Coverage {
+    #[default]
+    None,
+    /// From the start up to this name, as far as a listing has come.
+    Through(Bytes),
+    All,
+}
+
+impl Coverage {
+    fn includes(&self, name: &[u8]) -> bool {
+        match self {
+            Self::None => false,
+            Self::Through(last) => name <= &last[..],
+            Self::All => true,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct NameCache {
     /// Inode number by name; 0 for a negative entry.
-    entries: HashMap<Bytes, u64>,
-    /// Whether the cache holds all names of the directory.
-    complete: bool,
+    entries: BTreeMap<Bytes, u64>,
+    coverage: Coverage,
+    /// Number of queued changes by name. The OM's replies about these names are out of date.
+    queued: HashMap<Bytes, u32>,
     /// The lease generation that covers the entries.
     generation: u64,
     /// Epoch of the last removal or invalidation. Replies to earlier requests are not cached.
@@ -63,16 +85,114 @@ impl NameCache {
         match self.entries.get(name) {
             Some(0) => CachedName::Absent,
             Some(id) => CachedName::Inode(*id),
-            None if self.complete => CachedName::Absent,
+            None if self.coverage.includes(name) => CachedName::Absent,
             None => CachedName::Unknown,
         }
+    }
+
+    /// Returns up to `limit` entries after the name `after`, and whether more follow. Returns `None` unless the cache
+    /// holds all names.
+    pub(crate) fn list(
+        &self,
+        after: &[u8],
+        limit: usize,
+        leases: &Leases,
+    ) -> Option<(Vec<(Bytes, u64)>, bool)> {
+        if self.coverage != Coverage::All || !leases.is_valid(self.generation) {
+            return None;
+        }
+        let rest = self
+            .entries
+            .range::<[u8], _>((Bound::Excluded(after), Bound::Unbounded));
+        let mut rest = rest.filter(|(_, id)| **id != 0);
+        let page = rest
+            .by_ref()
+            .take(limit)
+            .map(|(name, id)| (name.clone(), *id));
+        Some((page.collect(), rest.next().is_some()))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Whether the directory is known to have no entries.
+    pub(crate) fn is_empty_directory(&self, leases: &Leases) -> bool {
+        self.list(b"", 0, leases).is_some_and(|(_, more)| !more)
+    }
+
+    /// Caches a leased page of a listing: all entries after the name `after`, or with `more` the first of them. Returns
+    /// false if the page may be stale, or the directory is too large.
+    pub(crate) fn insert_page<'a>(
+        &mut self,
+        after: &[u8],
+        page: impl Iterator<Item = (&'a [u8], u64)>,
+        more: bool,
+        issued: RequestEpoch,
+    ) -> bool {
+        if self.invalidated_at.max(self.added) > issued.epoch || self.generation > issued.generation
+        {
+            return false;
+        }
+        if self.generation < issued.generation {
+            self.reset(issued.generation);
+        }
+        if self.entries.len() >= MAX_NAMES {
+            return false;
+        }
+        let mut last = Bytes::new();
+        for (name, id) in page {
+            last = Bytes::copy_from_slice(name);
+            self.entries.insert(last.clone(), id);
+        }
+        if after.is_empty() || self.coverage.includes(after) {
+            if !more {
+                self.coverage = Coverage::All;
+            } else if !self.coverage.includes(&last) {
+                self.coverage = Coverage::Through(last);
+            }
+        }
+        true
+    }
+
+    /// Applies a change that this mount queued in `epoch`: `name` refers to `id`, or for 0 is absent.
+    pub(crate) fn set_queued(&mut self, name: &Bytes, id: u64, epoch: u64) {
+        self.mark_queued(name);
+        self.invalidated_at = epoch;
+        if self.entries.len() >= MAX_NAMES && !self.entries.contains_key(name) {
+            self.reset(self.generation);
+        }
+        match id == 0 && self.coverage.includes(name) {
+            true => self.entries.remove(name),
+            false => self.entries.insert(name.clone(), id),
+        };
+    }
+
+    /// Counts a queued change of `name`.
+    pub(crate) fn mark_queued(&mut self, name: &Bytes) {
+        *self.queued.entry(name.clone()).or_default() += 1;
+    }
+
+    /// Records the OM's reply to a queued change of `name`.
+    pub(crate) fn complete_queued(&mut self, name: &[u8]) {
+        match self.queued.get_mut(name) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.queued.remove(name)),
+        }
+        if self.queued.is_empty() {
+            self.queued.shrink_to_fit();
+        }
+    }
+
+    pub(crate) fn is_queued(&self, name: &[u8]) -> bool {
+        self.queued.contains_key(name)
     }
 
     /// Caches the directory as empty and complete, after this mount has created it.
     pub(crate) fn init_empty(&mut self, issued: RequestEpoch) {
         if self.invalidated_at <= issued.epoch {
             self.reset(issued.generation);
-            self.complete = true;
+            self.coverage = Coverage::All;
         }
     }
 
@@ -92,7 +212,7 @@ impl NameCache {
     /// Evicts `name` after a reply that cannot be cached: the cached entry is even older.
     pub(crate) fn evict(&mut self, name: &[u8]) {
         self.entries.remove(name);
-        self.complete = false;
+        self.coverage = Coverage::None;
     }
 
     /// Like [`insert`](Self::insert), for a name that does not exist.
@@ -113,7 +233,7 @@ impl NameCache {
 
     fn reset(&mut self, generation: u64) {
         self.entries.clear();
-        self.complete = false;
+        self.coverage = Coverage::None;
         self.generation = generation;
     }
 
@@ -126,98 +246,10 @@ impl NameCache {
     /// Invalidates `name` as of `epoch`.
     pub(crate) fn invalidate(&mut self, name: &[u8], epoch: u64) {
         self.remove(name, epoch);
-        self.complete = false;
+        self.coverage = Coverage::None;
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::time::Duration;
-
-    use ozone_common::clock::ManualClock;
-
-    use super::*;
-
-    fn leases() -> (Arc<ManualClock>, Leases) {
-        let clock = Arc::new(ManualClock::new(0));
-        let leases = Leases::new(clock.clone());
-        leases.renewed(Duration::from_secs(3600));
-        (clock, leases)
-    }
-
-    #[test]
-    fn a_new_directory_is_cached_as_complete() {
-        let (_, leases) = leases();
-        let mut names = NameCache::default();
-        assert_eq!(names.find(b"a", &leases), CachedName::Unknown);
-        names.init_empty(leases.request_epoch());
-        assert_eq!(names.find(b"a", &leases), CachedName::Absent);
-        assert!(names.insert(b"a", 7, leases.request_epoch()));
-        assert_eq!(names.find(b"a", &leases), CachedName::Inode(7));
-        names.remove(b"a", leases.next_epoch());
-        assert_eq!(names.find(b"a", &leases), CachedName::Absent);
-    }
-
-    #[test]
-    fn an_invalidation_evicts_the_name_and_ends_completeness() {
-        let (_, leases) = leases();
-        let mut names = NameCache::default();
-        names.init_empty(leases.request_epoch());
-        names.insert(b"a", 7, leases.request_epoch());
-        names.insert(b"b", 8, leases.request_epoch());
-        names.invalidate(b"a", leases.next_epoch());
-        assert_eq!(names.find(b"a", &leases), CachedName::Unknown);
-        assert_eq!(names.find(b"c", &leases), CachedName::Unknown);
-        assert_eq!(names.find(b"b", &leases), CachedName::Inode(8));
-    }
-
-    #[test]
-    fn a_reply_older_than_an_invalidation_is_not_cached() {
-        let (_, leases) = leases();
-        let mut names = NameCache::default();
-        names.init_empty(leases.request_epoch());
-        let issued = leases.request_epoch();
-        names.invalidate(b"a", leases.next_epoch());
-        assert!(!names.insert(b"a", 7, issued));
-        assert!(!names.insert_negative(b"b", issued));
-        assert_eq!(names.find(b"a", &leases), CachedName::Unknown);
-    }
-
-    #[test]
-    fn an_uncacheable_reply_evicts_the_negative_entry() {
-        let (_, leases) = leases();
-        let mut names = NameCache::default();
-        assert!(names.insert_negative(b"a", leases.request_epoch()));
-        let issued = leases.request_epoch();
-        names.invalidate(b"b", leases.next_epoch());
-        assert!(!names.insert(b"a", 7, issued));
-        assert_eq!(names.find(b"a", &leases), CachedName::Unknown);
-    }
-
-    #[test]
-    fn a_late_reply_does_not_hide_a_name_that_this_mount_added() {
-        let (_, leases) = leases();
-        let mut names = NameCache::default();
-        let issued = leases.request_epoch();
-        names.added(leases.next_epoch());
-        assert!(names.insert(b"a", 7, issued) && !names.insert_negative(b"a", issued));
-        assert_eq!(names.find(b"a", &leases), CachedName::Inode(7));
-    }
-
-    #[test]
-    fn lease_expiry_or_reset_invalidates_all_names() {
-        let (clock, leases) = leases();
-        let mut names = NameCache::default();
-        names.init_empty(leases.request_epoch());
-        names.insert(b"a", 7, leases.request_epoch());
-        let issued = leases.request_epoch();
-        leases.invalidate_all();
-        assert_eq!(names.find(b"a", &leases), CachedName::Unknown);
-        assert!(names.insert(b"b", 8, leases.request_epoch()));
-        assert_eq!(names.find(b"b", &leases), CachedName::Inode(8));
-        assert!(!names.insert(b"a", 7, issued));
-        clock.advance(Duration::from_secs(3600));
-        assert_eq!(names.find(b"b", &leases), CachedName::Unknown);
-    }
-}
+#[path = "name_cache_test.rs"]
+mod tests;

@@ -39,6 +39,8 @@ pub struct MountOptions {
     pub threads: usize,
     /// `dirty_mb=N`: limit of uncommitted data, here in bytes. Above it, writers wait.
     pub dirty_limit: usize,
+    /// `cached_inodes=N`: number of cached inodes above which the mount evicts some. Each takes about 1.5 KiB.
+    pub cached_inodes: usize,
     /// `read_ahead_mb=N`: the kernel's read-ahead window, here in bytes.
     pub read_ahead: usize,
     /// `verify=always`: verifies checksums on every read. With `verify=once` (default), a fully verified file on a
@@ -66,6 +68,7 @@ impl Default for MountOptions {
             soft: None,
             threads: 4,
             dirty_limit: 32 << 20,
+            cached_inodes: 160_000,
             read_ahead: 4 << 20,
             verify_always: false,
             guard: None,
@@ -116,6 +119,7 @@ impl MountOptions {
             }
             ("threads", Some(value)) => self.threads = at_least_one(option, value)?,
             ("dirty_mb", Some(value)) => self.dirty_limit = mebibytes(option, value)?,
+            ("cached_inodes", Some(value)) => self.cached_inodes = at_least_one(option, value)?,
             ("read_ahead_mb", Some(value)) => self.read_ahead = mebibytes(option, value)?,
             ("verify", Some("always")) => self.verify_always = true,
             ("verify", Some("once")) => self.verify_always = false,
@@ -136,7 +140,8 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The mount options, as listed in errors and help texts.
 pub const SUPPORTED_OPTIONS: &str = "ro, rw, sync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
-                     hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, dirty_mb=N, read_ahead_mb=N, verify=always or verify=once";
+                     hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, dirty_mb=N, read_ahead_mb=N, cached_inodes=N, \
+                     verify=always or verify=once";
 
 /// Whether the option is meant for another tool, or is always in effect.
 fn is_ignored(name: &str) -> bool {

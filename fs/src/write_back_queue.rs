@@ -3,22 +3,25 @@
 //! A change may be queued only under a bucket delegation. The delegation is checked and the change is added under one
 //! lock, so a recall cannot miss a change. The queue is sent on demand, by age, or when it holds a full batch.
 
+mod part;
+
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_client::WantedBuckets;
 use ozone_common::clock::Clock;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 
 use crate::errno::{FsError, Result};
-use crate::inode::Inode;
 use crate::leases::Leases;
 use crate::vfs::Caller;
-use crate::wire;
 
-/// Capacity of the queue. Further changes are synchronous.
+pub(crate) use part::{EntryName, Part};
+
+/// Capacity of the queue. Further changes wait for room.
 const MAX_PARTS: usize = 4096;
 const MAX_BYTES: usize = 4 << 20;
 /// Size limits of one batch.
@@ -26,21 +29,6 @@ const BATCH_PARTS: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
 /// How long the mount keeps requesting a bucket delegation after a change that it could have queued.
 const REQUEST_WINDOW: Duration = Duration::from_secs(3);
-
-/// One queued change.
-pub(crate) struct Part {
-    /// `None` for a commit of file content, which needs no user identity.
-    pub(crate) caller: Option<Caller>,
-    pub(crate) change: wire::BatchPart,
-    /// The inode that is changed or created.
-    pub(crate) inode: Arc<Inode>,
-    /// The parent directory, for a create.
-    pub(crate) parent: Option<Arc<Inode>>,
-    /// Receives the outcome, if a task waits for it.
-    pub(crate) reply: Option<oneshot::Sender<Result<wire::Inode>>>,
-    /// Estimated size.
-    pub(crate) bytes: usize,
-}
 
 struct QueuedPart {
     part: Part,
@@ -51,8 +39,8 @@ struct QueuedPart {
 /// The state of a bucket delegation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DelegationState {
-    /// Changes may be queued.
-    Active,
+    /// Changes may be queued. Holds the epoch in which the delegation began.
+    Active(u64),
     /// The delegation is being returned. Only commits of file content are still queued, and they are sent at once.
     Returning,
 }
@@ -62,6 +50,8 @@ struct State {
     buckets: HashMap<u64, DelegationState>,
     /// Buckets whose delegation is wanted, with the time of the last change in each.
     wanted: HashMap<u64, Duration>,
+    /// Likewise for the last open.
+    wanted_for_reading: HashMap<u64, Duration>,
     /// Reserved object ids for new inodes.
     ids: Range<u64>,
     parts: VecDeque<QueuedPart>,
@@ -73,6 +63,10 @@ struct State {
 }
 
 impl State {
+    fn is_full(&self) -> bool {
+        self.parts.len() >= MAX_PARTS || self.bytes >= MAX_BYTES
+    }
+
     /// Invariant: queued parts have consecutive sequence numbers above `settled`, which end at `added`.
     fn assert_sequence(&self) {
         let first = self
@@ -135,6 +129,11 @@ impl QueueGuard<'_> {
         });
     }
 
+    /// Returns the last queued change, unless it is in flight.
+    pub(crate) fn last_mut(&mut self) -> Option<&mut Part> {
+        self.state.parts.back_mut().map(|queued| &mut queued.part)
+    }
+
     /// Marks all queued changes as due.
     pub(crate) fn send(&mut self) {
         self.state.due = self.state.added;
@@ -159,7 +158,7 @@ impl WriteBackQueue {
         bucket: u64,
         enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
     ) -> Option<T> {
-        self.add(bucket, &[DelegationState::Active], enqueue)
+        self.add(bucket, false, enqueue)
     }
 
     /// Like [`defer`](Self::defer), for file content, which is also accepted while the delegation is being returned.
@@ -168,28 +167,21 @@ impl WriteBackQueue {
         bucket: u64,
         enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
     ) -> Option<T> {
-        self.add(
-            bucket,
-            &[DelegationState::Active, DelegationState::Returning],
-            enqueue,
-        )
+        self.add(bucket, true, enqueue)
     }
 
     fn add<T>(
         &self,
         bucket: u64,
-        allowed: &[DelegationState],
+        while_returning: bool,
         enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
     ) -> Option<T> {
         if bucket == 0 || !self.leases.alive() {
             return None;
         }
         let mut state = self.state.lock();
-        let delegated = state.buckets.get(&bucket)?;
-        if !allowed.contains(delegated) {
-            return None;
-        }
-        if state.parts.len() >= MAX_PARTS || state.bytes >= MAX_BYTES {
+        let returning = *state.buckets.get(&bucket)? == DelegationState::Returning;
+        if (returning && !while_returning) || state.is_full() {
             return None;
         }
         let now = self.clock.monotonic();
@@ -218,14 +210,27 @@ impl WriteBackQueue {
         }
     }
 
-    /// Returns the buckets whose delegation the mount wants and does not hold.
-    pub(crate) fn wanted(&self) -> Vec<u64> {
+    /// Like [`want`](Self::want), if the delegation costs other clients nothing.
+    pub(crate) fn want_for_reading(&self, bucket: u64) {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
-        state
-            .wanted
-            .retain(|_, at| now.saturating_sub(*at) < REQUEST_WINDOW);
-        state.wanted.keys().copied().collect()
+        if bucket != 0 && !state.buckets.contains_key(&bucket) {
+            state.wanted_for_reading.insert(bucket, now);
+        }
+    }
+
+    /// Returns the buckets whose delegation the mount wants and does not hold.
+    pub(crate) fn wanted(&self) -> WantedBuckets {
+        let now = self.clock.monotonic();
+        let recent = |wanted: &mut HashMap<u64, Duration>| {
+            wanted.retain(|_, at| now.saturating_sub(*at) < REQUEST_WINDOW);
+            wanted.keys().copied().collect()
+        };
+        let mut state = self.state.lock();
+        WantedBuckets {
+            for_writing: recent(&mut state.wanted),
+            for_reading: recent(&mut state.wanted_for_reading),
+        }
     }
 
     /// Records that the OM has delegated `buckets` to this mount.
@@ -233,10 +238,11 @@ impl WriteBackQueue {
         let mut state = self.state.lock();
         for bucket in buckets {
             state.wanted.remove(bucket);
+            state.wanted_for_reading.remove(bucket);
             state
                 .buckets
                 .entry(*bucket)
-                .or_insert(DelegationState::Active);
+                .or_insert_with(|| DelegationState::Active(self.leases.next_epoch()));
         }
         let lacks_ids = state.ids.is_empty() && !buckets.is_empty();
         drop(state);
@@ -247,8 +253,21 @@ impl WriteBackQueue {
 
     /// Whether changes in the bucket may be buffered.
     pub(crate) fn is_delegated(&self, bucket: u64) -> bool {
-        self.leases.alive()
-            && self.state.lock().buckets.get(&bucket) == Some(&DelegationState::Active)
+        self.while_delegated(bucket, |_| Some(())).is_some()
+    }
+
+    /// Runs `work` with the epoch in which the bucket's delegation began, if the mount holds it. A return of the
+    /// delegation waits for `work`.
+    pub(crate) fn while_delegated<T>(
+        &self,
+        bucket: u64,
+        work: impl FnOnce(u64) -> Option<T>,
+    ) -> Option<T> {
+        let state = self.state.lock();
+        match state.buckets.get(&bucket)? {
+            DelegationState::Active(since) if self.leases.alive() => work(*since),
+            _ => None,
+        }
     }
 
     /// Returns the delegated buckets that are not in `kept`.
@@ -291,7 +310,7 @@ impl WriteBackQueue {
             && state
                 .buckets
                 .values()
-                .any(|delegation| *delegation == DelegationState::Active)
+                .any(|delegation| *delegation != DelegationState::Returning)
     }
 
     /// Replaces the range of reserved object ids.
@@ -325,6 +344,28 @@ impl WriteBackQueue {
         }
     }
 
+    /// Waits while the queue is full, but not beyond a batch that cannot be sent.
+    pub(crate) async fn wait_for_room(&self) {
+        if !self.state.lock().is_full() {
+            return;
+        }
+        let mut progress = self.progress.subscribe();
+        let failures = progress.borrow().failures;
+        self.send_aged(Duration::ZERO);
+        while progress.borrow_and_update().failures == failures {
+            if !self.state.lock().is_full() || progress.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Cancels the queued changes that rely on earlier ones, after one of those was refused.
+    pub(crate) fn cancel_dependent_parts(&self) {
+        for QueuedPart { part, .. } in &mut self.state.lock().parts {
+            part.cancelled |= part.change.precondition.is_some();
+        }
+    }
+
     /// Waits until changes are due or object ids are needed.
     pub(crate) async fn wait_due(&self) {
         self.due.notified().await;
@@ -341,7 +382,8 @@ impl WriteBackQueue {
         }
     }
 
-    /// Removes the next batch of due parts, possibly empty, and returns it with its caller. A batch never mixes users.
+    /// Removes the next batch of due parts, possibly empty, and returns it with its caller. A batch mixes neither users,
+    /// nor cancelled parts with others.
     pub(crate) fn take(&self) -> (Option<Caller>, Vec<Part>) {
         let mut state = self.state.lock();
         let (mut caller, mut batch, mut bytes) = (None::<Caller>, Vec::new(), 0);
@@ -350,7 +392,10 @@ impl WriteBackQueue {
             let author = next.part.caller;
             let other = caller
                 .is_some_and(|caller| author.is_some_and(|author| !author.same_user(&caller)));
-            if next.number > state.due || full || other {
+            let mixed = batch
+                .first()
+                .is_some_and(|first: &Part| first.cancelled != next.part.cancelled);
+            if next.number > state.due || full || other || mixed {
                 break;
             }
             caller = caller.or(author);

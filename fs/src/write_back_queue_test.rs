@@ -5,9 +5,11 @@ use std::task::Poll;
 use futures::poll;
 use nix::errno::Errno;
 use ozone_common::clock::ManualClock;
+use tokio::sync::oneshot;
 
 use super::*;
-use crate::inode::{InodeTable, ROOT};
+use crate::inode::{Inode, InodeTable, ROOT};
+use crate::wire;
 
 const BUCKET: u64 = 7;
 const CALLER: Caller = Caller {
@@ -39,13 +41,17 @@ fn fixture() -> Fixture {
 
 impl Fixture {
     fn part(&self, uid: u32) -> Part {
+        let change = wire::batch_part::Change::SetAttr(wire::SetAttrRequest::default());
+        let caller = Some(Caller { uid, ..CALLER });
         Part {
-            caller: Some(Caller { uid, ..CALLER }),
-            change: wire::BatchPart::default(),
-            inode: self.inode.clone(),
-            parent: None,
-            reply: None,
             bytes: 100,
+            ..Part::new(
+                caller,
+                self.inode.clone(),
+                change,
+                0,
+                &self.write_back.leases,
+            )
         }
     }
 

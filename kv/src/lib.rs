@@ -15,6 +15,7 @@ mod lock;
 mod options;
 mod overlay;
 mod range;
+mod read_cache;
 mod swap;
 mod table;
 #[cfg(test)]
@@ -29,6 +30,7 @@ pub use error::KvError;
 pub use options::{BlockCache, DbOptions, TableKind, TableSpec};
 pub use overlay::Overlay;
 pub use range::{KeyRange, key_after, prefix_end};
+pub use read_cache::ReadCache;
 pub use swap::{finish_swap, swap_in};
 pub use table::Table;
 pub use view::{ReadView, Row};

@@ -38,7 +38,7 @@ pub struct Caller {
 }
 
 /// The rows that a batch of commands has changed so far.
-pub type BatchOverlay = Overlay<Arc<Db>>;
+pub type BatchOverlay = Overlay<ozone_kv::ReadCache<Arc<Db>>>;
 
 /// The inputs that all operations of one log command share.
 #[derive(Debug, Clone, Default)]

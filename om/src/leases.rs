@@ -155,7 +155,7 @@ impl Leases {
         if !may_delegate {
             self.recall_delegations(session);
         }
-        if !may_delegate || !self.grant_delegations(session, &request.requested_buckets, now) {
+        if !may_delegate || !self.grant_delegations(request, now) {
             tokio::select! {
                 () = holder.wait_pending() => {}
                 () = self.clock.sleep(POLL_TIMEOUT) => {}

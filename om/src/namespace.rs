@@ -436,9 +436,7 @@ pub fn inode(dir: &DirRef, name: &[u8], row: InodeRow) -> Inode {
     Inode {
         r#ref: Some(location),
         row: Some(row),
-        leased: false,
-        delegated: false,
-        snapshot: 0,
+        ..Default::default()
     }
 }
 

@@ -186,7 +186,8 @@ impl Runner {
         late.retain(|bucket| !guard.holds(*bucket));
         // Invariant: no bucket is delegated while another session holds a lease on it.
         let _late = leases.enter_during_grace(late, session).await;
-        leases.grant_reply(session, read_stamp, leasable);
+        let is_unshared = |id| !delegations.is_held_by_another(id, session);
+        leases.grant_reply(session, read_stamp, leasable, is_unshared);
     }
 
     fn not_leader(&self) -> OmError {

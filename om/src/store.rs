@@ -90,7 +90,7 @@ impl Store {
 
     /// Returns an overlay that collects changes for [`write`](Self::write).
     pub fn overlay(&self) -> BatchOverlay {
-        Overlay::new(self.db.clone())
+        Overlay::new(ozone_kv::ReadCache::new(self.db.clone()))
     }
 
     /// Writes the changes atomically. They are durable only after a flush.

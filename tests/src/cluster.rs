@@ -296,6 +296,18 @@ impl Cluster {
         number.map_or(0, |number| number.parse().expect("a number"))
     }
 
+    /// Returns the sum of a counter over all its labels.
+    pub fn metric_sum(&self, name: &str) -> u64 {
+        let (_, text) = crate::http::get(self.om_http(), "/prom").expect("metrics");
+        let value = |line: &str| {
+            let rest = line
+                .strip_prefix(name)
+                .filter(|rest| rest.starts_with(['{', ' ']))?;
+            rest.rsplit(' ').next()?.parse::<u64>().ok()
+        };
+        text.lines().filter_map(value).sum()
+    }
+
     fn metric_text(&self, name: &str, labels: &[String]) -> Option<String> {
         let (_, text) = crate::http::get(self.om_http(), "/prom").expect("metrics");
         let wanted = |line: &&str| {

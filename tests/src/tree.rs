@@ -120,6 +120,11 @@ impl Change {
         }
     }
 
+    /// Applies only the first system call of a change that has two with a visible effect. Returns whether it did.
+    pub fn begin(&self, root: &Path) -> bool {
+        matches!(self.kind, 2..=3) && fs::File::create(root.join(&self.path)).is_ok()
+    }
+
     /// Applies the change under `root`.
     pub fn apply(&self, root: &Path) -> io::Result<()> {
         let (path, other) = (root.join(&self.path), root.join(&self.other));

@@ -25,8 +25,8 @@ use parking_lot::RwLock;
 
 use self::tree::{Changes, NewNode, Tree};
 
-/// Validity of the kernel's cached names and attributes. All changes go through the kernel, so they never become stale.
-const TTL: Duration = Duration::from_secs(3600);
+/// Validity of the kernel's cached names and attributes: the average of what remains of the mount's lease.
+const TTL: Duration = Duration::from_millis(800);
 /// These four settings match the mount's.
 const MAX_WRITE: u32 = 1 << 20;
 const BACKGROUND: u16 = 64;
@@ -390,6 +390,11 @@ impl Filesystem for MemFs {
             Ok(()) => reply.ok(),
             Err(errno) => reply.error(errno),
         }
+    }
+
+    /// No file has extended attributes. ENOSYS would stop the kernel's requests, which the mount has to answer.
+    fn getxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: u32, reply: fuser::ReplyXattr) {
+        reply.error(Errno::ENODATA);
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {

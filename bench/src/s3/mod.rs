@@ -61,6 +61,9 @@ pub(crate) trait Target {
     /// Lists the objects with their sizes, and returns their count.
     fn list(&self, prefix: &str) -> Result<usize>;
 
+    /// Deletes the objects that `put` wrote, one by one.
+    fn delete(&self, prefix: &str, count: usize, clients: usize) -> Result<()>;
+
     fn put_large(&self, amounts: &Amounts) -> Result<()>;
 
     fn get_large(&self, amounts: &Amounts) -> Result<()>;
@@ -153,6 +156,9 @@ fn measure(
             }),
         },
     )?;
+    step("DELETE, 16 clients       /s", count as f64, &|| {
+        target.delete(&many, count, CONCURRENT_CLIENTS)
+    })?;
     let mib = (amounts.parts() * PART_SIZE / (1 << 20)) as f64;
     step("multipart PUT         MiB/s", mib, &|| {
         target.put_large(amounts)

@@ -112,6 +112,16 @@ impl Target for Raw {
         Ok(found)
     }
 
+    fn delete(&self, prefix: &str, count: usize, clients: usize) -> Result<()> {
+        distribute(count, clients, |n| {
+            let path = self.path(prefix, n);
+            fs::remove_file(&path).map_err(io_error("remove", &path))?;
+            let dir = File::open(path.parent().unwrap_or(&path));
+            dir.and_then(|dir| dir.sync_all())
+                .map_err(io_error("sync the directory of", &path))
+        })
+    }
+
     fn put_large(&self, amounts: &Amounts) -> Result<()> {
         store(&self.dir.join("large"), amounts.parts(), &self.part)
     }

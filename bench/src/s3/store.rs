@@ -145,6 +145,20 @@ impl Target for Store {
         })
     }
 
+    fn delete(&self, prefix: &str, count: usize, clients: usize) -> Result<()> {
+        self.distribute(count, clients, |mut connection, left| {
+            let prefix = prefix.to_owned();
+            async move {
+                let nothing = Content::empty();
+                while let Some(n) = next(&left) {
+                    let delete = request("DELETE", &key(&prefix, n), &[]);
+                    connection.call(delete, &nothing).await?;
+                }
+                Ok(())
+            }
+        })
+    }
+
     fn put_large(&self, amounts: &Amounts) -> Result<()> {
         let begin = request("POST", LARGE, &[("uploads", "")]);
         let begun = self.call_once(begin, &Content::empty())?;

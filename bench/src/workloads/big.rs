@@ -19,12 +19,12 @@ const CACHED_READS: u32 = 5;
 const WRITE: Workload = Workload {
     name: "sequential write, fsync",
     unit: "MiB/s",
-    goal: Some(0.6),
+    goal: Some(0.85),
 };
 const COLD: Workload = Workload {
     name: "cold read",
     unit: "MiB/s",
-    goal: Some(0.3),
+    goal: Some(0.85),
 };
 const CACHED: Workload = Workload {
     name: "cached re-read",

@@ -9,7 +9,7 @@ use ozone_tests::content;
 
 use super::{SMALL_SIZE, Scenario, WorkDir};
 use crate::error::{BenchError, Result, io_error};
-use crate::measure::{Results, Workload, timed};
+use crate::measure::{Results, Workload};
 use crate::targets::Targets;
 
 const THREADS: usize = 8;
@@ -17,7 +17,7 @@ const THREADS: usize = 8;
 const MANY: Workload = Workload {
     name: "durable creates, 8 threads",
     unit: "files/s",
-    goal: Some(0.3),
+    goal: Some(0.6),
 };
 const ONE: Workload = Workload {
     name: "durable creates, 1 thread",
@@ -67,11 +67,11 @@ impl Scenario for DurableFiles {
         "durable small files"
     }
 
-    fn run(&self, at: WorkDir, _: &mut Targets, results: &mut Results) -> Result<()> {
-        let ((), time) = timed(|| self.create_in_parallel(&at.dir))?;
-        results.record(MANY, at.kind, ((self.per_thread * THREADS) as f64, time));
-        let ((), time) = timed(|| self.create(&at.dir, "one"))?;
-        results.record(ONE, at.kind, (self.per_thread as f64, time));
-        Ok(())
+    fn run(&self, at: WorkDir, targets: &mut Targets, results: &mut Results) -> Result<()> {
+        let mut steps = at.steps(targets, results);
+        steps.measure(MANY, self.per_thread * THREADS, || {
+            self.create_in_parallel(&at.dir)
+        })?;
+        steps.measure(ONE, self.per_thread, || self.create(&at.dir, "one"))
     }
 }

@@ -1,4 +1,4 @@
-//! Small files without fsync: create, stat, readdir and unlink.
+//! Small files without fsync: create, stat, read, readdir, rename and unlink.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,21 +7,15 @@ use ozone_tests::content;
 
 use super::{SMALL_SIZE, Scenario, WorkDir};
 use crate::error::{BenchError, Result, io_error};
-use crate::measure::{Results, Workload, timed};
+use crate::measure::{Results, Workload};
 use crate::targets::Targets;
 
-const fn files(name: &'static str) -> Workload {
-    Workload {
-        name,
-        unit: "files/s",
-        goal: None,
-    }
-}
-
-const CREATE: Workload = files("plain creates");
-const STAT: Workload = files("stat");
-const READDIR: Workload = files("readdir");
-const UNLINK: Workload = files("unlink");
+const CREATE: Workload = Workload::files("plain creates");
+const STAT: Workload = Workload::files("stat");
+const READ: Workload = Workload::files("read small files, cached");
+const READDIR: Workload = Workload::files("readdir");
+const RENAME: Workload = Workload::files("rename");
+const UNLINK: Workload = Workload::files("unlink");
 
 pub(crate) struct PlainFiles {
     count: usize,
@@ -69,20 +63,24 @@ impl Scenario for PlainFiles {
         "plain small files"
     }
 
-    fn run(&self, at: WorkDir, _: &mut Targets, results: &mut Results) -> Result<()> {
+    fn run(&self, at: WorkDir, targets: &mut Targets, results: &mut Results) -> Result<()> {
         let path = |n| at.dir.join(format!("file-{n}"));
         let paths: Vec<PathBuf> = (0..self.count).map(path).collect();
         let write =
             |path: &PathBuf| fs::write(path, &self.content).map_err(io_error("write", path));
         let unlink = |path: &PathBuf| fs::remove_file(path).map_err(io_error("unlink", path));
-        let mut step = |workload, work: &dyn Fn() -> Result<()>| {
-            let ((), time) = timed(work)?;
-            results.record(workload, at.kind, (self.count as f64, time));
-            Result::Ok(())
-        };
+        let read = |path: &PathBuf| fs::read(path).map(drop).map_err(io_error("read", path));
+        let renamed: Vec<PathBuf> = paths.iter().map(|old| old.with_extension("new")).collect();
+        let rename =
+            |(old, new): (&PathBuf, _)| fs::rename(old, new).map_err(io_error("rename", old));
+        let mut steps = at.steps(targets, results);
+        let mut step =
+            |workload, work: &dyn Fn() -> Result<()>| steps.measure(workload, self.count, work);
         step(CREATE, &|| paths.iter().try_for_each(write))?;
         step(STAT, &|| paths.iter().try_for_each(stat))?;
+        step(READ, &|| paths.iter().try_for_each(read))?;
         step(READDIR, &|| self.list(&at.dir))?;
-        step(UNLINK, &|| paths.iter().try_for_each(unlink))
+        step(RENAME, &|| paths.iter().zip(&renamed).try_for_each(rename))?;
+        step(UNLINK, &|| renamed.iter().try_for_each(unlink))
     }
 }

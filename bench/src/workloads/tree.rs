@@ -1,30 +1,38 @@
-//! Source trees: `tar x` and `git clone` of crates from the cargo registry.
+//! Source trees: `tar x` and `git clone` of crates from the cargo registry, then walking and removing them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ozone_tests::shell::run;
 
 use super::{Scenario, WorkDir};
 use crate::error::{BenchError, Result, io_error};
-use crate::measure::{Results, Workload, timed};
+use crate::measure::{Results, Workload};
 use crate::targets::Targets;
 
-const TAR: Workload = Workload {
-    name: "tar x",
-    unit: "files/s",
-    goal: None,
-};
-const CLONE: Workload = Workload {
-    name: "git clone",
-    unit: "files/s",
-    goal: None,
-};
+const TAR: Workload = Workload::files("tar x");
+const CLONE: Workload = Workload::files("git clone");
+const REMOVE: Workload = Workload::files("rm -rf");
+/// Programs that run twice in the clone. The second run counts.
+const WALKS: [(Workload, &str, &[&str]); 3] = [
+    (
+        Workload::files("git status, second run"),
+        "git",
+        &["status", "--short"],
+    ),
+    (
+        Workload::files("find, second run"),
+        "find",
+        &[".", "-size", "+1G"],
+    ),
+    (Workload::files("ls -lR, second run"), "ls", &["-lR"]),
+];
 
 /// An archive and a repository of the same files, on the raw disk.
 pub(crate) struct SourceTree {
-    files: usize,
-    archive: PathBuf,
+    pub(super) files: usize,
+    pub(super) archive: PathBuf,
     repository: PathBuf,
 }
 
@@ -121,14 +129,18 @@ impl Scenario for SourceTree {
         fs::create_dir(&unpacked).map_err(io_error("create", &unpacked))?;
         let [archive, repository] =
             [&self.archive, &self.repository].map(|path| path.to_string_lossy().into_owned());
-        let files = self.files as f64;
-        let (_, time) = timed(|| Ok(run(&unpacked, "tar", &["xf", &archive])))?;
-        results.record(TAR, at.kind, (files, time));
-        targets.sync_disk()?;
+        let (files, mut step) = (self.files, at.steps(targets, results));
+        step.run(TAR, files, &unpacked, ("tar", &["xf", &archive]))?;
         // Use the transfer protocol. A local clone would only create hard links where it can.
         let clone = ["clone", "-q", "--no-local", &repository, "clone"];
-        let (_, time) = timed(|| Ok(run(&at.dir, "git", &clone)))?;
-        results.record(CLONE, at.kind, (files, time));
-        Ok(())
+        step.run(CLONE, files, &at.dir, ("git", &clone))?;
+        let clone = at.dir.join("clone");
+        // Git reads all files again while they are as new as its index, by the second.
+        std::thread::sleep(Duration::from_secs(1));
+        for (workload, program, args) in WALKS {
+            run(&clone, program, args);
+            step.run(workload, files, &clone, (program, args))?;
+        }
+        step.run(REMOVE, files, &at.dir, ("rm", &["-rf", "unpacked"]))
     }
 }

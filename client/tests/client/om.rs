@@ -136,6 +136,7 @@ impl FakeOm {
             }),
             leased: false,
             delegated: false,
+            unshared: false,
             snapshot: 0,
         }
     }

@@ -107,15 +107,6 @@ pub(super) enum Pump {
     Running,
 }
 
-/// The commit that `close` implies.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum CloseCommit {
-    #[default]
-    NotDeferred,
-    /// `close` returned without it. The mount commits in the background, or before a rename, a link or a recall.
-    Deferred,
-}
-
 /// Whether the mount has stored the buffer in the kernel's page cache since the file was opened.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PageCache {

@@ -15,6 +15,9 @@ use crate::{inner_mounts, mountpoint};
 const INVAL_INODE: i32 = 2;
 /// `FUSE_NOTIFY_INVAL_ENTRY`.
 const INVAL_ENTRY: i32 = 3;
+/// `FUSE_NOTIFY_PRUNE`, since Linux 6.18, and the number of inodes in one message.
+const PRUNE: i32 = 9;
+const PRUNE_BATCH: usize = 512;
 /// Size of `fuse_out_header`: length, notification code, and a request id of 0.
 const HEADER_SIZE: usize = 16;
 
@@ -87,6 +90,18 @@ impl KernelCache for Kernel {
             .is_some_and(|device| !inner_mounts::exist(device));
         // Linux before 6.16 refuses it.
         safe && self.notifier.inc_epoch().is_ok()
+    }
+
+    fn prune(&self, inodes: &[u64]) {
+        for batch in inodes.chunks(PRUNE_BATCH) {
+            let count = (batch.len() as u32).to_ne_bytes();
+            let nodes: Vec<u8> = batch.iter().flat_map(|ino| ino.to_ne_bytes()).collect();
+            let device = self.notify_threads.shared_device();
+            if let Err(error) = send(device, PRUNE, &[&count, &[0; 12], &nodes]) {
+                tracing::debug!(%error, "the kernel keeps its inodes until it needs the memory");
+                return;
+            }
+        }
     }
 
     fn invalidates_negative_entries(&self) -> bool {

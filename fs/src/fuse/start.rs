@@ -27,7 +27,6 @@ impl Fuse {
         T: Send + 'static,
         W: Future<Output = Result<T>> + Send + 'static,
     {
-        let started = Instant::now();
         // The future takes kilobytes. Boxing avoids copying it on each move.
         let work = Box::pin(work);
         let task = async move {
@@ -35,14 +34,21 @@ impl Fuse {
                 Ok(done) => respond(reply, done),
                 Err(error) => reply::refuse(op, reply, &error),
             }
-            metrics::histogram!(metric::FS_REQUEST_SECONDS, "op" => op).record(started.elapsed());
         };
         self.start(op, task);
     }
 
     pub(super) fn start(&self, op: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-        start(&self.runtime, op, work);
+        let started = Instant::now();
+        start(&self.runtime, op, async move {
+            work.await;
+            record_latency(op, started);
+        });
     }
+}
+
+pub(super) fn record_latency(op: &'static str, started: Instant) {
+    metrics::histogram!(metric::FS_REQUEST_SECONDS, "op" => op).record(started.elapsed());
 }
 
 /// Polls `work` once on this thread, and spawns it if it has to wait. A panic fails only this request: its dropped

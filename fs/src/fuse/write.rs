@@ -1,5 +1,7 @@
 //! Decodes WRITE, and chooses between the synchronous path and a task.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use fuser::{FileHandle, OpenFlags, ReplyWrite, Request, WriteFlags};
 
@@ -30,11 +32,13 @@ impl Fuse {
     /// Buffers `data` on this thread if possible. Only a write that has to wait is copied for a task.
     pub(super) fn write_file(&self, req: &Request, write: Write, data: &[u8], reply: ReplyWrite) {
         let size = u32::try_from(data.len()).unwrap_or(u32::MAX);
+        let started = Instant::now();
         match self.vfs.admit_write(write) {
             Ok(Some(file)) => {
-                return self
-                    .vfs
-                    .buffer_write(file, data, move || reply.written(size));
+                return self.vfs.buffer_write(file, data, move || {
+                    reply.written(size);
+                    super::start::record_latency("write", started);
+                });
             }
             Ok(None) => {}
             Err(error) => return reply::refuse("write", reply, &error),

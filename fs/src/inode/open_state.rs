@@ -15,7 +15,7 @@ impl Inode {
     pub(crate) fn mark_create_sent(&self) -> bool {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.create_unsent) {
-            state.open_at_om = state.handles > 0;
+            state.open_at_om = state.handles > 0 || state.opening_locally;
         }
         state.open_at_om
     }
@@ -33,13 +33,27 @@ impl Inode {
         self.state.lock().create_unanswered
     }
 
-    /// Counts a handle that the OM knows about. Unless it is `direct`, it can fill the page cache.
+    /// Begins an open without the OM, under a bucket delegation that began in the epoch `since`. Returns false unless a
+    /// lease covers the file, and no other session may have buffered writes to it.
+    pub(crate) fn begin_local_open(&self, since: u64) -> bool {
+        let mut state = self.state.lock();
+        state.opening_locally =
+            self.leases.is_valid(state.leased) && state.unshared_at >= since && !state.unlinked;
+        state.opening_locally
+    }
+
+    pub(crate) fn cancel_local_open(&self) {
+        self.state.lock().opening_locally = false;
+    }
+
+    /// Counts a handle, which the OM knows about unless the open was local. Unless it is `direct`, it can fill the page
+    /// cache.
     pub(crate) fn add_handle(&self, direct: bool) {
         let mut state = self.state.lock();
         state.handles += 1;
         state.uses_page_cache |= !direct;
         state.shared |= state.handles > 1;
-        state.open_at_om = true;
+        state.open_at_om |= !std::mem::take(&mut state.opening_locally);
     }
 
     /// Returns the number of remaining handles.
@@ -81,6 +95,14 @@ impl Inode {
     /// Records that the OM keeps the file for this mount, as if it were open.
     pub(crate) fn mark_open_at_om(&self) {
         self.state.lock().open_at_om = true;
+    }
+
+    /// Like [`mark_open_at_om`](Self::mark_open_at_om), if the file is open. Returns whether it is.
+    pub(crate) fn mark_open_at_om_if_open(&self) -> bool {
+        let mut state = self.state.lock();
+        let open = state.handles > 0 || state.opening_locally;
+        state.open_at_om |= open;
+        open
     }
 
     /// Whether the OM counts the file as open although no handle is left.

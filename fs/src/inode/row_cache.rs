@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::{Inode, InodeState};
 use crate::leases::RequestEpoch;
 use crate::wire;
@@ -21,9 +23,10 @@ impl InodeState {
         self.queued_changes == 0
     }
 
-    /// Takes only the content fields of a reply. Queued changes do not modify them in memory.
+    /// Takes only the content fields of a reply. Of the queued changes, only truncations modify them in memory.
     fn take_content(&mut self, row: wire::InodeRow) {
-        if row.update_id >= self.row.update_id {
+        if row.update_id >= self.row.update_id && self.queued_truncations == 0 {
+            self.adopt_first_version(row.data_version);
             self.row.size = row.size;
             self.row.allocated = row.allocated;
             self.row.preallocated = row.preallocated;
@@ -32,6 +35,20 @@ impl InodeState {
             self.row.data_version = row.data_version;
             self.row.content_stamp = row.content_stamp;
             self.row.update_id = row.update_id;
+        }
+    }
+
+    /// The cached pages of a new file belong to its first data version.
+    fn adopt_first_version(&mut self, version: u64) {
+        if let Some(cached) = self.cached.as_mut().filter(|cached| cached.version == 0) {
+            cached.version = version;
+        }
+    }
+
+    /// Records whether the reply to a request that was sent at `issued` showed the file as unshared.
+    pub(super) fn note_unshared(&mut self, unshared: bool, issued: RequestEpoch) {
+        if unshared {
+            self.unshared_at = self.unshared_at.max(issued.epoch);
         }
     }
 
@@ -74,7 +91,10 @@ impl Inode {
     pub(crate) fn update_from_read(&self, found: wire::Inode, issued: RequestEpoch) {
         let Some(row) = found.row else { return };
         let mut state = self.state.lock();
-        if !state.accepts_replies() {
+        state.note_unshared(found.unshared, issued);
+        // Under a lease, the cached row is at least as new as the reply.
+        let is_current = state.queued_changes > 0 && self.leases.is_valid(state.leased);
+        if is_current || !state.accepts_replies() {
             return;
         }
         let cached_id = state.row.update_id;
@@ -113,6 +133,61 @@ impl Inode {
         state.changed = self.leases.next_epoch();
     }
 
+    /// Like [`apply_queued_change`](Self::apply_queued_change), for a change that joins one in the queue.
+    pub(crate) fn amend_queued_change(&self, change: impl FnOnce(&mut wire::InodeRow)) {
+        let mut state = self.state.lock();
+        change(&mut state.row);
+        state.changed = self.leases.next_epoch();
+    }
+
+    /// Like [`apply_queued_change`](Self::apply_queued_change), for a change of the size.
+    pub(crate) fn apply_queued_truncation(&self, change: impl FnOnce(&mut wire::InodeRow)) {
+        self.state.lock().queued_truncations += 1;
+        self.apply_queued_change(change);
+    }
+
+    /// Whether the OM may still have content that a queued truncation removes.
+    pub(crate) fn has_queued_truncation(&self) -> bool {
+        self.state.lock().queued_truncations > 0
+    }
+
+    /// Precedes [`complete_queued_change`](Self::complete_queued_change) for a truncation.
+    pub(crate) fn complete_queued_truncation(&self) {
+        self.state.lock().queued_truncations -= 1;
+    }
+
+    /// Applies a queued change of this directory's entries, which adds `subdirectories` to its link count.
+    pub(crate) fn apply_queued_entry_change(&self, subdirectories: i32, time_ns: u64) {
+        self.apply_queued_change(|row| {
+            (row.mtime_ns, row.ctime_ns) = (time_ns, time_ns);
+            row.nlink = row.nlink.saturating_add_signed(subdirectories);
+        });
+    }
+
+    /// Applies the queued removal of one name.
+    pub(crate) fn apply_queued_unlink(&self, time_ns: u64) {
+        self.apply_queued_change(|row| row.ctime_ns = time_ns);
+        let mut state = self.state.lock();
+        state.row.nlink = match state.row.kind() {
+            wire::InodeKind::Directory => 0,
+            _ => state.row.nlink.saturating_sub(1),
+        };
+        (state.unlinked, state.moved) = (state.row.nlink == 0, state.changed);
+    }
+
+    /// Reverts [`apply_queued_unlink`](Self::apply_queued_unlink) after a refusal. The OM knows the link count.
+    pub(crate) fn undo_queued_unlink(&self) {
+        self.invalidate();
+        self.state.lock().unlinked = false;
+    }
+
+    /// Applies a queued rename.
+    pub(crate) fn apply_queued_move(&self, dir: wire::DirRef, name: Bytes, time_ns: u64) {
+        self.apply_queued_change(|row| row.ctime_ns = time_ns);
+        let mut state = self.state.lock();
+        (state.dir, state.name, state.moved) = (dir, name, state.changed);
+    }
+
     /// Whether a change is queued or awaits its reply.
     pub(crate) fn has_queued_changes(&self) -> bool {
         self.state.lock().queued_changes > 0
@@ -128,6 +203,7 @@ impl Inode {
             self.id
         );
         state.queued_changes = state.queued_changes.saturating_sub(1);
+        state.note_unshared(found.as_ref().is_some_and(|found| found.unshared), issued);
         if state.queued_changes > 0 {
             if let Some(row) = found.and_then(|found| found.row) {
                 state.take_content(row);
@@ -142,12 +218,7 @@ impl Inode {
         if let Some(row) = found.and_then(|found| found.row)
             && row.update_id >= state.row.update_id
         {
-            // The cached pages of a new file belong to its first data version.
-            if let Some(cached) = &mut state.cached
-                && cached.version == 0
-            {
-                cached.version = row.data_version;
-            }
+            state.adopt_first_version(row.data_version);
             state.row = row;
             state.accept_lease(leased, issued);
         }

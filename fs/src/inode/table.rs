@@ -23,6 +23,8 @@ pub(crate) struct InodeTable {
     /// Epoch of the last invalidation of any inode, cached or not. An inode that an earlier request adds to the table
     /// gets no lease.
     last_invalidation: AtomicU64,
+    /// Number of inodes that were ever added. Serves as the clock for eviction.
+    inserts: AtomicU64,
 }
 
 impl InodeTable {
@@ -39,6 +41,7 @@ impl InodeTable {
             inodes,
             leases,
             last_invalidation: AtomicU64::new(0),
+            inserts: AtomicU64::new(0),
         }
     }
 
@@ -68,7 +71,21 @@ impl InodeTable {
 
     /// Caches the inode in the reply to a request that was sent at `issued`, and counts one kernel lookup.
     pub(crate) fn insert(&self, found: wire::Inode, issued: RequestEpoch) -> Result<Arc<Inode>> {
-        let (Some(location), Some(row), leased) = (found.r#ref, found.row, found.leased) else {
+        self.add(found, issued, 1)
+    }
+
+    /// Like [`insert`](Self::insert), for an inode that the kernel does not receive.
+    pub(crate) fn insert_unreferenced(
+        &self,
+        found: wire::Inode,
+        issued: RequestEpoch,
+    ) -> Result<()> {
+        self.add(found, issued, 0).map(drop)
+    }
+
+    fn add(&self, found: wire::Inode, issued: RequestEpoch, lookups: u64) -> Result<Arc<Inode>> {
+        let (leased, unshared) = (found.leased, found.unshared);
+        let (Some(location), Some(row)) = (found.r#ref, found.row) else {
             return Err(FsError::from(Errno::EPROTO));
         };
         let id = location.object_id;
@@ -76,7 +93,9 @@ impl InodeTable {
             Entry::Vacant(vacant) => {
                 let inode = Arc::new(Inode::new(location, row, self.leases.clone()));
                 let mut state = inode.state.lock();
-                state.lookups = 1;
+                state.lookups = lookups;
+                state.last_used = self.inserts.fetch_add(1, Ordering::Relaxed);
+                state.note_unshared(unshared, issued);
                 state.accept_lease(
                     leased && self.last_invalidation.load(Ordering::Acquire) <= issued.epoch,
                     issued,
@@ -88,15 +107,15 @@ impl InodeTable {
             Entry::Occupied(occupied) => {
                 let inode = occupied.get().clone();
                 let update = wire::Inode {
-                    delegated: false,
-                    r#ref: None,
                     row: Some(row),
                     leased,
-                    snapshot: 0,
+                    unshared,
+                    ..Default::default()
                 };
                 inode.update_from_read(update, issued);
                 let mut state = inode.state.lock();
-                state.lookups += 1;
+                state.lookups += lookups;
+                state.last_used = self.inserts();
                 if state.moved <= issued.epoch && id != ROOT {
                     state.dir = location.dir.unwrap_or(ROOT_DIR);
                     state.name = location.name;
@@ -116,7 +135,9 @@ impl InodeTable {
             return None;
         }
         // `entry` locks the map, so the inode cannot be evicted meanwhile.
-        inode.state.lock().lookups += 1;
+        let mut state = inode.state.lock();
+        (state.lookups, state.last_used) = (state.lookups + 1, self.inserts());
+        drop(state);
         Some(inode)
     }
 
@@ -139,7 +160,39 @@ impl InodeTable {
 
     /// Evicts the inode unless it is referenced, open at the OM, or has uncommitted changes.
     pub(crate) fn drop_unused(&self, ino: u64) {
-        self.inodes.remove_if(&ino, |_, inode| inode.unused());
+        self.inodes.remove_if(&ino, |_, inode| {
+            let unused = inode.unused();
+            if unused {
+                // A reply that is older than this mount's last change must not bring the inode back with a lease.
+                let changed = inode.state.lock().changed;
+                self.last_invalidation.fetch_max(changed, Ordering::AcqRel);
+            }
+            unused
+        });
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.inodes.len()
+    }
+
+    /// Returns the number of inodes that were ever added.
+    pub(crate) fn inserts(&self) -> u64 {
+        self.inserts.load(Ordering::Relaxed)
+    }
+
+    /// Evicts all but the `keep` most recently used inodes. Returns those among them that are still referenced. Scans
+    /// the whole table.
+    pub(crate) fn evict_oldest(&self, keep: usize) -> Vec<u64> {
+        let by_age = self.inodes.iter();
+        let mut by_age: Vec<_> = by_age.map(|i| (i.state.lock().last_used, i.id)).collect();
+        by_age.sort_unstable();
+        by_age.truncate(by_age.len().saturating_sub(keep));
+        let oldest = by_age.into_iter().map(|(_, ino)| ino);
+        let remains = |ino: &u64| {
+            self.drop_unused(*ino);
+            self.inodes.contains_key(ino)
+        };
+        oldest.filter(remains).collect()
     }
 
     /// Updates the location after a rename by this mount.
@@ -165,18 +218,15 @@ impl InodeTable {
         self.inodes
             .iter()
             .map(|entry| entry.value().clone())
-            .find(|inode| {
-                let state = inode.state.lock();
-                state.dir == *dir && state.name == name && !state.unlinked
-            })
+            .find(|inode| inode.is_at(dir, name))
     }
 
-    /// Returns the inodes that the OM counts as open by this mount.
+    /// Returns the inodes that are open, on this mount or at the OM.
     pub(crate) fn open(&self) -> Vec<Arc<Inode>> {
         self.inodes
             .iter()
             .map(|entry| entry.value().clone())
-            .filter(|inode| inode.is_open_at_om())
+            .filter(|inode| inode.is_open_at_om() || inode.is_open())
             .collect()
     }
 }

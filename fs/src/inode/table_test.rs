@@ -45,8 +45,7 @@ fn inode(name: &'static str, id: u64, update_id: u64) -> wire::Inode {
         r#ref: Some(location),
         row: Some(row),
         leased: true,
-        delegated: false,
-        snapshot: 0,
+        ..Default::default()
     }
 }
 
@@ -142,13 +141,21 @@ fn a_commit_after_a_lease_lapse_keeps_no_pages() {
 }
 
 #[test]
-fn a_name_may_match_by_location_or_by_hard_link() {
+fn eviction_drops_the_oldest_inodes_and_returns_those_that_the_kernel_holds() {
     let table = table();
-    let cached = insert(&table, inode("a", 7, 1), table.request_epoch());
-    assert!(cached.may_be_at(&BUCKET, b"a") && !cached.may_be_at(&BUCKET, b"b"));
-    assert!(!cached.may_be_at(&ROOT_DIR, b"a"));
-    cached.apply_queued_change(|row| row.nlink = 2);
-    assert!(cached.may_be_at(&BUCKET, b"b"));
+    let entry = |id: u64| {
+        let mut entry = inode("a", 7, 1);
+        entry.r#ref.as_mut().unwrap().object_id = id;
+        entry
+    };
+    let issued = table.request_epoch();
+    table.insert(entry(100), issued).unwrap();
+    for id in 101..104 {
+        table.insert_unreferenced(entry(id), issued).unwrap();
+    }
+    table.lookup_leased(101).unwrap();
+    assert_eq!(table.evict_oldest(2), [ROOT, 100]);
+    assert!(table.peek(102).is_none() && table.peek(103).is_some());
 }
 
 #[test]

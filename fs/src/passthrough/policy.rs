@@ -209,7 +209,11 @@ impl Vfs {
         let below_limit = self.passthrough_inodes.len() < MAX_BACKING_FILES;
         let eligible =
             below_limit && self.is_passthrough_enabled() && !inode.is_open() && inode.is_leased();
-        if !eligible || !inode.with_row(backing_file::is_eligible) || !clean(inode) {
+        if !eligible
+            || inode.has_queued_truncation()
+            || !inode.with_row(backing_file::is_eligible)
+            || !clean(inode)
+        {
             return None;
         }
         Some(inode.with_row(|row| row.data_version))

@@ -70,7 +70,15 @@ impl Vfs {
         if let Some(uid) = request.uid {
             request.owner_name = self.callers.name(uid).await;
         }
+        if changes.size.is_some() {
+            request.locking_session = self.locking_session(inode.id).await?;
+        }
+        self.write_back.wait_for_room().await;
         if self.queue_set_attr(caller, &inode, &request) {
+            if let Some(size) = changes.size {
+                inode.kernel_shrank(size);
+                self.await_pages(&inode).await;
+            }
             return Ok(self.attr_reply(&inode));
         }
         if changes.size.is_some() || changes.mtime.is_some() {

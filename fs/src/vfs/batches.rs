@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use ozone_client::ClientError;
 use ozone_client::wire::om::Status;
+use ozone_client::{ClientError, Session};
+use ozone_common::metric;
 use tokio::sync::watch;
 
 use crate::errno::{FsError, Result};
@@ -15,13 +16,13 @@ use crate::vfs::flush::{TICK, WRITE_BACK_AGE};
 use crate::vfs::{Caller, Stale, Vfs};
 use crate::wire::batch_part::Change;
 use crate::wire::{self, BatchPart};
-use crate::write_back_queue::Part;
+use crate::write_back_queue::{EntryName, Part};
 
 /// Number of object ids per reservation.
 const IDS_PER_RESERVATION: u64 = 50_000;
 
 /// The OM's reply to one part of a batch.
-type Outcome = Result<wire::Inode, ClientError>;
+type Outcome = Result<Option<wire::Inode>, ClientError>;
 
 /// Sends due batches and reserves object ids, until `stop`.
 pub(crate) async fn send_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>) {
@@ -45,6 +46,14 @@ impl Vfs {
         if parts.is_empty() {
             return false;
         }
+        if parts[0].cancelled {
+            let issued = self.leases.request_epoch();
+            for part in parts {
+                self.apply_outcome(part, Err(Errno::EIO.into()), issued);
+            }
+            self.write_back.complete_batch();
+            return true;
+        }
         let (mut issued, mut outcomes) = self.send_parts(caller, &mut parts).await;
         if matches!(outcomes, Err(FsError::Client(ClientError::SessionExpired))) {
             self.probe_session().await;
@@ -64,11 +73,16 @@ impl Vfs {
                 return false;
             }
         };
-        let rest = parts.split_off(outcomes.len());
+        metrics::histogram!(metric::FS_BATCH_CHANGES).record(outcomes.len() as f64);
+        self.write_back
+            .requeue_rest(parts.split_off(outcomes.len()));
+        let mut lost = false;
         for (part, outcome) in parts.into_iter().zip(outcomes) {
-            self.apply_outcome(part, outcome.map_err(FsError::from), issued);
+            lost |= self.apply_outcome(part, outcome.map_err(FsError::from), issued);
         }
-        self.write_back.requeue_rest(rest);
+        if lost {
+            self.write_back.cancel_dependent_parts();
+        }
         self.write_back.complete_batch();
         true
     }
@@ -82,17 +96,9 @@ impl Vfs {
             Ok(session) => session,
             Err(error) => return (self.leases.request_epoch(), Err(error)),
         };
-        for part in &mut *parts {
-            if let Some(Change::Create(create)) = &mut part.change.change {
-                let open = part.inode.mark_create_sent();
-                create.session = if open { session.id() } else { 0 };
-                // An open in progress is tracked already, and waits for this batch.
-                let open_guard = part.inode.opening.try_lock();
-                if !open && open_guard.is_ok() {
-                    session.track_close(part.inode.id);
-                }
-            }
-        }
+        parts
+            .iter_mut()
+            .for_each(|part| declare_open(part, &session));
         let namespace = match caller {
             Some(caller) => self.callers.namespace(&caller).await,
             None => self.namespace.clone(),
@@ -105,49 +111,87 @@ impl Vfs {
         )
     }
 
-    /// Applies the outcome of one change to the cache, and passes it to the waiter.
-    fn apply_outcome(&self, part: Part, outcome: Result<wire::Inode>, issued: RequestEpoch) {
-        let inode = &part.inode;
-        inode.complete_queued_change(outcome.as_ref().ok().cloned(), issued);
-        if outcome.as_ref().is_ok_and(|found| found.delegated) {
+    /// Applies the outcome of one change to the cache, and passes it to the waiter. Returns whether an acknowledged
+    /// change was refused.
+    fn apply_outcome(
+        &self,
+        mut part: Part,
+        outcome: Result<Option<wire::Inode>>,
+        issued: RequestEpoch,
+    ) -> bool {
+        let reply = part.reply.take();
+        let lost = match &outcome {
+            Err(error) if reply.is_none() => self.roll_back(&part, error),
+            Err(_) => {
+                // The cached row has the times of the commit.
+                part.inode.invalidate();
+                part.acknowledged
+            }
+            Ok(_) => false,
+        };
+        let (inode, found) = (&part.inode, outcome.as_ref().ok().and_then(Option::as_ref));
+        if part.is_truncation() {
+            inode.complete_queued_truncation();
+        }
+        inode.complete_queued_change(found.cloned(), issued);
+        if found.is_some_and(|found| found.delegated) {
             self.accept_delegation(inode, issued);
         }
         inode.mark_create_answered();
-        if let Some(parent) = &part.parent {
-            parent.complete_queued_change(None, issued);
-            self.inodes.drop_unused(parent.id);
+        if part.is_truncation() || (part.is_commit() && reply.is_none()) {
+            let version = found.and_then(|found| Some(found.row.as_ref()?.data_version));
+            inode.advance_cached(part.queued_at, version);
+            self.release_queued_buffer(&part);
         }
-        if let (Err(error), None) = (&outcome, &part.reply) {
-            self.roll_back(&part, error);
+        for EntryName { dir, name } in &part.entries {
+            dir.names().lock().complete_queued(name);
+        }
+        let dirs = part.entries.iter().map(|entry| &entry.dir);
+        for other in dirs.chain(&part.replaced) {
+            other.complete_queued_change(None, issued);
+            self.inodes.drop_unused(other.id);
         }
         self.inodes.drop_unused(inode.id);
-        if let Some(reply) = part.reply {
+        if let Some(reply) = reply {
             // The waiter may have been cancelled at shutdown.
-            let _ = reply.send(outcome);
+            let _ = reply.send(outcome.and_then(|found| Ok(found.ok_or(Errno::EPROTO)?)));
         }
+        lost
     }
 
     /// Rolls back a queued change that the OM has refused, as it can after this mount was disconnected and another
-    /// client changed the bucket.
-    fn roll_back(&self, part: &Part, error: &FsError) {
+    /// client changed the bucket. Returns false if that client has made the same change.
+    fn roll_back(&self, part: &Part, error: &FsError) -> bool {
         let inode = &part.inode;
-        tracing::error!(inode = inode.id, %error, "a buffered change was refused and is lost");
-        self.count_loss();
+        let is_unlink = matches!(part.change.change, Some(Change::Unlink(_)));
+        let lost = !(is_unlink && (error.is(Errno::ENOENT) || error.is(Errno::EEXIST)));
+        if lost {
+            tracing::error!(inode = inode.id, %error, "a buffered change was refused and is lost");
+            self.count_loss();
+            // Other queued changes of the inode get their own outcomes.
+            inode.record_failure(error.clone());
+        }
         inode.invalidate();
-        // Other queued changes of the inode get their own outcomes.
-        inode.record_failure(error.clone());
-        let (Some(parent), Some(Change::Create(create))) = (&part.parent, &part.change.change)
-        else {
-            return;
-        };
-        parent.invalidate();
-        parent.record_failure(error.clone());
-        let epoch = self.leases.next_epoch();
-        parent.names().lock().invalidate(&create.name, epoch);
-        self.inodes.record_unlink(inode.id, 0);
-        let name = create.name.clone();
-        let dir = parent.id;
-        drop(self.spawn_invalidation(vec![vec![Stale::Name { dir, name }]]));
+        let mut stale = vec![vec![Stale::Inode(inode.id)]];
+        if let Some(removed) = part.removed() {
+            removed.undo_queued_unlink();
+        }
+        if let Some(Change::Create(_)) = part.change.change {
+            self.inodes.record_unlink(inode.id, 0);
+        }
+        for EntryName { dir, name } in &part.entries {
+            dir.invalidate();
+            if lost {
+                dir.record_failure(error.clone());
+            }
+            dir.names()
+                .lock()
+                .invalidate(name, self.leases.next_epoch());
+            let (dir, name) = (dir.id, name.clone());
+            stale.push(vec![Stale::Name { dir, name }]);
+        }
+        drop(self.spawn_invalidation(stale));
+        lost
     }
 
     /// Reserves a new range of object ids. Sends the queue first, because its creates use the previous range.
@@ -174,5 +218,29 @@ impl Vfs {
             return Ok(());
         }
         Err(Errno::EAGAIN.into())
+    }
+}
+
+/// Notes in a part whether its new or removed file is open. The OM keeps such a file until the mount releases it.
+fn declare_open(part: &mut Part, session: &Session) {
+    let open = part
+        .removed()
+        .filter(|inode| inode.mark_open_at_om_if_open());
+    if let (Some(id), Some(expected)) = (open.map(|inode| inode.id), &mut part.change.precondition)
+    {
+        session.track_open(id);
+        expected.removed_is_open = true;
+    }
+    let Some(Change::Create(create)) = &mut part.change.change else {
+        return;
+    };
+    let open = part.inode.mark_create_sent();
+    create.session = if open { session.id() } else { 0 };
+    // An open in progress is tracked already, and waits for this batch.
+    let open_guard = part.inode.opening.try_lock();
+    if open {
+        session.track_open(part.inode.id);
+    } else if open_guard.is_ok() {
+        session.track_close(part.inode.id);
     }
 }

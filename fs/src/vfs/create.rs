@@ -74,6 +74,7 @@ impl Vfs {
             exclusive: true,
             ..request(caller, &parent, name, node)?
         };
+        self.write_back.wait_for_room().await;
         if let Some(created) = self.queue_create(caller, &parent, &request, None) {
             return created.map(|(attrs, _)| attrs);
         }
@@ -118,6 +119,7 @@ impl Vfs {
             session: &session,
             flags,
         };
+        self.write_back.wait_for_room().await;
         match self.queue_create(caller, &parent, &request, Some(opening)) {
             Some(Ok((attrs, Some(opened)))) => return Ok((attrs, opened)),
             Some(Err(error)) => return Err(error),
@@ -201,14 +203,21 @@ impl Vfs {
     ) -> Result<AttrReply> {
         let inode = self.inodes.get(ino)?;
         check_not_reserved(&parent, name)?;
-        self.write_out_deferred(&inode).await?;
+        inode.report_loss_if_closed()?;
         self.commit_tmpfile(&inode).await?;
-        let _links = self.changing_inode(&inode);
         let request = LinkRequest {
             source: Some(inode.reference()),
             dir: Some(parent.children()),
             name: Bytes::copy_from_slice(name),
         };
+        self.write_back.wait_for_room().await;
+        if let Some(attrs) = self.queue_link(caller, &inode, &parent, &request) {
+            return Ok(attrs);
+        }
+        // A queued commit of the file may be refused.
+        self.drain_inode(&inode).await?;
+        inode.report_loss_if_closed()?;
+        let _links = self.changing_inode(&inode);
         let change = self.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let created = self

@@ -4,20 +4,20 @@
 //! ([`positions`]), so it stays valid while other names are added and removed, and on other handles.
 
 mod cursor;
+mod pages;
 mod positions;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use bytes::Bytes;
 use nix::errno::Errno;
-use ozone_client::Namespace;
 
 use crate::attr::{Attr, AttrReply};
 use crate::errno::{FsError, Result};
 use crate::inode::{Inode, ROOT};
 use crate::leases::RequestEpoch;
+use crate::vfs::lookup::LookupReply;
 use crate::vfs::{Caller, Vfs};
 use crate::wire;
 
@@ -97,16 +97,7 @@ impl Vfs {
         if emit_dots(inode.attr(), inode.parent().parent_id, position, sink) {
             return Ok(());
         }
-        let dir = inode.children();
-        let fetch = |after: Bytes| async move {
-            let issued = self.inodes.request_epoch();
-            let call = |ns: Namespace| {
-                let after = after.clone();
-                async move { ns.read_dir(dir, &after, PAGE).await }
-            };
-            let (entries, more) = self.drain_and_call(caller, call).await?;
-            Ok((entries, more, issued))
-        };
+        let fetch = |after| self.page(caller, inode, after);
         let emit = |entry: &wire::Inode, next, issued| {
             self.emit(inode, entry, next, plus.then_some(issued), sink)
         };
@@ -135,7 +126,10 @@ impl Vfs {
             valid,
             entry_valid,
         } = match issued {
-            Some(issued) => self.register_entry(parent, &location.name, entry.clone(), issued)?,
+            Some(issued) => match self.listed_entry(parent, &location.name, entry, issued)? {
+                Some(attrs) => attrs,
+                None => return Ok(false),
+            },
             None => AttrReply::new(Attr::of(location.object_id, row), Duration::ZERO),
         };
         let full = sink(DirEntry {
@@ -148,6 +142,26 @@ impl Vfs {
             self.inodes.forget(attr.ino, 1);
         }
         Ok(full)
+    }
+
+    /// Counts one lookup of a listed name. Prefers the cache, which shows the changes since the page was read. Returns
+    /// `None` if the name was removed.
+    fn listed_entry(
+        &self,
+        parent: &Inode,
+        name: &[u8],
+        entry: &wire::Inode,
+        issued: RequestEpoch,
+    ) -> Result<Option<AttrReply>> {
+        let now = self.leases.request_epoch();
+        Ok(match self.cached_lookup(parent, name) {
+            Some(LookupReply::Inode(attrs)) => {
+                let inode = self.inodes.get(attrs.attr.ino)?;
+                Some(self.pass_entry(parent, name, &inode, attrs, now))
+            }
+            Some(LookupReply::Absent(_)) => None,
+            None => Some(self.register_entry(parent, name, entry.clone(), issued)?),
+        })
     }
 }
 

@@ -67,7 +67,7 @@ impl Vfs {
             size: if grows { end } else { 0 },
             ..Default::default()
         };
-        self.commit(&file.inode, change).await?;
+        self.commit(&file.inode, change, false).await?;
         self.sync_backing_file(&file.inode).await;
         self.await_pages(&file.inode).await;
         Ok(())

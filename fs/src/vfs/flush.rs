@@ -6,13 +6,14 @@ mod pump;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream;
 use nix::errno::Errno;
 use ozone_client::FileWriter;
+use ozone_common::request::carry;
 
 use crate::data::{Commit, FileData};
 use crate::errno::Result;
@@ -30,9 +31,8 @@ pub(crate) const WRITE_BACK_AGE: Duration = Duration::from_secs(1);
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// Maximum number of extents in one commit.
 const MAX_COMMIT_EXTENTS: usize = 4096;
-/// Maximum number of concurrent flushes: of ordinary files, and of small files whose close deferred the commit.
+/// Maximum number of concurrent flushes.
 pub(super) const FLUSH_CONCURRENCY: usize = 8;
-const SMALL_FLUSH_CONCURRENCY: usize = 256;
 /// Initial and maximum backoff after a failed flush.
 pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_secs(5));
@@ -42,13 +42,14 @@ impl Vfs {
     pub(super) async fn live_fsync(self: &Arc<Self>, handle: u64) -> Result<()> {
         let file = self.handles.file(handle)?;
         self.collect_mmap_writes(&file.inode).await?;
+        file.inode.data().was_synced.store(true, Ordering::Relaxed);
         self.write_out(&file.inode).await;
         self.drain_inode(&file.inode).await?;
         self.report(&file)
     }
 
-    /// Handles close(2) of one descriptor. Commits the data, so that other clients see it and errors are reported. Only
-    /// a small buffer in a delegated bucket is deferred.
+    /// Handles close(2) of one descriptor. Commits the data, so that other clients see it and errors are reported. In a
+    /// delegated bucket, queues the commit.
     pub(super) async fn live_flush(self: &Arc<Self>, handle: u64) -> Result<()> {
         let file = self.handles.file(handle)?;
         if !file.closing.swap(true, Ordering::Relaxed) {
@@ -59,9 +60,7 @@ impl Vfs {
         }
         self.collect_mmap_writes(&file.inode).await?;
         self.populate_page_cache(&file).await;
-        if !self.defer_close_commit(&file.inode) {
-            self.write_out(&file.inode).await;
-        }
+        self.queue_or_write_out(&file.inode).await;
         // A child process may close its copy of the descriptor and ignore the error, so it stays for fsync.
         let synced = file.failures_seen.load(Ordering::Acquire);
         file.failures_closed.fetch_max(synced, Ordering::AcqRel);
@@ -76,6 +75,36 @@ impl Vfs {
     /// Commits the file's buffer. An error is recorded in the inode for its handles to report.
     pub(crate) async fn write_out(&self, inode: &Inode) {
         self.write_out_part(inode, Commit::All).await;
+    }
+
+    /// Returns when the write-back queue holds the file's buffer, or the OM has committed it. Large content is on the
+    /// datanodes by then.
+    pub(crate) async fn queue_or_write_out(self: &Arc<Self>, inode: &Arc<Inode>) {
+        if !inode.has_unqueued_data() {
+            return;
+        }
+        self.write_back.wait_for_room().await;
+        if self.queue_buffer(inode) {
+            return;
+        }
+        if self.sync
+            || self.locks.is_locked(inode.id)
+            || !self.write_back.is_delegated(inode.parent().bucket_id)
+        {
+            return Box::pin(self.write_out(inode)).await;
+        }
+        let (vfs, file) = (self.clone(), inode.clone());
+        let mut flush = tokio::spawn(carry(async move { vfs.write_out(&file).await }));
+        loop {
+            let queued = inode.data().commit_queued.notified();
+            if inode.data().buffer.lock().is_queued() {
+                return;
+            }
+            tokio::select! {
+                _ = &mut flush => return,
+                () = queued => {}
+            }
+        }
     }
 
     /// Returns the number of bytes freed.
@@ -95,23 +124,6 @@ impl Vfs {
         }
     }
 
-    /// Performs a commit that close has deferred. Fails with an unreported write-back error if there was such a commit,
-    /// or if no handle is left to report the error.
-    pub(crate) async fn write_out_deferred(&self, inode: &Inode) -> Result<()> {
-        let Some(data) = inode.data_if_any() else {
-            return Ok(());
-        };
-        let seen = AtomicU64::new(inode.failures_reported());
-        let deferred = data.buffer.lock().is_deferred();
-        if deferred {
-            self.write_out(inode).await;
-        }
-        match deferred || !inode.is_open() {
-            true => inode.report_failure(&seen),
-            false => Ok(()),
-        }
-    }
-
     pub(super) async fn write_out_locked(
         &self,
         inode: &Inode,
@@ -119,6 +131,14 @@ impl Vfs {
         writer: &mut Option<FileWriter>,
         scope: Commit,
     ) -> usize {
+        if data.buffer.lock().is_queued() {
+            // After a failure the data is committed again, which handles the error.
+            let _ = self.timeouts.run_bounded(self.write_back.drain()).await;
+            if data.buffer.lock().is_clean() {
+                self.release_idle(inode, writer).await;
+                return 0;
+            }
+        }
         if inode.is_abandoned() {
             let freed = data.buffer.lock().abandon();
             self.budget.release(freed);
@@ -233,7 +253,7 @@ impl Vfs {
             return Ok(());
         }
         let committed = match self.send(inode, writer, pieces).await {
-            Ok(extents) => self.commit_extents(inode, data, extents).await,
+            Ok(extents) => self.commit_extents(inode, data, extents, true).await,
             Err(error) => Err(error),
         };
         if committed.is_err() {
@@ -256,14 +276,17 @@ impl Vfs {
     }
 
     /// Commits durable extents. A long list, as random writes produce, is split to bound the size of each OM command.
+    /// With `are_all`, they cover all data in flight.
     async fn commit_extents(
         &self,
         inode: &Inode,
         data: &FileData,
         extents: Vec<wire::Extent>,
+        are_all: bool,
     ) -> Result<()> {
         let times = data.buffer.lock().times();
         let mtime_ns = times.map_or(0, |times| times.mtime_ns);
+        let is_last = are_all && extents.len() <= MAX_COMMIT_EXTENTS;
         for part in extents.chunks(MAX_COMMIT_EXTENTS) {
             let change = wire::CommitRequest {
                 extents: part.to_vec(),
@@ -272,7 +295,7 @@ impl Vfs {
                 ..Default::default()
             };
             let before = inode.cached();
-            self.commit(inode, change).await?;
+            self.commit(inode, change, is_last).await?;
             // If the cached pages still have a known version, no other client has written in between.
             let base_version = before.filter(|_| inode.cached().is_some());
             self.mirror_committed(inode, base_version).await;
@@ -297,17 +320,18 @@ impl Vfs {
         Ok(writer.insert(self.client.data().writer(bucket, &session)))
     }
 
-    /// Commits `change`, after filling in location and session.
+    /// Commits `change`, after filling in location and session. `is_last` is that of [`Vfs::queue_commit`].
     pub(crate) async fn commit(
         &self,
         inode: &Inode,
         mut change: wire::CommitRequest,
+        is_last: bool,
     ) -> Result<()> {
         change.session = self.session().await?.id();
         self.locks.check(inode.id)?;
         // Unless another client writes in between, the cached pages will match the new version.
         let (cached, issued) = (inode.cached(), inode.request_epoch());
-        if let Some(reply) = self.queue_commit(inode, &change) {
+        if let Some(reply) = self.queue_commit(inode, &change, is_last) {
             let found = reply.await.map_err(|_| Errno::EIO)??;
             let version = found.row.as_ref().map(|row| row.data_version);
             // A delayed batch may have been applied after another client's change.
@@ -344,6 +368,7 @@ impl Vfs {
                 ..change.clone()
             })
         };
+        self.write_back.drain().await?;
         self.call_with_location(inode, call).await
     }
 
@@ -355,23 +380,12 @@ impl Vfs {
         }
     }
 
-    /// Flushes the dirty files that `wanted` selects, and waits for them.
-    pub(crate) async fn flush_dirty(&self, scope: Commit, wanted: impl Fn(&Inode) -> bool) {
+    /// Commits all buffers, and waits for them.
+    pub(crate) async fn flush_all(&self) {
         let files = self.dirty.iter().map(|entry| entry.value().clone());
-        let (small, large): (Vec<_>, Vec<_>) = files
-            .filter(|inode| wanted(inode))
-            .partition(|inode| inode.data().buffer.lock().is_deferred());
-        tokio::join!(
-            self.write_out_all(&small, scope, SMALL_FLUSH_CONCURRENCY),
-            self.write_out_all(&large, scope, FLUSH_CONCURRENCY)
-        );
-    }
-
-    async fn write_out_all(&self, files: &[Arc<Inode>], scope: Commit, concurrency: usize) {
-        stream::iter(files)
-            .for_each_concurrent(concurrency, |inode| async {
-                self.write_out_part(inode, scope).await;
-            })
+        let files: Vec<_> = files.collect();
+        stream::iter(&files)
+            .for_each_concurrent(FLUSH_CONCURRENCY, |inode| self.write_out(inode))
             .await;
     }
 

@@ -44,6 +44,9 @@ pub trait KernelCache: Send + Sync {
     fn invalidate_attributes(&self, ino: u64) -> bool;
     /// Invalidates all names; false if that is unsupported or would detach a mount. Blocks, but waits for no request.
     fn invalidate_all_names(&self) -> bool;
+    /// Asks the kernel to forget those of the inodes that no process uses. Blocks, but waits for no request.
+    fn prune(&self, inodes: &[u64]);
+
     /// Whether [`Stale::Name`] also removes the entry of a name that does not exist.
     fn invalidates_negative_entries(&self) -> bool;
 }

@@ -48,10 +48,11 @@ impl Vfs {
         if let Some(result) = self.cached_lookup(&parent, name) {
             return Ok(result);
         }
-        if parent.has_queued_changes() {
+        // Taken first, so that a change that is queued after the check voids the reply.
+        let (dir, issued) = (parent.children(), parent.request_epoch());
+        if parent.is_create_unanswered() || parent.names().lock().is_queued(name) {
             self.write_back.drain().await?;
         }
-        let (dir, issued) = (parent.children(), parent.request_epoch());
         let found = self
             .call_as(caller, |ns| async move { ns.find(dir, name).await })
             .await?;
@@ -73,7 +74,7 @@ impl Vfs {
     }
 
     /// Serves a lookup from the cache. Returns `None` on a miss.
-    fn cached_lookup(&self, parent: &Inode, name: &[u8]) -> Option<LookupReply> {
+    pub(super) fn cached_lookup(&self, parent: &Inode, name: &[u8]) -> Option<LookupReply> {
         let mut names = parent.names().lock();
         match names.find(name, &self.leases) {
             CachedName::Inode(id) => {
@@ -101,10 +102,22 @@ impl Vfs {
         issued: RequestEpoch,
     ) -> Result<AttrReply> {
         let (inode, attrs) = self.cache_entry(parent, name, found, issued)?;
+        Ok(self.pass_entry(parent, name, &inode, attrs, issued))
+    }
+
+    /// Records that the kernel receives an entry other than by a lookup. Returns the attributes for the reply.
+    pub(super) fn pass_entry(
+        &self,
+        parent: &Inode,
+        name: &[u8],
+        inode: &Inode,
+        attrs: AttrReply,
+        issued: RequestEpoch,
+    ) -> AttrReply {
         let leased = (attrs.valid > self.ttl).then_some(issued);
         let entry = Entry::new(parent.id, name, &attrs.attr, leased);
         inode.kernel_view.lock().record_entry(entry);
-        Ok(self.offer(&inode, attrs))
+        self.offer(inode, attrs)
     }
 
     /// Caches a reply about a name, and counts one lookup.
@@ -171,7 +184,7 @@ impl Vfs {
         Ok(())
     }
 
-    /// Drains the write-back queue, then calls `call` with the inode's location. On ESTALE, waits for this mount's
+    /// Sends the inode's queued changes, then calls `call` with the inode's location. On ESTALE, waits for this mount's
     /// renames in flight and retries if the location has changed.
     pub(crate) async fn call_with_location<T, E, F, Fut>(&self, inode: &Inode, call: F) -> Result<T>
     where
@@ -179,7 +192,7 @@ impl Vfs {
         Fut: Future<Output = Result<T, E>>,
         FsError: From<E>,
     {
-        self.write_back.drain().await?;
+        self.drain_inode(inode).await?;
         loop {
             let location = inode.reference();
             let error = match call(location.clone()).await {

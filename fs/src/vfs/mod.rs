@@ -7,8 +7,8 @@
 //! - A write is visible to every later read on this mount. It is committed by `fsync`, by `flush` (close), or within
 //!   about two seconds.
 //! - A failed commit is reported once to each handle of the file.
-//! - Under a bucket delegation, new inodes and small closed files may stay in memory for about a second, or until
-//!   another client accesses the bucket ([`crate::write_back_queue`]).
+//! - Under a bucket delegation, changes of names and attributes, and small closed files, may stay in memory for about a
+//!   second, or until another client accesses the bucket ([`crate::write_back_queue`]).
 //!
 //! The kernel checks permission bits (`default_permissions`).
 
@@ -22,12 +22,14 @@ mod delegation;
 pub mod dir;
 pub mod dirty;
 pub(crate) mod end_of_file;
+mod eviction;
 mod export;
 pub mod fallocate;
 mod flush;
 mod invalidate;
 mod leases;
 mod live;
+mod local_opens;
 pub mod locks;
 pub mod lookup;
 mod mmap_writes;
@@ -66,7 +68,6 @@ use tokio::sync::{Notify, RwLock, mpsc, watch};
 
 use crate::attr::AttrReply;
 use crate::boot_clock::BootClock;
-use crate::data::Commit;
 use crate::errno::Result;
 use crate::handle::HandleTable;
 use crate::inode::{Inode, InodeTable, ROOT, ROOT_DIR};
@@ -107,6 +108,8 @@ pub struct VfsOptions {
     pub description: String,
     /// Limit of uncommitted data, in bytes.
     pub dirty_limit: usize,
+    /// Number of cached inodes above which some are evicted.
+    pub cached_inodes: usize,
     /// How long the kernel may cache names and attributes that no lease covers.
     pub ttl: Duration,
     /// How long to wait for an unavailable cluster; `None` waits indefinitely.
@@ -144,6 +147,8 @@ pub struct Vfs {
     pressure: Notify,
     /// Each rename in flight holds a read lock.
     renaming: RwLock<()>,
+    local_opens: local_opens::LocalOpens,
+    /// Files that were closed, or opened locally.
     releases: mpsc::UnboundedSender<Arc<Inode>>,
     stop: watch::Sender<bool>,
     leases: Arc<Leases>,
@@ -163,6 +168,8 @@ pub struct Vfs {
     /// Whether every change is sent at once.
     sync: bool,
     relatime: bool,
+    /// Limit of the inode table.
+    cached_inodes: usize,
     positions: dir::Positions,
     /// Whether an [`overlay`] was detected.
     overlaid: AtomicBool,
@@ -204,6 +211,7 @@ impl Vfs {
             losses_reported: AtomicU64::new(0),
             pressure: Notify::new(),
             renaming: RwLock::default(),
+            local_opens: local_opens::LocalOpens::default(),
             releases,
             stop: watch::Sender::new(false),
             write_back: WriteBackQueue::new(clock.clone(), leases.clone()),
@@ -218,6 +226,7 @@ impl Vfs {
             ttl: options.ttl,
             sync: options.sync,
             relatime: options.relatime,
+            cached_inodes: options.cached_inodes,
             positions: dir::Positions::default(),
             overlaid: AtomicBool::new(false),
             clock,
@@ -227,6 +236,7 @@ impl Vfs {
         tokio::spawn(leases::renewal_loop(vfs.clone(), vfs.stop.subscribe()));
         tokio::spawn(batches::send_loop(vfs.clone(), vfs.stop.subscribe()));
         tokio::spawn(open::release_loop(vfs.clone(), queue, vfs.stop.subscribe()));
+        tokio::spawn(eviction::eviction_loop(vfs.clone(), vfs.stop.subscribe()));
         Ok(vfs)
     }
 
@@ -267,7 +277,7 @@ impl Vfs {
         for inode in &inodes {
             self.collect_mmap_writes(inode).await?;
         }
-        self.flush_dirty(Commit::All, |_| true).await;
+        self.flush_all().await;
         self.write_back.drain().await
     }
 
@@ -279,6 +289,10 @@ impl Vfs {
         committed
     }
 
+    fn has_lost_changes(&self) -> bool {
+        self.losses.load(Ordering::Relaxed) > 0
+    }
+
     fn count_loss(&self) {
         self.losses.fetch_add(1, Ordering::Relaxed);
     }
@@ -287,12 +301,10 @@ impl Vfs {
         self.clock.monotonic()
     }
 
-    /// Returns the attributes for a reply to the kernel. While data is buffered they get no lease, because the commit
-    /// will change them.
+    /// Returns the attributes for a reply to the kernel. They get no lease while data is buffered and its commit
+    /// is not queued, because that commit will change them.
     fn attr_reply(&self, inode: &Inode) -> AttrReply {
-        let dirty = inode
-            .data_if_any()
-            .is_some_and(|data| !data.buffer.lock().is_clean());
+        let dirty = inode.has_unqueued_data();
         inode.mark_size_reported();
         AttrReply {
             valid: self.valid(!dirty && inode.lease_to_kernel()),

@@ -1,5 +1,5 @@
-//! open and release. The mount registers each open file with the OM, so that the file survives an unlink. Releases are
-//! delayed and batched, so that reopening a file repeatedly costs only the opens.
+//! open and release. The mount registers each open file with the OM, so that the file survives an unlink; under a
+//! bucket delegation only [later](super::local_opens). Releases are delayed and batched.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -48,21 +48,14 @@ impl Vfs {
         kernel: Option<&dyn BackingRegistry>,
     ) -> Result<Opened> {
         let inode = self.inodes.get(ino)?;
-        let session = self.session().await?;
         let _opening = inode.opening.lock().await;
-        session.track_open(inode.id);
-        let mut opened = self.open_at_om(caller, &inode, flags).await;
-        if matches!(opened, Err(FsError::Client(ClientError::SessionExpired))) {
-            self.probe_session().await;
-            opened = self.open_at_om(caller, &inode, flags).await;
+        if !self.begin_local_open(&inode, is_writable(flags)) {
+            self.register_open(caller, &inode, flags).await?;
         }
-        if opened.is_err() && !inode.is_open_at_om() {
-            session.track_close(inode.id);
-        }
-        opened?;
         let io_path = self.choose_io_path(&inode, flags, kernel).await;
         let io_path = io_path.inspect_err(|_| {
-            // The OM has registered the open, so it needs a release.
+            // The OM may have registered the open, so it needs a release.
+            inode.cancel_local_open();
             inode.mark_open_at_om();
             let _ = self.releases.send(inode.clone());
         })?;
@@ -71,10 +64,24 @@ impl Vfs {
         Ok(opened)
     }
 
+    async fn register_open(&self, caller: &Caller, inode: &Inode, flags: i32) -> Result<()> {
+        let session = self.session().await?;
+        session.track_open(inode.id);
+        let mut opened = Box::pin(self.open_at_om(caller, inode, flags)).await;
+        if matches!(opened, Err(FsError::Client(ClientError::SessionExpired))) {
+            self.probe_session().await;
+            opened = Box::pin(self.open_at_om(caller, inode, flags)).await;
+        }
+        if opened.is_err() && !inode.is_open_at_om() {
+            session.track_close(inode.id);
+        }
+        opened
+    }
+
     async fn open_at_om(&self, caller: &Caller, inode: &Inode, flags: i32) -> Result<()> {
         let (session, issued) = (self.session().await?.id(), inode.request_epoch());
         let call = |location: InodeRef| {
-            self.drain_and_call(caller, move |ns| {
+            self.call_as(caller, move |ns| {
                 let location = location.clone();
                 async move { ns.open(location, session, is_writable(flags)).await }
             })
@@ -168,9 +175,7 @@ impl Vfs {
             }
         }
         // A mapping may have written after the last close.
-        if !self.defer_close_commit(&file.inode) {
-            self.write_out(&file.inode).await;
-        }
+        self.queue_or_write_out(&file.inode).await;
         // A release cannot report errors. The file's next handle, or a rename of it, reports this one.
         if let Some(error) = file.inode.unreported_failure(&file.failures_seen) {
             tracing::warn!(inode = file.inode.id, %error, "a file was closed after a loss of written data");
@@ -183,18 +188,25 @@ impl Vfs {
     async fn release_all(&self, mut batch: Vec<Arc<Inode>>) {
         batch.sort_by_key(|inode| inode.id);
         batch.dedup_by_key(|inode| inode.id);
+        if let Err(error) = self.report_local_opens().await {
+            tracing::warn!(%error, "cannot report open files to the OM");
+        }
         let session = self.current_session();
-        if batch
-            .iter()
-            .any(|inode| inode.has_queued_changes() && !inode.is_create_unsent())
-        {
-            // A create in flight must open the file at the OM before the release arrives.
+        let is_due = |inode: &Inode| inode.needs_release() && !inode.is_create_unsent();
+        if batch.iter().any(|i| is_due(i) && i.has_queued_changes()) {
+            // A queued change may open the file at the OM, which must precede the release.
             let _ = self.write_back.drain().await;
         }
         let (mut ids, mut locked) = (Vec::new(), Vec::new());
         for inode in &batch {
             let opening = inode.opening.lock().await;
-            if inode.needs_release() && !inode.is_create_unsent() {
+            if !is_due(inode) {
+                if !inode.is_open() {
+                    free_reader(inode);
+                }
+            } else if inode.has_queued_changes() {
+                let _ = self.releases.send(inode.clone());
+            } else {
                 session.track_close(inode.id);
                 self.revoke_delegation(inode);
                 ids.push(inode.id);
@@ -205,6 +217,7 @@ impl Vfs {
             .for_each_concurrent(CLOSE_CONCURRENCY, |(inode, _)| close_data(inode))
             .await;
         if !ids.is_empty() {
+            let _ordered = self.order_release().await;
             // If this fails, the next announcement of open files corrects the OM.
             if let Err(error) = self.namespace.release(session.id(), ids).await {
                 tracing::warn!(%error, "closed files are still held open by the OM");
@@ -223,10 +236,16 @@ async fn close_data(inode: &Inode) {
     let Some(data) = inode.data_if_any() else {
         return;
     };
-    *data.reader.lock() = None;
+    free_reader(inode);
     let writer = data.writer.lock().await.take();
     if let Some(writer) = writer {
         writer.close().await;
+    }
+}
+
+fn free_reader(inode: &Inode) {
+    if let Some(data) = inode.data_if_any() {
+        *data.reader.lock() = None;
     }
 }
 
@@ -240,7 +259,7 @@ fn is_direct(flags: i32) -> bool {
     flags & libc::O_ACCMODE == libc::O_WRONLY && flags & (libc::O_SYNC | libc::O_DSYNC) == 0
 }
 
-/// Releases closed files at the OM in batches, until `stop`.
+/// Reports local opens and releases closed files at the OM in batches, until `stop`.
 pub(crate) async fn release_loop(
     vfs: Arc<Vfs>,
     mut queue: mpsc::UnboundedReceiver<Arc<Inode>>,

@@ -41,6 +41,9 @@ impl Vfs {
     /// Returns `None` if a concurrent change made the committed data shorter than expected.
     async fn read_once(&self, inode: &Inode, offset: u64, len: usize) -> Result<Option<Bytes>> {
         self.revalidate_unless_outage(inode).await?;
+        if inode.has_queued_truncation() && inode.with_row(|row| offset < row.size) {
+            self.write_back.drain().await?;
+        }
         // Reads the buffer first, so that a concurrent commit is seen twice rather than missed.
         let (pieces, buffer_end) = match inode.data_if_any() {
             Some(data) => {

@@ -35,7 +35,7 @@ pub enum Target {
 impl Vfs {
     /// Renames atomically for all clients. With `whiteout`, a character device 0:0 takes the old name.
     pub(super) async fn live_rename(
-        &self,
+        self: &Arc<Self>,
         caller: &Caller,
         (source, from): (Arc<Inode>, &[u8]),
         (destination, to): (Arc<Inode>, &[u8]),
@@ -52,32 +52,48 @@ impl Vfs {
         };
         check_not_reserved(&source, from.name)?;
         check_not_reserved(&destination, to.name)?;
-        let (from_dir, to_dir) = (source.children(), destination.children());
-        let (from_name, to_name) = (
-            Bytes::copy_from_slice(from.name),
-            Bytes::copy_from_slice(to.name),
-        );
         let request = RenameRequest {
-            from_dir: Some(from_dir),
-            from_name: from_name.clone(),
-            to_dir: Some(to_dir),
-            to_name: to_name.clone(),
+            from_dir: Some(source.children()),
+            from_name: Bytes::copy_from_slice(from.name),
+            to_dir: Some(destination.children()),
+            to_name: Bytes::copy_from_slice(to.name),
             no_replace: target == Target::NoReplace,
             exchange: target == Target::Exchange,
             whiteout,
             holders: None,
         };
-        // Replacing a file by rename must leave the old or the new content. If the new content was lost, the rename
-        // fails.
-        self.write_out_at(&source, from.name).await?;
+        self.write_back.wait_for_room().await;
+        // The new name must show the old or the new content.
+        let replaces = destination.names().lock().find(to.name, &self.leases) != CachedName::Absent;
+        self.publish_at(&source, from.name, replaces).await?;
         if target == Target::Exchange {
-            self.write_out_at(&destination, to.name).await?;
+            self.publish_at(&destination, to.name, true).await?;
         }
+        if let Some(moved) = self.queue_rename(caller, (&source, &destination), &request, target) {
+            share_validity(&source, &destination);
+            self.entry_moved(moved.id, to);
+            return Ok(());
+        }
+        // A queued commit of the file may be refused.
+        self.write_back.drain().await?;
+        self.publish_at(&source, from.name, false).await?;
+        self.send_rename(caller, (&source, from), (&destination, to), request)
+            .await
+    }
+
+    async fn send_rename(
+        &self,
+        caller: &Caller,
+        (source, from): (&Arc<Inode>, Name<'_>),
+        (destination, to): (&Arc<Inode>, Name<'_>),
+        request: RenameRequest,
+    ) -> Result<()> {
+        let _removal = self.begin_removal().await?;
         let _renaming = self.renaming.read().await;
         let issued = self.leases.request_epoch();
-        let change = self.changing_name(&source, from.name);
-        let _target = self.changing_name(&destination, to.name);
-        share_validity(&source, &destination);
+        let change = self.changing_name(source, from.name);
+        let _target = self.changing_name(destination, to.name);
+        share_validity(source, destination);
         let reply = self
             .drain_and_call(caller, |ns| {
                 let request = request.clone();
@@ -85,13 +101,14 @@ impl Vfs {
             })
             .await;
         change.record_outcome(&reply);
-        self.invalidate_renamed(&source, &from, &destination, &to);
-        share_validity(&source, &destination);
-        let reply = update_parent(&source, reply, issued, |reply| reply.from_parent.take());
-        let reply = update_parent(&destination, reply, issued, |reply| reply.to_parent.take())?;
-        match target {
-            Target::Exchange => {
-                self.inodes.moved(reply.replaced_id, from_dir, from_name);
+        self.invalidate_renamed(source, &from, destination, &to);
+        share_validity(source, destination);
+        let reply = update_parent(source, reply, issued, |reply| reply.from_parent.take());
+        let reply = update_parent(destination, reply, issued, |reply| reply.to_parent.take())?;
+        match request.exchange {
+            true => {
+                self.inodes
+                    .moved(reply.replaced_id, source.children(), request.from_name);
                 self.entry_moved(reply.replaced_id, from);
             }
             _ if reply.replaced_id != 0 && reply.replaced_id != reply.object_id => {
@@ -100,42 +117,37 @@ impl Vfs {
             }
             _ => {}
         }
-        self.inodes.moved(reply.object_id, to_dir, to_name);
+        self.inodes
+            .moved(reply.object_id, destination.children(), request.to_name);
         self.entry_moved(reply.object_id, to);
         Ok(())
     }
 
-    /// Performs the deferred commit of the file at `name`, and fails if its data was lost. If the name is not cached,
-    /// commits every file that it may refer to.
-    async fn write_out_at(&self, dir: &Inode, name: &[u8]) -> Result<()> {
-        let cached = dir.names().lock().find(name, &self.leases);
-        match cached {
-            CachedName::Inode(id) => {
-                if let Some(inode) = self.inodes.peek(id) {
-                    self.write_out_deferred(&inode).await?;
-                }
-            }
-            CachedName::Unknown => {
-                let location = dir.children();
-                let dirty = self.dirty.iter().map(|entry| entry.value().clone());
-                let current = self.inodes.at(&location, name);
-                let candidates: Vec<_> = dirty.filter(|i| i.may_be_at(&location, name)).collect();
-                for inode in candidates {
-                    let is_current = current
-                        .as_ref()
-                        .is_some_and(|current| current.id == inode.id);
-                    // Another file's write-back error must not fail this rename.
-                    if !is_current && inode.data().buffer.lock().is_deferred() {
-                        self.write_out(&inode).await;
-                    }
-                }
-                if let Some(inode) = current {
-                    self.write_out_deferred(&inode).await?;
-                }
-            }
-            CachedName::Absent => {}
+    /// Prepares the file at `name` for a new name. Fails if it is closed and its content was lost. If it `replaces`
+    /// another file, its buffered data is queued or committed first.
+    async fn publish_at(self: &Arc<Self>, dir: &Inode, name: &[u8], replaces: bool) -> Result<()> {
+        let Some(inode) = self.written_file_at(dir, name) else {
+            return Ok(());
+        };
+        if replaces {
+            self.queue_or_write_out(&inode).await;
         }
-        Ok(())
+        inode.report_loss_if_closed()
+    }
+
+    /// Returns the inode at `name`. If the name is not cached, finds only a file with buffered or lost data.
+    fn written_file_at(&self, dir: &Inode, name: &[u8]) -> Option<Arc<Inode>> {
+        let cached = dir.names().lock().find(name, &self.leases);
+        let location = dir.children();
+        match cached {
+            CachedName::Inode(id) => self.inodes.peek(id),
+            CachedName::Absent => None,
+            CachedName::Unknown if self.has_lost_changes() => self.inodes.at(&location, name),
+            CachedName::Unknown => {
+                let mut dirty = self.dirty.iter().map(|entry| entry.value().clone());
+                dirty.find(|inode| inode.is_at(&location, name))
+            }
+        }
     }
 
     /// Invalidates both names, even after an error: a rename whose reply was lost may have been applied.

@@ -28,6 +28,11 @@ impl Vfs {
             directory,
             holders: None,
         };
+        self.write_back.wait_for_room().await;
+        if self.queue_unlink(caller, &parent, &request) {
+            return Ok(());
+        }
+        let _removal = self.begin_removal().await?;
         let change = self.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let reply = self

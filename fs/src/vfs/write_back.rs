@@ -1,17 +1,18 @@
-//! Write-back under a bucket delegation (docs/adr/0002): creates, attribute changes and the content of small files are
-//! applied in memory and sent later.
+//! Write-back under a bucket delegation (docs/adr/0002, 0011): changes of names and attributes, and the content of
+//! small files, are applied in memory and sent later, in order.
 //!
-//! A queued create has an ordinary cached inode and name. The mount drains the queue before any request that could
-//! depend on it.
+//! The caches show each queued change. The mount drains the queue before any request that could depend on one.
+
+mod attributes;
+mod content;
+mod names;
 
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use ozone_client::Session;
-use tokio::sync::oneshot;
 
 use crate::attr::AttrReply;
-use crate::data::Commit;
 use crate::errno::Result;
 use crate::inode::Inode;
 use crate::name_cache::CachedName;
@@ -19,17 +20,8 @@ use crate::vfs::flush::FLUSH_CONCURRENCY;
 use crate::vfs::open::Opened;
 use crate::vfs::{Caller, Vfs};
 use crate::wire::batch_part::Change;
-use crate::wire::extent::Source;
-use crate::wire::{
-    self, BatchPart, CommitRequest, CreateRequest, InodeKind, InodeRow, SetAttrRequest,
-};
-use crate::write_back_queue::{Part, QueueGuard};
-
-/// Largest buffer whose commit a close may defer, in bytes. Equals the limit for inline data.
-const MAX_DEFERRED_BYTES: usize = 16 << 10;
-/// Estimated size in bytes of a part without its content and names, and of an extent.
-const PART_OVERHEAD: usize = 256;
-const EXTENT_OVERHEAD: usize = 48;
+use crate::wire::{self, CreateRequest, InodeKind, InodeRow};
+use crate::write_back_queue::{EntryName, Part, QueueGuard};
 
 /// The parameters for opening a newly created file.
 #[derive(Debug, Clone, Copy)]
@@ -47,11 +39,7 @@ impl Vfs {
         request: &CreateRequest,
         opening: Option<OpenParams<'_>>,
     ) -> Option<Result<(AttrReply, Option<Opened>)>> {
-        if self.sync {
-            return None;
-        }
-        let bucket = parent.children().bucket_id;
-        let queued = self.write_back.defer(bucket, |queue| {
+        self.defer_change(parent.children().bucket_id, |queue| {
             if !parent.is_leased() || parent.is_unlinked() {
                 return None;
             }
@@ -66,7 +54,19 @@ impl Vfs {
                 ..request.clone()
             };
             Some(self.create_in_memory(queue, (caller, parent), request, opening))
-        });
+        })
+    }
+
+    /// Runs `enqueue` if changes in the bucket may be queued. Otherwise requests its delegation and returns `None`.
+    fn defer_change<T>(
+        &self,
+        bucket: u64,
+        enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
+    ) -> Option<T> {
+        if self.sync {
+            return None;
+        }
+        let queued = self.write_back.defer(bucket, enqueue);
         if queued.is_none() {
             self.write_back.want(bucket);
         }
@@ -91,6 +91,7 @@ impl Vfs {
             }),
             row: Some(row),
             leased: true,
+            unshared: true,
             ..Default::default()
         };
         let directory = request.kind() == InodeKind::Directory;
@@ -101,113 +102,19 @@ impl Vfs {
             inode.names().lock().init_empty(issued);
         }
         inode.mark_create_queued();
-        parent.apply_queued_change(|row| {
-            (row.mtime_ns, row.ctime_ns) = (time_ns, time_ns);
-            row.nlink += u32::from(directory);
-        });
+        parent.apply_queued_entry_change(i32::from(directory), time_ns);
+        parent.names().lock().mark_queued(&request.name);
         let opened = opening.map(|how| self.opened_new(how.session, &inode, how.flags));
+        let entry = EntryName {
+            dir: parent.clone(),
+            name: request.name.clone(),
+        };
+        let change = Change::Create(request);
         queue.push(Part {
-            caller: Some(*caller),
-            bytes: PART_OVERHEAD + request.name.len() + request.symlink_target.len(),
-            change: BatchPart {
-                time_ns,
-                change: Some(Change::Create(request)),
-            },
-            inode,
-            parent: Some(parent.clone()),
-            reply: None,
+            entries: vec![entry],
+            ..Part::new(Some(*caller), inode, change, time_ns, &self.leases)
         });
         Ok((attrs, opened))
-    }
-
-    /// Changes attributes in memory and queues the change. Returns false if it must be synchronous, as for the size and
-    /// extended attributes.
-    pub(crate) fn queue_set_attr(
-        &self,
-        caller: &Caller,
-        inode: &Arc<Inode>,
-        request: &SetAttrRequest,
-    ) -> bool {
-        let simple = request.size.is_none()
-            && request.set_xattrs.is_empty()
-            && request.remove_xattrs.is_empty();
-        if !simple || self.sync {
-            return false;
-        }
-        let queued = self.write_back.defer(inode.parent().bucket_id, |queue| {
-            // The location is uncertain while a rename is in flight.
-            let _no_rename = self.renaming.try_write().ok()?;
-            if !inode.is_leased() || inode.is_unlinked() {
-                return None;
-            }
-            let time_ns = self.clock.wall_ns();
-            let request = with_times(request, inode, time_ns);
-            if let (Some(mtime_ns), Some(data)) = (request.mtime_ns, inode.data_if_any()) {
-                data.buffer.lock().set_mtime(mtime_ns);
-            }
-            inode.apply_queued_change(|row| change(row, &request, time_ns));
-            queue.push(Part {
-                caller: Some(*caller),
-                bytes: PART_OVERHEAD,
-                change: BatchPart {
-                    time_ns,
-                    change: Some(Change::SetAttr(request)),
-                },
-                inode: inode.clone(),
-                parent: None,
-                reply: None,
-            });
-            Some(())
-        });
-        queued.is_some()
-    }
-
-    /// Queues a commit and sends the queue. Returns `None` if the commit needs its own request.
-    pub(crate) fn queue_commit(
-        &self,
-        inode: &Inode,
-        commit: &CommitRequest,
-    ) -> Option<oneshot::Receiver<Result<wire::Inode>>> {
-        let inode = self.inodes.peek(inode.id)?;
-        let bucket = inode.parent().bucket_id;
-        self.write_back.defer_content(bucket, |queue| {
-            let _no_rename = self.renaming.try_write().ok()?;
-            if inode.is_unlinked() {
-                return None;
-            }
-            let (commit, time_ns) = finalize_commit(commit, &inode, self.clock.wall_ns());
-            let (sender, reply) = oneshot::channel();
-            inode.apply_queued_change(|_| ());
-            queue.push(Part {
-                caller: None,
-                bytes: PART_OVERHEAD + extent_bytes(&commit),
-                change: BatchPart {
-                    time_ns,
-                    change: Some(Change::Commit(commit)),
-                },
-                inode: inode.clone(),
-                parent: None,
-                reply: Some(sender),
-            });
-            queue.send();
-            Some(reply)
-        })
-    }
-
-    /// Defers the commit on close to the background. Returns false if the caller must commit now.
-    pub(crate) fn defer_close_commit(&self, inode: &Inode) -> bool {
-        let Some(data) = inode.data_if_any() else {
-            return true;
-        };
-        if self.sync {
-            return false;
-        }
-        let bucket = inode.parent().bucket_id;
-        let deferred = self.write_back.defer(bucket, |_| {
-            let small = data.buffer.lock().defer_commit(MAX_DEFERRED_BYTES);
-            small.then_some(())
-        });
-        deferred.is_some()
     }
 
     /// Returns bucket delegations, after sending the queue and all buffered data that depends on them.
@@ -216,12 +123,9 @@ impl Vfs {
             return;
         }
         self.write_back.begin_return(&buckets);
-        let deferred = |inode: &Inode| {
-            buckets.contains(&inode.parent().bucket_id) && inode.data().buffer.lock().is_deferred()
-        };
         self.drain_admitted();
-        self.flush_dirty(Commit::All, deferred).await;
-        let dirty: Vec<_> = self.dirty.iter().map(|e| e.value().clone()).collect();
+        let dirty = self.dirty.iter().map(|e| e.value().clone());
+        let dirty: Vec<_> = dirty.filter(|inode| inode.has_unqueued_data()).collect();
         stream::iter(dirty)
             .for_each_concurrent(FLUSH_CONCURRENCY, |inode| {
                 let recalled = buckets.contains(&inode.parent().bucket_id);
@@ -238,6 +142,9 @@ impl Vfs {
             .await;
         if let Err(error) = self.write_back.drain().await {
             tracing::error!(%error, "bucket delegations returned, but not all changes could be sent");
+        }
+        if let Err(error) = self.report_local_opens().await {
+            tracing::warn!(%error, "bucket delegations returned, but open files could not be reported");
         }
         self.write_back.finish_return(&buckets);
     }
@@ -271,61 +178,3 @@ fn new_row(request: &CreateRequest, time_ns: u64) -> InodeRow {
         ..Default::default()
     }
 }
-
-/// Fills in location and fencing token, and resolves requests for the current time to `now`.
-fn with_times(request: &SetAttrRequest, inode: &Inode, now: u64) -> SetAttrRequest {
-    SetAttrRequest {
-        r#ref: Some(inode.reference()),
-        atime_ns: request.atime_ns.or(request.atime_now.then_some(now)),
-        mtime_ns: request.mtime_ns.or(request.mtime_now.then_some(now)),
-        fencing_token: Some(inode.with_row(|row| row.attribute_stamp.unwrap_or_default().index)),
-        atime_now: false,
-        mtime_now: false,
-        ..request.clone()
-    }
-}
-
-/// Returns the commit with its current location and mtime, and the time of the change. They are read when the commit is
-/// queued, so that it does not undo an earlier queued utimens.
-fn finalize_commit(commit: &CommitRequest, inode: &Inode, now: u64) -> (CommitRequest, u64) {
-    let buffer = inode
-        .data_if_any()
-        .and_then(|data| data.buffer.lock().times());
-    let times = buffer.filter(|_| commit.mtime_ns != 0);
-    let commit = CommitRequest {
-        r#ref: Some(inode.reference()),
-        expected_data_version: None,
-        mtime_ns: times.map_or(commit.mtime_ns, |times| times.mtime_ns),
-        ..commit.clone()
-    };
-    let time_ns = times.map_or(now, |_| inode.attr().ctime_ns.cast_unsigned());
-    (commit, time_ns)
-}
-
-/// Applies `request` to a row, as the OM will.
-fn change(row: &mut InodeRow, request: &SetAttrRequest, time_ns: u64) {
-    if request.accessed {
-        row.atime_ns = time_ns;
-        return;
-    }
-    if let Some(mode) = request.mode {
-        row.chmod(mode);
-    }
-    row.uid = request.uid.unwrap_or(row.uid);
-    row.gid = request.gid.unwrap_or(row.gid);
-    row.atime_ns = request.atime_ns.unwrap_or(row.atime_ns);
-    row.mtime_ns = request.mtime_ns.unwrap_or(row.mtime_ns);
-    row.ctime_ns = time_ns;
-}
-
-fn extent_bytes(commit: &CommitRequest) -> usize {
-    let bytes = |extent: &wire::Extent| match &extent.source {
-        Some(Source::Inline(inline)) => EXTENT_OVERHEAD + inline.data.len(),
-        _ => EXTENT_OVERHEAD,
-    };
-    commit.extents.iter().map(bytes).sum()
-}
-
-#[cfg(test)]
-#[path = "write_back_test.rs"]
-mod tests;

@@ -62,7 +62,20 @@ impl Vfs {
             set_xattrs: vec![xattr],
             ..Default::default()
         };
-        self.apply(caller, &inode, request).await
+        self.queue_or_apply(caller, &inode, request).await
+    }
+
+    async fn queue_or_apply(
+        &self,
+        caller: &Caller,
+        inode: &Arc<Inode>,
+        request: SetAttrRequest,
+    ) -> Result<()> {
+        self.write_back.wait_for_room().await;
+        match self.queue_set_attr(caller, inode, &request) {
+            true => Ok(()),
+            false => self.apply(caller, inode, request).await,
+        }
     }
 
     /// Sets the access ACL. As chmod(2) does, it clears set-group-id if the caller is not in the file's group.
@@ -107,7 +120,7 @@ impl Vfs {
             remove_xattrs: vec![name],
             ..Default::default()
         };
-        self.apply(caller, &inode, request).await
+        self.queue_or_apply(caller, &inode, request).await
     }
 }
 

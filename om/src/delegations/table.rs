@@ -121,6 +121,22 @@ impl Delegations {
         })
     }
 
+    /// Whether a session other than `session` has a delegation of the file.
+    pub(crate) fn is_held_by_another(&self, object: u64, session: u64) -> bool {
+        let is_other = |id: &u64| first_id(*id) != first_id(session);
+        let file = self.files.get(&object);
+        file.is_some_and(|file| file.holders.keys().any(is_other))
+    }
+
+    /// Records a late report that `session` has the file open. The delegations of other sessions bypass it.
+    pub(crate) fn opened_late(&self, object: u64, session: u64) {
+        if let Some(mut file) = self.files.get_mut(&object) {
+            for (id, held) in &mut file.holders {
+                held.bypassing |= first_id(*id) != first_id(session);
+            }
+        }
+    }
+
     /// Records a file that `session` announces as open: an earlier leader may have delegated it, unless this one has.
     pub fn presume(&self, session: u64, object: u64) {
         let mut file = self.files.entry(object).or_default();

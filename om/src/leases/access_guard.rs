@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ozone_proto::namespace::Change;
+use ozone_proto::namespace::{Change, RenewLeasesRequest};
 
 use super::Leases;
 use super::lease_holder::LeaseHolder;
@@ -115,8 +115,9 @@ impl Leases {
         self.delegations.recall_owned(session, send_recall);
     }
 
-    /// Delegates to `session` the `wanted` buckets that no other client uses. Returns whether it granted any.
-    pub(super) fn grant_delegations(&self, session: u64, wanted: &[u64], now: Duration) -> bool {
+    /// Delegates the requested buckets that no other client uses. Returns whether it granted any.
+    pub(super) fn grant_delegations(&self, request: &RenewLeasesRequest, now: Duration) -> bool {
+        let session = request.session;
         let may_cache = |holder: &LeaseHolder| holder.cache_epoch(now).is_some();
         if !self.holder(session).is_some_and(|h| may_cache(&h)) || !self.is_grace_over(session) {
             return false;
@@ -129,7 +130,16 @@ impl Leases {
                 || holder.has_acked(*reset_seq.get_or_insert_with(|| holder.invalidate_all()))
         };
         let mut gained = false;
-        for bucket in wanted.iter().take(MAX_REQUESTED_BUCKETS) {
+        let has_no_cache = |user: u64, _: &mut Option<u64>| {
+            self.holder(user)
+                .is_none_or(|holder| holder.is_expired(now))
+        };
+        for bucket in request.optional_buckets.iter().take(MAX_REQUESTED_BUCKETS) {
+            gained |= self
+                .delegations
+                .try_grant(*bucket, session, now, has_no_cache);
+        }
+        for bucket in request.requested_buckets.iter().take(MAX_REQUESTED_BUCKETS) {
             gained |= self
                 .delegations
                 .try_grant(*bucket, session, now, ensure_reset);

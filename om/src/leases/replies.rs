@@ -46,6 +46,14 @@ impl<'r> Leasable<'r> {
         }
     }
 
+    /// Also covers the absence of other names in the directory. `leased` receives whether the lease was granted.
+    pub(crate) fn with_absence(self, leased: &'r mut bool) -> Self {
+        Self {
+            absence: Some(leased),
+            ..self
+        }
+    }
+
     /// Returns the object ids of the inodes.
     pub(crate) fn inode_ids(&self) -> impl Iterator<Item = u64> {
         self.inodes.iter().map(|inode| id_of(inode))
@@ -61,14 +69,22 @@ impl<'r> Leasable<'r> {
 }
 
 impl Leases {
-    /// Grants `session` leases on a reply that was read after `read_stamp`, and marks them in the reply.
-    pub(crate) fn grant_reply(&self, session: u64, read_stamp: ReadStamp, reply: Leasable<'_>) {
+    /// Grants `session` leases on a reply that was read after `read_stamp`, and marks them in the reply. `is_unshared`
+    /// returns whether no other session has a write delegation of a file.
+    pub(crate) fn grant_reply(
+        &self,
+        session: u64,
+        read_stamp: ReadStamp,
+        reply: Leasable<'_>,
+        is_unshared: impl Fn(u64) -> bool,
+    ) {
         let objects: Vec<u64> = reply.inode_ids().chain(reply.directory).collect();
         if !self.grant(session, read_stamp, &objects) {
             return;
         }
         for inode in reply.inodes {
             inode.leased = true;
+            inode.unshared = is_unshared(id_of(inode));
         }
         if let Some(leased) = reply.absence {
             *leased = true;

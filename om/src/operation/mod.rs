@@ -175,7 +175,7 @@ pub(crate) trait LeaderOperation: Operation {
 pub(crate) struct Prepare<'a> {
     pub(crate) leader: &'a Leader,
     session: u64,
-    pending_unlink: Option<PendingUnlink<'a>>,
+    pending_unlinks: Vec<PendingUnlink<'a>>,
 }
 
 impl<'a> Prepare<'a> {
@@ -184,14 +184,22 @@ impl<'a> Prepare<'a> {
         Self {
             leader,
             session,
-            pending_unlink: None,
+            pending_unlinks: Vec::new(),
+        }
+    }
+
+    /// Records that the caller's session has the inode open, unless the session has ended.
+    pub(crate) fn record_open(&self, inode: u64) {
+        let opens = &self.leader.open_files;
+        if opens.silence(self.session, self.leader.now()).is_some() {
+            opens.opened(self.session, inode);
         }
     }
 
     /// Delays opens of an inode that is about to lose a name. Returns the sessions for which it must be kept.
     pub(crate) fn begin_unlink(&mut self, inode: Option<u64>) -> Option<OpenHolders> {
         let (pending_unlink, keep) = self.leader.begin_unlink(inode, self.session)?;
-        self.pending_unlink = Some(pending_unlink);
+        self.pending_unlinks.push(pending_unlink);
         Some(keep)
     }
 }

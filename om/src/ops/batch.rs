@@ -1,7 +1,10 @@
 //! Batch: applies a mount's write-back queue as one command.
 //!
 //! Each part sees the effects of the earlier parts, and succeeds or fails independently: one name conflict does not
-//! lose the other files. Outcomes omit the parent directory, which saves a lookup for each part.
+//! lose the other files. After a refusal, the batch ends before the next part with a precondition, so that the mount can
+//! cancel it. Outcomes omit the parent directory, which saves a lookup for each part.
+
+mod precondition;
 
 use std::collections::HashSet;
 
@@ -10,17 +13,20 @@ use ozone_proto::namespace::{BatchOutcome, BatchPart, BatchRequest, BatchRespons
 use ozone_proto::om::Status;
 use prost::Message;
 
-use super::{commit, create, set_attr};
+use super::{commit, create, link, rename, set_attr, unlink};
 use crate::apply::{Apply, BatchOverlay, CommandContext};
 use crate::delegations::Grantor;
 use crate::error::{OmError, Result, refuse};
 use crate::incremental::Steps;
 use crate::leader::Leader;
 use crate::leases::Leasable;
+use crate::namespace;
 use crate::operation::{
     Access, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
+use crate::reads::inode::without_map;
 use crate::rights::Owner;
+use crate::runner::Runner;
 
 /// Bytes of outcomes after which a batch ends. Each outcome has a whole inode, however small its part is.
 const MAX_REPLY: usize = 1 << 20;
@@ -42,6 +48,9 @@ impl Operation for BatchRequest {
                 Some(Part::Create(r)) => r.targets(visit),
                 Some(Part::SetAttr(r)) => r.targets(visit),
                 Some(Part::Commit(r)) => r.targets(visit),
+                Some(Part::Unlink(r)) => r.targets(visit),
+                Some(Part::Rename(r)) => r.targets(visit),
+                Some(Part::Link(r)) => r.targets(visit),
                 None => {}
             }
         }
@@ -91,17 +100,19 @@ impl WriteOperation for BatchRequest {
             let message = format!("a batch of {parts} parts: the limit is {MAX_PARTS}");
             return Err(refuse::invalid(message));
         }
-        self.parts.iter().try_for_each(|part| match &part.change {
-            Some(Part::Create(r)) => r.validate(),
-            Some(Part::SetAttr(r)) => r.validate(),
-            Some(Part::Commit(r)) => r.validate(),
-            None => Ok(()),
-        })
+        self.parts.iter().try_for_each(validate_part)
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         for part in &mut self.parts {
+            let expected = part.precondition.unwrap_or_default();
+            let removed = Some(expected.removed_id).filter(|id| *id != 0);
+            if let Some(id) = removed.filter(|_| expected.removed_is_open) {
+                ctx.record_open(id);
+            }
             match &mut part.change {
+                Some(Part::Unlink(r)) => r.holders = ctx.begin_unlink(removed),
+                Some(Part::Rename(r)) => r.holders = ctx.begin_unlink(removed),
                 Some(Part::SetAttr(r)) => r.prepare(ctx).await?,
                 Some(Part::Commit(r)) => r.prepare(ctx).await?,
                 _ => {}
@@ -123,7 +134,7 @@ impl WriteOperation for BatchRequest {
     }
 
     fn accepted_parts(&self, reply: &Self::Reply) -> Vec<bool> {
-        reply.outcomes.iter().map(|o| o.inode.is_some()).collect()
+        reply.outcomes.iter().map(is_accepted).collect()
     }
 
     fn lease_effects(&self) -> LeaseEffects {
@@ -153,6 +164,36 @@ impl WriteOperation for BatchRequest {
             }
         }
     }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        let outcomes = reply.into_iter().flat_map(|reply| &reply.outcomes);
+        for (part, outcome) in self.parts.iter().zip(outcomes) {
+            if let (Some(Part::Rename(r)), Some(expected)) = (&part.change, part.precondition)
+                && let Some(dir) = r.to_dir.filter(|_| is_accepted(outcome))
+            {
+                let opens = &runner.leader.open_files;
+                opens.record_rename(expected.moved_id, dir, &r.to_name);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn validate_part(part: &BatchPart) -> Result<()> {
+    match &part.change {
+        Some(Part::Create(r)) => r.validate(),
+        Some(Part::SetAttr(r)) => r.validate(),
+        Some(Part::Commit(r)) => r.validate(),
+        Some(Part::Unlink(r)) => r.validate(),
+        Some(Part::Rename(r)) => r.validate(),
+        Some(Part::Link(r)) => r.validate(),
+        None => Ok(()),
+    }
 }
 
 /// Applies the parts in order. Stops when the reply is full or the work is too much: parts without an outcome have had
@@ -168,10 +209,13 @@ pub fn apply(
     let mut changes = Vec::new();
     // Parts share the command's index, under which inline values are numbered.
     let mut inline_values = 0;
-    // No part removes a directory, so all parts can share this cache.
+    // Parts remove only empty directories, so all others stay reachable.
     let mut reachable_dirs = HashSet::new();
-    let mut reply_bytes = 0;
+    let (mut reply_bytes, mut any_refused) = (0, false);
     for part in &request.parts {
+        if any_refused && part.precondition.is_some() {
+            break;
+        }
         let applied = command.apply(rows, |apply| {
             apply.inline_values = inline_values;
             apply.reachable_dirs = std::mem::take(&mut reachable_dirs);
@@ -188,6 +232,7 @@ pub fn apply(
             Err(refusal) if refusal.is_refusal() => refused(&refusal),
             Err(fault) => return Err(fault),
         };
+        any_refused |= !is_accepted(&outcome);
         reply_bytes += outcome.encoded_len();
         outcomes.push(outcome);
         if reply_bytes >= MAX_REPLY || command.items_read.get() >= MAX_ITEMS_READ {
@@ -202,14 +247,37 @@ fn apply_part(part: &BatchPart, apply: &mut Apply<'_>) -> Result<Option<Inode>> 
     if part.time_ns != 0 {
         apply.time_ns = part.time_ns;
     }
-    match &part.change {
-        Some(Part::Create(r)) => create::apply(r, apply).map(|created| created.inode),
-        Some(Part::SetAttr(r)) => set_attr::apply(r, apply).map(|set| set.inode),
-        Some(Part::Commit(r)) => commit::apply(r, apply).map(|committed| committed.inode),
-        None => Err(refuse::invalid(
-            "a batch part must be a Create, SetAttr or Commit",
-        )),
+    let Some(change) = &part.change else {
+        return Err(refuse::invalid("a batch part must have a change"));
+    };
+    match (&part.precondition, change) {
+        (Some(expected), _) => precondition::check(change, expected, apply)?,
+        (None, Part::Unlink(_) | Part::Rename(_)) => {
+            let message = "an Unlink or Rename in a batch must have a precondition";
+            return Err(refuse::invalid(message));
+        }
+        (None, _) => {}
     }
+    match change {
+        Part::Create(r) => create::apply(r, apply).map(|created| created.inode),
+        Part::SetAttr(r) => set_attr::apply(r, apply).map(|set| set.inode),
+        Part::Commit(r) => commit::apply(r, apply).map(|committed| committed.inode),
+        Part::Link(r) => link::apply(r, apply).map(|linked| linked.inode),
+        Part::Unlink(r) if r.dir.is_some_and(|dir| dir.bucket_id == 0) => Err(refuse::invalid(
+            "a batch cannot remove a volume or a bucket",
+        )),
+        Part::Unlink(r) => unlink::apply(r, apply).map(|_| None),
+        Part::Rename(r) => {
+            rename::apply(r, apply)?;
+            let dir = namespace::dir_of(r.to_dir.as_ref())?;
+            let moved = namespace::child(apply, dir, &r.to_name)?;
+            Ok(moved.map(|found| namespace::inode(dir, &r.to_name, without_map(found.row))))
+        }
+    }
+}
+
+fn is_accepted(outcome: &BatchOutcome) -> bool {
+    outcome.status == Status::Ok as u32
 }
 
 fn done(inode: Option<Inode>) -> BatchOutcome {

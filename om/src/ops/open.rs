@@ -105,6 +105,13 @@ impl LeaderOperation for ReleaseRequest {
         {
             return Ok(ReleaseResponse {});
         }
+        for object in &self.opened_ids {
+            leader.open_files.opened(self.session, *object);
+            leader.delegations.opened_late(*object, self.session);
+        }
+        if self.object_ids.is_empty() {
+            return Ok(ReleaseResponse {});
+        }
         for object in &self.object_ids {
             leader.delegations.end(self.session, *object, None);
             leader.open_files.released(self.session, *object);

@@ -24,7 +24,8 @@ impl Operation for ReadDirRequest {
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
-        Some(Leasable::entries(self.dir.as_ref(), &mut reply.entries))
+        let entries = Leasable::entries(self.dir.as_ref(), &mut reply.entries);
+        Some(entries.with_absence(&mut reply.leased))
     }
 }
 

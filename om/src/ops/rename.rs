@@ -189,6 +189,7 @@ fn check_loop(apply: &Apply<'_>, to: &DirRef, source: &StoredInode) -> Result<()
         if id == to.bucket_id {
             return Ok(());
         }
+        apply.command.count_items_read(1);
         match namespace::directory_location(apply, to.volume_id, to.bucket_id, id)? {
             Some(location) => id = location.parent_id,
             None => return Err(refuse::no_directory(id)),

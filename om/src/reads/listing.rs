@@ -70,7 +70,11 @@ pub fn read_snapshots(request: &ReadDirRequest, rows: &impl Rows) -> Result<Read
     let mut entries = snapshots::children(dir, &request.after, limit + 1, rows)?;
     let more = entries.len() > limit;
     entries.truncate(limit);
-    Ok(ReadDirResponse { entries, more })
+    Ok(ReadDirResponse {
+        entries,
+        more,
+        leased: false,
+    })
 }
 
 fn volumes(rows: &impl Rows, dir: &DirRef, after: &[u8], limit: usize) -> Result<Vec<Inode>> {

@@ -67,6 +67,7 @@ fn chmod(inode: InodeRef, mode: u32) -> Change {
 
 pub(crate) fn part(change: Change) -> BatchPart {
     BatchPart {
+        precondition: None,
         time_ns: PART_TIME_NS,
         change: Some(change),
     }

@@ -62,6 +62,7 @@ impl Fixture {
 
     pub(crate) fn file_writes(&self) -> Vec<Body> {
         let part = |change| BatchPart {
+            precondition: None,
             time_ns: 1,
             change: Some(change),
         };

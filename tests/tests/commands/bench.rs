@@ -6,7 +6,7 @@ use std::process::Command;
 
 use ozone_tests::cluster::binary;
 
-const ROWS: [&str; 11] = [
+const ROWS: [&str; 17] = [
     "sequential write, fsync",
     "cold read",
     "cached re-read",
@@ -18,6 +18,12 @@ const ROWS: [&str; 11] = [
     "unlink",
     "tar x",
     "git clone",
+    "read small files, cached",
+    "rename",
+    "git status, second run",
+    "find, second run",
+    "ls -lR, second run",
+    "rm -rf",
 ];
 
 /// Header lines that describe the hardware, durability and replication of a run.
@@ -29,12 +35,13 @@ const HEADER: [&str; 5] = [
     "cold         ",
 ];
 
-const S3_ROWS: [&str; 7] = [
+const S3_ROWS: [&str; 8] = [
     "PUT 4 KiB, 1 client",
     "PUT 4 KiB, 16 clients",
     "GET 4 KiB, 1 client",
     "GET 4 KiB, 16 clients",
     "LIST with sizes",
+    "DELETE, 16 clients",
     "multipart PUT",
     "large GET",
 ];

@@ -101,7 +101,7 @@ fn insert_until_killed(cluster: &mut Cluster, database: &Path, journal: &str) ->
         .expect("sqlite3 does not start: install it");
     let mut input = sqlite.stdin.take().unwrap();
     let setup = format!(
-        "PRAGMA journal_mode={journal}; PRAGMA synchronous=FULL;\n\
+        "PRAGMA journal_mode={journal}; PRAGMA synchronous=EXTRA;\n\
          CREATE TABLE t (n INTEGER PRIMARY KEY, v BLOB);\n"
     );
     let feeder = std::thread::spawn(move || {

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod applications;
+mod cached_trees;
 mod coherence;
 mod direct_writes;
 mod file_servers;
@@ -17,6 +18,7 @@ mod passthrough;
 mod passthrough_inode;
 mod permissions;
 mod posix;
+mod queued_names;
 mod shared_content;
 mod shared_names;
 mod short_circuit;

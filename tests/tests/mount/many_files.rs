@@ -20,7 +20,7 @@ const MANY: usize = 100_000;
 const MAX_RESTART_TIME: Duration = Duration::from_secs(3);
 /// Entries per `ReadDir` request.
 const PAGE: usize = 1000;
-/// Memory that a mount may retain after listing a directory of any size.
+/// Memory that a mount with a small inode cache may retain after listing a directory of any size.
 const MAX_RETAINED_KIB: u64 = 4 << 10;
 /// Additional transient memory per entry: the allocator returns freed memory to the system after a second.
 const ENTRY_BYTES: u64 = 400;
@@ -111,7 +111,7 @@ fn many_files_survive_a_kill_and_their_listing_is_streamed() {
     }
 
     let expected: BTreeSet<_> = (0..files).map(name).collect();
-    let mount = cluster.mount_again();
+    let mount = cluster.mount_again_with("cached_inodes=500");
     let many = mount.path().join("vol/bucket/many");
     // Warm up, so that one-time allocations are not measured.
     assert_eq!(fs::metadata(&many).unwrap().mode() & 0o777, 0o755);

@@ -285,7 +285,7 @@ fn a_mount_inside_the_mount_survives_contention_also_in_another_namespace() {
 }
 
 #[test]
-fn a_mount_alone_sends_one_request_for_each_change_and_nothing_is_revoked() {
+fn a_mount_alone_sends_no_single_changes_and_nothing_is_revoked() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     let counts = || {
@@ -315,7 +315,7 @@ fn a_mount_alone_sends_one_request_for_each_change_and_nothing_is_revoked() {
             .zip(before)
             .map(|(now, before)| now - before)
             .collect();
-        match sent == [5, 0, 0, 0, 0, 0, 0] {
+        match sent == [0; 7] {
             true => Ok(()),
             false => Err(format!("{sent:?}")),
         }

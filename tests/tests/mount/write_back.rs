@@ -147,14 +147,21 @@ fn replacing_a_file_by_renaming_leaves_the_old_content_or_the_new() {
     let bucket = cluster.bucket("vol", "bucket");
     for round in 0..5 {
         cluster.await_delegation(&bucket);
-        for n in 0..20 {
+        // Enough for several batches.
+        for n in 0..400 + round * 31 {
             fs::write(bucket.join("new"), content(n)).unwrap();
             fs::rename(bucket.join("new"), bucket.join("config")).unwrap();
+            if n == 19 {
+                File::open(&bucket).unwrap().sync_all().unwrap();
+            }
         }
         cluster.kill9();
         cluster.restart();
         let found = fs::read_to_string(bucket.join("config")).unwrap();
-        assert_eq!(found, content(19), "round {round}");
+        assert!(
+            (19..600).any(|n| found == content(n)),
+            "round {round}: {found:?}"
+        );
     }
 }
 

@@ -12,7 +12,7 @@ use crate::leases::RequestEpoch;
 use crate::wire;
 
 /// Entries in the order of names, whether more follow, and when they were requested.
-type Fetched = (Vec<wire::Inode>, bool, RequestEpoch);
+pub(super) type Fetched = (Vec<wire::Inode>, bool, RequestEpoch);
 
 struct Page {
     entries: Vec<wire::Inode>,

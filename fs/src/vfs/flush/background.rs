@@ -7,7 +7,7 @@ use dashmap::DashSet;
 use ozone_common::metric;
 use tokio::sync::{Semaphore, watch};
 
-use super::{FLUSH_CONCURRENCY, SMALL_FLUSH_CONCURRENCY, TICK};
+use super::{FLUSH_CONCURRENCY, TICK};
 use crate::data::Commit;
 use crate::inode::Inode;
 use crate::vfs::Vfs;
@@ -21,16 +21,14 @@ const PRESSURE_PAUSE: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(crate) struct BackgroundFlushes {
     files: DashSet<u64>,
-    small: Arc<Semaphore>,
-    large: Arc<Semaphore>,
+    permits: Semaphore,
 }
 
 impl Default for BackgroundFlushes {
     fn default() -> Self {
         Self {
             files: DashSet::new(),
-            small: Arc::new(Semaphore::new(SMALL_FLUSH_CONCURRENCY)),
-            large: Arc::new(Semaphore::new(FLUSH_CONCURRENCY)),
+            permits: Semaphore::new(FLUSH_CONCURRENCY),
         }
     }
 }
@@ -52,11 +50,7 @@ impl FlushGuard {
 
     async fn flush(self, scope: Commit) {
         let vfs = self.vfs.clone();
-        let permits = match self.inode.data().buffer.lock().is_deferred() {
-            true => &vfs.flushing.small,
-            false => &vfs.flushing.large,
-        };
-        let permit = permits.acquire().await;
+        let permit = vfs.flushing.permits.acquire().await;
         let freed = {
             // Allocates the large future only now, because many files may be waiting for a permit.
             let mut work = Box::pin(vfs.write_out_part(&self.inode, scope));
@@ -84,10 +78,12 @@ impl Drop for FlushGuard {
 }
 
 impl Vfs {
-    /// Like [`Vfs::flush_dirty`], but does not wait, so a file with unresponsive datanodes delays no other.
+    /// Flushes the files that `wanted` selects. Does not wait, so a file with unresponsive datanodes delays no other.
     fn begin_flush(self: &Arc<Self>, scope: Commit, wanted: impl Fn(&Inode) -> bool) {
         let files = self.dirty.iter().map(|entry| entry.value().clone());
-        let files: Vec<_> = files.filter(|inode| wanted(inode)).collect();
+        let files: Vec<_> = files
+            .filter(|inode| inode.has_unqueued_data() && wanted(inode))
+            .collect();
         for guard in files
             .into_iter()
             .filter_map(|file| FlushGuard::take(self, file))
@@ -111,6 +107,7 @@ pub(crate) async fn flush_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>) {
         tokio::select! {
             () = vfs.clock.sleep(wait) => {}
             () = vfs.pressure.notified() => {
+                vfs.write_back.send_aged(Duration::ZERO);
                 // A file's pump commits its own data.
                 vfs.begin_flush(Commit::Pages, |inode| !inode.data().buffer.lock().is_pumping());
                 vfs.clock.sleep(PRESSURE_PAUSE).await;

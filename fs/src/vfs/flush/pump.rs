@@ -76,7 +76,7 @@ impl Vfs {
         let committed = async {
             let extents = writer.durable_prefix().await?;
             let ranges: Vec<_> = extents.iter().map(range_of).collect();
-            self.commit_extents(inode, data, extents).await?;
+            self.commit_extents(inode, data, extents, false).await?;
             Ok::<_, FsError>(ranges)
         };
         let committed = self.timeouts.run_bounded(committed).await;

@@ -2,6 +2,7 @@
 //! soak test.
 
 mod appends;
+mod prefixes;
 mod replaces;
 
 use std::cell::RefCell;
@@ -19,6 +20,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use appends::Appends;
+use prefixes::Prefixes;
 use replaces::Replaces;
 
 /// Number of appending writers, one per file.
@@ -82,6 +84,15 @@ fn start_writers(dir: &Path, rng: &mut StdRng, acks: &Sender<()>) -> Vec<Writer>
     writers
 }
 
+/// A single writer, so that no other writer's fsync empties the write-back queue.
+fn start_mix(dir: &Path, rng: &mut StdRng, acks: &Sender<()>) -> Vec<Writer> {
+    let (path, seed, acks) = (dir.join("tree"), rng.random(), acks.clone());
+    vec![start(move || Prefixes::run(&path, seed, &acks))]
+}
+
+/// Starts the writers of a round.
+type Load = fn(&Path, &mut StdRng, &Sender<()>) -> Vec<Writer>;
+
 /// The records of one round's writers.
 struct Round(Vec<Box<dyn Written + Send>>);
 
@@ -89,14 +100,19 @@ impl Round {
     /// Writes into a new directory, and ends the cluster with `end` at a random moment.
     fn run(
         cluster: &mut Cluster,
-        name: &str,
+        (name, load): (&str, Load),
         rng: &mut StdRng,
         end: impl FnOnce(&mut Cluster),
     ) -> Self {
-        let dir = cluster.bucket("vol", "durable").join(name);
+        let bucket = cluster.bucket("vol", "durable");
+        // The first fsync comes before the delegation otherwise, and so do many kills.
+        if rng.random_ratio(7, 8) {
+            cluster.await_delegation(&bucket);
+        }
+        let dir = bucket.join(name);
         fs::create_dir(&dir).unwrap();
         let (sender, acks) = mpsc::channel();
-        let writers = start_writers(&dir, rng, &sender);
+        let writers = load(&dir, rng, &sender);
         drop(sender);
         let lifetime = Duration::from_millis(rng.random_range(0..MAX_KILL_DELAY_MS));
         live(&acks, lifetime);
@@ -128,11 +144,16 @@ fn live(acks: &Receiver<()>, lifetime: Duration) {
 /// A label and the fault that ends a round.
 type End<'a> = (&'a str, &'a dyn Fn(&mut Cluster));
 
-fn survive(cluster: &mut Cluster, rounds: impl Iterator<Item = usize>, (name, end): End<'_>) {
+fn survive(
+    cluster: &mut Cluster,
+    load: Load,
+    rounds: impl Iterator<Item = usize>,
+    (name, end): End<'_>,
+) {
     let mut rng = rng();
     let mut done = Vec::new();
     for n in rounds {
-        let round = Round::run(cluster, &format!("round-{n}"), &mut rng, end);
+        let round = Round::run(cluster, (&format!("round-{n}"), load), &mut rng, end);
         let start = Instant::now();
         cluster.restart();
         let ready = start.elapsed().as_secs_f64();
@@ -165,13 +186,13 @@ const KILL: End<'static> = ("kill -9", &Cluster::kill9);
 #[test]
 fn fsynced_data_survives_kill() {
     let mut cluster = Cluster::start(ClusterOptions::default());
-    survive(&mut cluster, rounds(8), KILL);
+    survive(&mut cluster, start_writers, rounds(8), KILL);
 }
 
 #[test]
 fn replicated_fsynced_data_survives_kill() {
     let mut cluster = Cluster::start(three_replicas());
-    survive(&mut cluster, rounds(3), KILL);
+    survive(&mut cluster, start_writers, rounds(3), KILL);
 }
 
 #[test]
@@ -189,33 +210,45 @@ fn fsynced_data_survives_kills_during_start() {
     };
     survive(
         &mut cluster,
+        start_writers,
         rounds(4),
         ("kill -9, and three during the start", &end),
     );
 }
 
 /// Every server of the cluster is on the one disk that loses power.
-fn survive_power_cuts(options: ClusterOptions, rounds: impl Iterator<Item = usize>) {
+fn survive_power_cuts(options: ClusterOptions, load: Load, rounds: impl Iterator<Item = usize>) {
     let disk = PowerDisk::new();
     let mut cluster = Cluster::start(ClusterOptions {
         dir: Some(disk.path().join("data")),
         ..options
     });
     let cut = |cluster: &mut Cluster| disk.power_cut(cluster);
-    survive(&mut cluster, rounds, ("power cut", &cut));
+    survive(&mut cluster, load, rounds, ("power cut", &cut));
     // Stop before the disk is unmounted.
     cluster.stop();
 }
 
 #[test]
 fn fsynced_data_survives_power_cuts() {
-    survive_power_cuts(ClusterOptions::default(), rounds(6));
+    survive_power_cuts(ClusterOptions::default(), start_writers, rounds(6));
 }
 
 /// All replicas lose power, so each must fsync before it counts towards the quorum.
 #[test]
 fn replicated_fsynced_data_survives_power_cuts() {
-    survive_power_cuts(three_replicas(), rounds(3));
+    survive_power_cuts(three_replicas(), start_writers, rounds(3));
+}
+
+#[test]
+fn a_kill_leaves_a_tree_that_existed() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    survive(&mut cluster, start_mix, rounds(5), KILL);
+}
+
+#[test]
+fn a_power_cut_leaves_a_tree_that_existed() {
+    survive_power_cuts(ClusterOptions::default(), start_mix, rounds(4));
 }
 
 #[test]

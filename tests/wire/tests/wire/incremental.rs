@@ -15,6 +15,7 @@ async fn batch(user: &User, changes: Vec<Change>) -> Vec<BatchOutcome> {
     let parts = changes
         .into_iter()
         .map(|change| BatchPart {
+            precondition: None,
             change: Some(change),
             time_ns: 0,
         })

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use ozone_common::clock::ManualClock;
 
 use super::*;
+use crate::data::Commit;
 use crate::inode::{InodeTable, ROOT};
 use crate::leases::Leases;
-use crate::wire::{BlockSource, Extent, InlineSource};
+use crate::wire::InodeRow;
 
 fn inode() -> Arc<Inode> {
     let leases = Arc::new(Leases::new(Arc::new(ManualClock::new(0))));
@@ -37,22 +37,4 @@ fn a_commit_without_mtime_uses_the_current_time() {
     let inode = inode();
     let (sent, time_ns) = finalize_commit(&CommitRequest::default(), &inode, 100);
     assert_eq!((sent.mtime_ns, time_ns), (0, 100));
-}
-
-#[test]
-fn a_part_is_as_large_as_its_extents() {
-    let extent = |source| Extent {
-        source: Some(source),
-        ..Default::default()
-    };
-    let inline = Source::Inline(InlineSource {
-        data: Bytes::from_static(b"content"),
-        ..Default::default()
-    });
-    let block = Source::Block(BlockSource::default());
-    let commit = CommitRequest {
-        extents: [block.clone(), block, inline].map(extent).to_vec(),
-        ..Default::default()
-    };
-    assert_eq!(extent_bytes(&commit), 3 * EXTENT_OVERHEAD + 7);
 }

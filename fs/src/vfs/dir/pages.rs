@@ -1,0 +1,83 @@
+//! The pages of a listing of the live tree: from the name cache if the directory is complete, or else from the OM.
+
+use bytes::Bytes;
+use ozone_client::Namespace;
+
+use super::PAGE;
+use super::cursor::Fetched;
+use crate::errno::Result;
+use crate::inode::Inode;
+use crate::leases::RequestEpoch;
+use crate::vfs::{Caller, Vfs};
+use crate::wire::{self, ReadDirResponse};
+
+impl Vfs {
+    /// Returns the entries of `dir` that follow the name `after`.
+    pub(super) async fn page(&self, caller: &Caller, dir: &Inode, after: Bytes) -> Result<Fetched> {
+        let issued = self.inodes.request_epoch();
+        if let Some((entries, more)) = self.cached_page(dir, &after) {
+            return Ok((entries, more, issued));
+        }
+        self.drain_inode(dir).await?;
+        let location = dir.children();
+        let call = |ns: Namespace| {
+            let after = after.clone();
+            async move { ns.read_page(location, &after, PAGE).await }
+        };
+        let page = self.call_as(caller, call).await?;
+        // Volumes and buckets can change without a lease on their directory being revoked.
+        if page.leased && location.bucket_id != 0 && self.leases.is_valid(issued.generation) {
+            self.cache_page(dir, &after, &page, issued)?;
+        }
+        Ok((page.entries, page.more, issued))
+    }
+
+    /// Returns `None` unless leases cover the directory, all its names, and the inodes of the page.
+    fn cached_page(&self, dir: &Inode, after: &[u8]) -> Option<(Vec<wire::Inode>, bool)> {
+        if !dir.is_leased() {
+            return None;
+        }
+        let (names, more) = dir
+            .names()
+            .lock()
+            .list(after, PAGE as usize, &self.leases)?;
+        let location = dir.children();
+        let entry = |(name, object_id)| {
+            let inode = self.inodes.peek(object_id).filter(|i| i.is_leased())?;
+            Some(wire::Inode {
+                r#ref: Some(wire::InodeRef {
+                    dir: Some(location),
+                    name,
+                    object_id,
+                }),
+                row: Some(inode.with_row(Clone::clone)),
+                ..Default::default()
+            })
+        };
+        Some((names.into_iter().map(entry).collect::<Option<_>>()?, more))
+    }
+
+    fn cache_page(
+        &self,
+        dir: &Inode,
+        after: &[u8],
+        page: &ReadDirResponse,
+        issued: RequestEpoch,
+    ) -> Result<()> {
+        // The rest of a directory that would displace most other inodes is only streamed.
+        if dir.names().lock().len().max(page.entries.len()) > self.cached_inodes / 2 {
+            return Ok(());
+        }
+        let locations = page.entries.iter().filter_map(|e| e.r#ref.as_ref());
+        let names = locations.map(|location| (&location.name[..], location.object_id));
+        if !dir
+            .names()
+            .lock()
+            .insert_page(after, names, page.more, issued)
+        {
+            return Ok(());
+        }
+        let mut entries = page.entries.iter();
+        entries.try_for_each(|entry| self.inodes.insert_unreferenced(entry.clone(), issued))
+    }
+}

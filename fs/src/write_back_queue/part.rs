@@ -1,0 +1,110 @@
+//! One change in the write-back queue.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use crate::errno::Result;
+use crate::inode::Inode;
+use crate::leases::{Leases, RequestEpoch};
+use crate::vfs::Caller;
+use crate::wire::batch_part::Change;
+use crate::wire::extent::Source;
+use crate::wire::{self, BatchPart};
+
+/// Estimated size in bytes of a part without its variable fields, and of an extent.
+const PART_OVERHEAD: usize = 256;
+const EXTENT_OVERHEAD: usize = 48;
+
+/// A name in a directory.
+pub(crate) struct EntryName {
+    pub(crate) dir: Arc<Inode>,
+    pub(crate) name: Bytes,
+}
+
+/// One queued change. Each inode that it lists counts it as a queued change.
+pub(crate) struct Part {
+    /// `None` for a commit of file content, which needs no user identity.
+    pub(crate) caller: Option<Caller>,
+    pub(crate) change: BatchPart,
+    /// The inode that is changed, created or unlinked.
+    pub(crate) inode: Arc<Inode>,
+    /// The inode that a rename replaces.
+    pub(crate) replaced: Option<Arc<Inode>>,
+    /// The names that are added, replaced or removed.
+    pub(crate) entries: Vec<EntryName>,
+    /// Unique to this part.
+    pub(crate) queued_at: RequestEpoch,
+    /// Whether a system call may have returned, so that later changes rely on this one.
+    pub(crate) acknowledged: bool,
+    /// Whether the part is rolled back instead of sent.
+    pub(crate) cancelled: bool,
+    /// Receives the outcome, if a task waits for it.
+    pub(crate) reply: Option<oneshot::Sender<Result<wire::Inode>>>,
+    /// Estimated size.
+    pub(crate) bytes: usize,
+}
+
+impl Part {
+    /// A change of `inode` alone, made at the wall time `time_ns`.
+    pub(crate) fn new(
+        caller: Option<Caller>,
+        inode: Arc<Inode>,
+        change: Change,
+        time_ns: u64,
+        leases: &Leases,
+    ) -> Self {
+        Self {
+            caller,
+            bytes: PART_OVERHEAD + variable_bytes(&change),
+            change: BatchPart {
+                time_ns,
+                change: Some(change),
+                precondition: None,
+            },
+            inode,
+            replaced: None,
+            entries: Vec::new(),
+            queued_at: leases.change_epoch(),
+            acknowledged: true,
+            cancelled: false,
+            reply: None,
+        }
+    }
+
+    /// Returns the inode that loses a name.
+    pub(crate) fn removed(&self) -> Option<&Arc<Inode>> {
+        match self.change.change {
+            Some(Change::Unlink(_)) => Some(&self.inode),
+            _ => self.replaced.as_ref(),
+        }
+    }
+
+    pub(crate) fn is_commit(&self) -> bool {
+        matches!(self.change.change, Some(Change::Commit(_)))
+    }
+
+    pub(crate) fn is_truncation(&self) -> bool {
+        matches!(&self.change.change, Some(Change::SetAttr(request)) if request.size.is_some())
+    }
+}
+
+fn variable_bytes(change: &Change) -> usize {
+    let extent_bytes = |extent: &wire::Extent| match &extent.source {
+        Some(Source::Inline(inline)) => EXTENT_OVERHEAD + inline.data.len(),
+        _ => EXTENT_OVERHEAD,
+    };
+    match change {
+        Change::Create(r) => r.name.len() + r.symlink_target.len(),
+        Change::SetAttr(r) => r
+            .set_xattrs
+            .iter()
+            .map(|x| x.name.len() + x.value.len())
+            .sum(),
+        Change::Commit(r) => r.extents.iter().map(extent_bytes).sum(),
+        Change::Unlink(r) => r.name.len(),
+        Change::Rename(r) => r.from_name.len() + r.to_name.len(),
+        Change::Link(r) => r.name.len(),
+    }
+}

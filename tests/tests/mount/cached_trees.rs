@@ -1,0 +1,160 @@
+//! Listings, lookups and opens that the mount serves from its memory, and the limit of that memory.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use ozone_tests::content::{bytes, number};
+use ozone_tests::memory::{anonymous_kib, peak_kib};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions, shell};
+
+use crate::queued_names::within_requests;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+fn names(dir: &Path) -> BTreeSet<String> {
+    let entries = fs::read_dir(dir).unwrap();
+    entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect()
+}
+
+#[test]
+fn a_listed_directory_is_served_from_memory_until_another_mount_changes_it() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let here = cluster.bucket("vol", "bucket");
+    // More than two pages.
+    let mut expected: BTreeSet<_> = (0..2500).map(|n| format!("file{n}")).collect();
+    cluster.await_delegation(&here);
+    for name in &expected {
+        File::create(here.join(name)).unwrap();
+    }
+    let second = cluster.mount_again();
+    let there = second.path().join("vol/bucket");
+    let requests = || ["ReadDir", "Lookup", "GetAttr"].map(|op| cluster.om_requests(op));
+    wait_for(TIMEOUT, || {
+        assert_eq!(names(&there), expected);
+        let before = requests();
+        assert_eq!(names(&there), expected);
+        for name in &expected {
+            assert!(there.join(name).exists() && !there.join(format!("no{name}")).exists());
+        }
+        match requests() {
+            after if after == before => Ok(()),
+            after => Err(format!("requests rose from {before:?} to {after:?}")),
+        }
+    });
+    fs::rename(here.join("file7"), here.join("renamed")).unwrap();
+    expected.remove("file7");
+    expected.insert("renamed".to_owned());
+    assert_eq!(names(&there), expected);
+    shell::run(&there, "sh", &["-c", "touch own && rm file8"]);
+    expected.remove("file8");
+    expected.insert("own".to_owned());
+    assert_eq!((names(&there), names(&here)), (expected.clone(), expected));
+}
+
+#[test]
+fn written_files_are_read_without_requests() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    within_requests(&cluster, &bucket, (&["Open", "GetExtents"], 10), |dir| {
+        let path = |n: u64| dir.join(n.to_string());
+        (0..300).for_each(|n| fs::write(path(n), bytes(n, 4096)).unwrap());
+        for _ in 0..2 {
+            (0..300).for_each(|n| assert!(fs::read(path(n)).unwrap() == bytes(n, 4096)));
+            File::open(dir).unwrap().sync_all().unwrap();
+        }
+    });
+}
+
+/// Opens `path` until that needs no request.
+fn open_locally(cluster: &Cluster, path: &Path) -> File {
+    wait_for(TIMEOUT, || {
+        let before = cluster.om_requests("Open");
+        let file = File::open(path).unwrap();
+        match cluster.om_requests("Open") == before {
+            true => Ok(file),
+            false => Err("the open was sent to the OM".to_owned()),
+        }
+    })
+}
+
+#[test]
+fn a_file_that_was_opened_locally_outlives_its_deletion_by_another_client() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    fs::write(bucket.join("file"), "content").unwrap();
+    // A mount that only reads gets the delegation too.
+    cluster.stop();
+    cluster.restart();
+    let mut file = open_locally(&cluster, &bucket.join("file"));
+    cluster.sh("key delete /vol/bucket/file");
+    // Regaining the delegation takes long enough for the OM to release a file that it thinks closed.
+    cluster.await_delegation(&bucket);
+    let mut found = String::new();
+    file.read_to_string(&mut found).unwrap();
+    assert_eq!(found, "content");
+}
+
+#[test]
+fn an_open_under_a_bucket_delegation_sees_the_buffered_writes_of_another_mount() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let here = cluster.bucket("vol", "bucket");
+    let second = cluster.mount_again();
+    let mut writer = File::create(second.path().join("vol/bucket/log")).unwrap();
+    for round in 1..=3 {
+        writer.write_all(b"x").unwrap();
+        fs::metadata(here.join("log")).unwrap();
+        cluster.await_delegation(&here);
+        fs::metadata(here.join("log")).unwrap();
+        writer.write_all(b"y").unwrap();
+        assert_eq!(
+            fs::read_to_string(here.join("log")).unwrap(),
+            "xy".repeat(round)
+        );
+    }
+}
+
+/// Whether the kernel can be asked to forget inodes.
+fn kernel_prunes() -> bool {
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let version = release
+        .split(['.', '-'])
+        .map_while(|n| n.parse::<u32>().ok());
+    version.take(2).ge([6, 18])
+}
+
+/// With `TREE_FILES=1000000` the mount has its default limit.
+#[test]
+fn a_mount_evicts_the_inodes_of_a_large_tree() {
+    let files = number("TREE_FILES", 20_000);
+    let limit = (files / 20).max(if files > 500_000 { 160_000 } else { 0 });
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.await_delegation(&bucket);
+    for dir in (0..files / 500).map(|n| bucket.join(n.to_string())) {
+        fs::create_dir(&dir).unwrap();
+        (0..500).for_each(|n| drop(File::create(dir.join(n.to_string())).unwrap()));
+    }
+    let second = cluster.mount_again_with(&format!("cached_inodes={limit}"));
+    let there = second.path().join("vol/bucket");
+    let idle = anonymous_kib(second.pid());
+    let found = shell::run(&there, "sh", &["-c", "find . -type f -size 0 | wc -l"]);
+    assert_eq!(found.trim(), files.to_string());
+    println!(
+        "{files} files walked: at most {} MiB",
+        peak_kib(second.pid()) >> 10
+    );
+    assert!(peak_kib(second.pid()) < 500 << 10 || !kernel_prunes());
+    // Without eviction, each file takes over 1 KiB.
+    wait_for(TIMEOUT, || {
+        match anonymous_kib(second.pid()).saturating_sub(idle) {
+            kib if kib < files as u64 * 3 / 4 || !kernel_prunes() => Ok(()),
+            kib => Err(format!("the mount holds {kib} KiB")),
+        }
+    });
+}

@@ -1,0 +1,223 @@
+//! Unlink, rename, link, truncate and extended attributes in the write-back queue.
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use ozone_tests::shell::{self, errno};
+use ozone_tests::tree::compare;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const FILES: usize = 200;
+
+/// Runs `work` in a new directory until one run needs at most `limit` of the requests `ops`, and returns that
+/// directory. A stall of the machine ends the delegation, so one run may need more.
+pub(crate) fn within_requests(
+    cluster: &Cluster,
+    bucket: &Path,
+    (ops, limit): (&[&str], u64),
+    work: impl Fn(&Path),
+) -> PathBuf {
+    let requests = || ops.iter().map(|op| cluster.om_requests(op)).sum::<u64>();
+    let mut dirs = (0..).map(|n| bucket.join(format!("try{n}")));
+    wait_for(TIMEOUT, || {
+        cluster.await_delegation(bucket);
+        let (dir, before) = (dirs.next().unwrap(), requests());
+        fs::create_dir(&dir).unwrap();
+        work(&dir);
+        match requests() - before {
+            count if count <= limit => Ok(dir),
+            count => Err(format!("{count} requests of {ops:?}")),
+        }
+    })
+}
+
+fn mix(dir: &Path) {
+    let at = |name: &str, n: usize| dir.join(format!("{name}{n}"));
+    for n in 0..FILES {
+        fs::create_dir_all(at("d", n).join("sub")).unwrap();
+        fs::write(at("old", n), "old").unwrap();
+        let mut new = File::create(at("new", n)).unwrap();
+        new.set_len(100).unwrap();
+        new.write_all(b"discarded").unwrap();
+        new.set_len(0).unwrap();
+        new.write_all_at(format!("new {n}").as_bytes(), 0).unwrap();
+        rustix::fs::fsetxattr(&new, "user.a", b"1", rustix::fs::XattrFlags::empty()).unwrap();
+        rustix::fs::fsetxattr(&new, "user.b", b"2", rustix::fs::XattrFlags::empty()).unwrap();
+        rustix::fs::fremovexattr(&new, "user.a").unwrap();
+        drop(new);
+        fs::hard_link(at("old", n), at("link", n)).unwrap();
+        fs::rename(at("new", n), at("old", n)).unwrap();
+        fs::rename(at("d", n).join("sub"), at("moved", n)).unwrap();
+        fs::rename(at("link", n), at("moved", n).join("link")).unwrap();
+        fs::remove_dir(at("d", n)).unwrap();
+        if n % 2 == 0 {
+            fs::remove_dir_all(at("moved", n)).unwrap();
+        }
+    }
+}
+
+#[test]
+fn all_name_operations_are_batched_and_survive_a_restart() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    let ops = [
+        "Batch", "Create", "Unlink", "Rename", "Link", "SetAttr", "Commit", "Lookup", "GetAttr",
+        "ReadDir",
+    ];
+    let dir = within_requests(&cluster, &bucket, (&ops, FILES as u64 / 4), mix);
+    let local = cluster.scratch().join("local");
+    fs::create_dir(&local).unwrap();
+    mix(&local);
+    compare(&local, &dir, "from the cache");
+    let times = |path: PathBuf| {
+        let meta = fs::metadata(path).unwrap();
+        (meta.modified().unwrap(), meta.ctime(), meta.ctime_nsec())
+    };
+    let paths = [dir.clone(), dir.join("old1"), dir.join("moved1/link")];
+    let before = paths.clone().map(times);
+    cluster.stop();
+    cluster.restart();
+    compare(&local, &dir, "after a restart");
+    assert_eq!(paths.map(times), before);
+    let xattrs = shell::run(&dir, "getfattr", &["-d", "old1"]);
+    assert_eq!(xattrs.trim(), "# file: old1\nuser.b=\"2\"");
+}
+
+#[test]
+fn open_files_outlive_a_queued_unlink_or_rename() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    let at = |name: &str| bucket.join(name);
+    // Too large for the page cache to be filled on close.
+    let content = ozone_tests::content::bytes(1, 2 << 20);
+    for name in ["unlinked", "replaced"] {
+        cluster.await_delegation(&bucket);
+        fs::write(at(name), &content).unwrap();
+    }
+    cluster.await_delegation(&bucket);
+    let mut readers = ["unlinked", "replaced"].map(|name| File::open(at(name)).unwrap());
+    let temporary = File::create_new(at("temporary")).unwrap();
+    fs::remove_file(at("temporary")).unwrap();
+    fs::remove_file(at("unlinked")).unwrap();
+    fs::write(at("new"), "new").unwrap();
+    fs::rename(at("new"), at("replaced")).unwrap();
+    File::open(&bucket).unwrap().sync_all().unwrap();
+    temporary.write_all_at(b"late", 0).unwrap();
+    temporary.sync_all().unwrap();
+    let mut late = [0; 4];
+    temporary.read_exact_at(&mut late, 0).unwrap();
+    assert_eq!((&late, temporary.metadata().unwrap().nlink()), (b"late", 0));
+    for reader in &mut readers {
+        let mut found = Vec::new();
+        reader.read_to_end(&mut found).unwrap();
+        assert!(found == content);
+    }
+    assert_eq!(errno(fs::metadata(at("unlinked"))), Errno::ENOENT);
+}
+
+#[test]
+fn a_directory_with_a_queued_entry_is_not_empty() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.await_delegation(&bucket);
+    let at = |name: &str| bucket.join(name);
+    fs::create_dir_all(at("full/sub")).unwrap();
+    fs::create_dir(at("other")).unwrap();
+    assert_eq!(errno(fs::remove_dir(at("full"))), Errno::ENOTEMPTY);
+    assert_eq!(errno(fs::rename(at("other"), at("full"))), Errno::ENOTEMPTY);
+    fs::rename(at("other"), at("full/sub")).unwrap();
+    assert_eq!(fs::metadata(at("full")).unwrap().nlink(), 3);
+    assert_eq!(fs::metadata(&bucket).unwrap().nlink(), 3);
+}
+
+/// Runs `queue` on a second mount, pauses that mount, and runs `meanwhile` on the first one. Repeats both in a new
+/// directory until `meanwhile` returns true because the changes were still queued. Each directory starts with the
+/// files `a` and `b`. Returns the directory on the first mount, and whether fsync on the second one reported a loss.
+fn overtake(
+    cluster: &Cluster,
+    queue: impl Fn(&Path),
+    meanwhile: impl Fn(&Path) -> bool,
+) -> (PathBuf, bool) {
+    let here = cluster.bucket("vol", "bucket");
+    let second = cluster.mount_again();
+    let there = second.path().join("vol/bucket");
+    let pid = Pid::from_raw(second.pid().try_into().unwrap());
+    let mut names = (0..).map(|n| format!("try{n}"));
+    wait_for(TIMEOUT, || {
+        let name = names.next().unwrap();
+        cluster.await_delegation(&there);
+        fs::create_dir(there.join(&name)).unwrap();
+        for file in ["a", "b"] {
+            fs::write(there.join(&name).join(file), file).unwrap();
+        }
+        let root = File::open(second.path()).unwrap();
+        root.sync_all().unwrap();
+        queue(&there.join(&name));
+        kill(pid, Signal::SIGSTOP).unwrap();
+        let overtaken = meanwhile(&here.join(&name));
+        kill(pid, Signal::SIGCONT).unwrap();
+        let lost = root.sync_all().is_err();
+        compare(&here.join(&name), &there.join(&name), "after the pause");
+        match overtaken {
+            true => Ok((here.join(name), lost)),
+            false => Err("the queue was sent before the pause".to_owned()),
+        }
+    })
+}
+
+fn append(path: PathBuf) -> bool {
+    let file = File::options().append(true).open(path);
+    file.is_ok_and(|mut file| file.write_all(b"+").and_then(|()| file.sync_all()).is_ok())
+}
+
+#[test]
+fn a_late_unlink_spares_a_file_that_another_mount_has_written() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let unlink = |dir: &Path| fs::remove_file(dir.join("a")).unwrap();
+    let (dir, lost) = overtake(&cluster, unlink, |dir| append(dir.join("a")));
+    assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "a+");
+    assert!(lost);
+}
+
+#[test]
+fn a_late_rename_spares_a_target_that_another_mount_has_written() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let rename = |dir: &Path| fs::rename(dir.join("a"), dir.join("b")).unwrap();
+    let write = |dir: &Path| dir.join("a").exists() && append(dir.join("b"));
+    let (dir, lost) = overtake(&cluster, rename, write);
+    assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "a");
+    assert_eq!(fs::read_to_string(dir.join("b")).unwrap(), "b+");
+    assert!(lost);
+}
+
+#[test]
+fn a_late_unlink_of_a_removed_file_is_no_loss_and_spares_its_successor() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let unlink = |dir: &Path| fs::remove_file(dir.join("a")).unwrap();
+    let replace =
+        |dir: &Path| dir.join("a").exists() && fs::rename(dir.join("b"), dir.join("a")).is_ok();
+    let (dir, lost) = overtake(&cluster, unlink, replace);
+    assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "b");
+    assert!(!lost);
+}
+
+#[test]
+fn the_original_stays_if_its_queued_copy_is_refused() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let copy_and_remove = |dir: &Path| {
+        fs::write(dir.join("copy"), "a").unwrap();
+        fs::remove_file(dir.join("a")).unwrap();
+    };
+    let take_name = |dir: &Path| File::create_new(dir.join("copy")).is_ok();
+    let (dir, lost) = overtake(&cluster, copy_and_remove, take_name);
+    assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "a");
+    assert!(lost);
+}
