@@ -26,6 +26,9 @@ use ozone_proto::om::om_response::Body as Response;
 use crate::om::OmClient;
 use crate::{ClientError, Result};
 
+/// Object ids in one report of open files; the OM's limit.
+const OPENS_PER_REPORT: usize = 1000;
+
 /// The directory of all volumes.
 pub const ROOT: DirRef = DirRef {
     volume_id: 0,
@@ -233,13 +236,16 @@ impl Namespace {
     }
 
     /// Reports inodes that the session has opened under a bucket delegation, without [`open`](Self::open).
-    pub async fn report_opens(&self, session: u64, opened_ids: Vec<u64>) -> Result<()> {
-        let request = ReleaseRequest {
-            session,
-            opened_ids,
-            ..Default::default()
-        };
-        call!(self.om, Release, request).map(drop)
+    pub async fn report_opens(&self, session: u64, opened_ids: &[u64]) -> Result<()> {
+        for ids in opened_ids.chunks(OPENS_PER_REPORT) {
+            let request = ReleaseRequest {
+                session,
+                opened_ids: ids.to_vec(),
+                ..Default::default()
+            };
+            call!(self.om, Release, request)?;
+        }
+        Ok(())
     }
 
     /// Returns the recalled write delegation with this `number` to the OM.
@@ -292,7 +298,15 @@ impl Namespace {
     /// unlink returns no inode.
     pub async fn batch(&self, parts: Vec<BatchPart>) -> Result<Vec<Result<Option<Inode>>>> {
         let count = parts.len();
-        let outcomes = call!(self.om, Batch, BatchRequest { parts })?.outcomes;
+        // The parts are not idempotent, so a retry must keep the id of the call.
+        let request = Request::Batch(BatchRequest { parts });
+        let Some(Response::Batch(response)) = self.om.call_until_resolved(request).await? else {
+            return Err(ClientError::protocol(
+                "OM",
+                "missing response body for Batch",
+            ));
+        };
+        let outcomes = response.outcomes;
         if !(count.min(1)..=count).contains(&outcomes.len()) {
             return Err(ClientError::protocol(
                 "OM",

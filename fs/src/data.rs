@@ -49,6 +49,8 @@ pub(crate) struct FileData {
     pub(crate) populating: tokio::sync::Mutex<()>,
     /// Notified when a flush has put its last commit into the write-back queue.
     pub(crate) commit_queued: tokio::sync::Notify,
+    /// Set while the write-back queue waits for the flush to repeat a refused commit. Receives whether it succeeded.
+    pub(crate) retry: Mutex<Option<tokio::sync::oneshot::Sender<bool>>>,
     /// Whether a program has called fsync on the file.
     pub(crate) was_synced: AtomicBool,
     /// Reads committed data. Created by the first read.

@@ -60,6 +60,8 @@ struct State {
     added: u64,
     due: u64,
     settled: u64,
+    /// Sequence number of the last part that was cancelled.
+    last_cancelled: u64,
 }
 
 impl State {
@@ -152,7 +154,7 @@ impl WriteBackQueue {
     }
 
     /// Runs `enqueue` to queue a change. Returns `None` if the bucket is not delegated, the leases have expired, the
-    /// queue is full, or `enqueue` declines.
+    /// queue is full or has cancelled parts, or `enqueue` declines.
     pub(crate) fn defer<T>(
         &self,
         bucket: u64,
@@ -181,7 +183,10 @@ impl WriteBackQueue {
         }
         let mut state = self.state.lock();
         let returning = *state.buckets.get(&bucket)? == DelegationState::Returning;
-        if (returning && !while_returning) || state.is_full() {
+        if (returning && !while_returning)
+            || state.is_full()
+            || state.settled < state.last_cancelled
+        {
             return None;
         }
         let now = self.clock.monotonic();
@@ -359,11 +364,25 @@ impl WriteBackQueue {
         }
     }
 
-    /// Cancels the queued changes that rely on earlier ones, after one of those was refused.
+    /// Cancels the queued unlinks, renames and links after an earlier change was lost. Nothing more is queued until they
+    /// are rolled back, because it could build on them.
     pub(crate) fn cancel_dependent_parts(&self) {
-        for QueuedPart { part, .. } in &mut self.state.lock().parts {
-            part.cancelled |= part.change.precondition.is_some();
+        let state = &mut *self.state.lock();
+        for QueuedPart { part, number, .. } in &mut state.parts {
+            // The commits that follow a truncation need it.
+            if part.change.precondition.is_some() && !part.is_truncation() {
+                (part.cancelled, state.last_cancelled) = (true, *number);
+            }
         }
+        state.due = state.added;
+    }
+
+    /// Fails the calls that wait for the queue with `error`. The changes stay queued.
+    pub(crate) fn fail_waiters(&self, error: FsError) {
+        self.progress.send_modify(|p| {
+            p.failures += 1;
+            p.error = Some(error);
+        });
     }
 
     /// Waits until changes are due or object ids are needed.
@@ -459,10 +478,7 @@ impl WriteBackQueue {
         state.due = state.settled;
         state.assert_sequence();
         drop(state);
-        self.progress.send_modify(|p| {
-            p.failures += 1;
-            p.error = Some(error);
-        });
+        self.fail_waiters(error);
     }
 }
 

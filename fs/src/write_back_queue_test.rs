@@ -183,3 +183,21 @@ async fn memory_is_bounded() {
     assert_eq!(fixture.write_back.take().1.len(), BATCH_PARTS);
     assert!(fixture.add(1));
 }
+
+#[test]
+fn nothing_is_queued_until_cancelled_parts_are_rolled_back() {
+    let fixture = fixture();
+    let mut dependent = fixture.part(1);
+    dependent.change.precondition = Some(wire::Precondition::default());
+    let queued = fixture.write_back.defer(BUCKET, |queue| {
+        queue.push(dependent);
+        Some(())
+    });
+    assert!(queued.is_some() && fixture.add(1));
+    fixture.write_back.cancel_dependent_parts();
+    assert!(!fixture.add(1));
+    let (_, batch) = fixture.write_back.take();
+    assert!(matches!(&batch[..], [part] if part.cancelled));
+    fixture.write_back.complete_batch();
+    assert!(fixture.add(1));
+}

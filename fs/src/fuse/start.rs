@@ -1,11 +1,14 @@
 //! Starts each request on the thread that read it from the kernel. Most requests are served from memory, and cost less
 //! than a switch to another thread.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use metrics::Histogram;
 use ozone_common::metric;
 use ozone_common::request;
 use tokio::runtime::Handle;
@@ -48,13 +51,23 @@ impl Fuse {
 }
 
 pub(super) fn record_latency(op: &'static str, started: Instant) {
-    metrics::histogram!(metric::FS_REQUEST_SECONDS, "op" => op).record(started.elapsed());
+    thread_local! {
+        /// Finding a histogram in the registry costs more than many requests.
+        static HISTOGRAMS: RefCell<BTreeMap<&'static str, Histogram>> = RefCell::default();
+    }
+    HISTOGRAMS.with_borrow_mut(|histograms| {
+        let register = || metrics::histogram!(metric::FS_REQUEST_SECONDS, "op" => op);
+        histograms
+            .entry(op)
+            .or_insert_with(register)
+            .record(started.elapsed());
+    });
 }
 
 /// Polls `work` once on this thread, and spawns it if it has to wait. A panic fails only this request: its dropped
 /// reply sends EIO.
 fn start(runtime: &Handle, op: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-    let mut work = Box::pin(request::begin(op, work));
+    let mut work = Box::pin(request::begin_fast(op, Box::pin(work)));
     let _runtime = runtime.enter();
     let mut context = Context::from_waker(Waker::noop());
     // A future that has panicked is dropped and never polled again.

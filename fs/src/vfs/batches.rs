@@ -1,6 +1,7 @@
 //! Sends the write-back queue to the OM. Only one batch is in flight at a time, which preserves the order of changes.
 //! Changes queued meanwhile form the next batch.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,9 +9,10 @@ use nix::errno::Errno;
 use ozone_client::wire::om::Status;
 use ozone_client::{ClientError, Session};
 use ozone_common::metric;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::errno::{FsError, Result};
+use crate::inode::Inode;
 use crate::leases::RequestEpoch;
 use crate::vfs::flush::{TICK, WRITE_BACK_AGE};
 use crate::vfs::{Caller, Stale, Vfs};
@@ -76,9 +78,15 @@ impl Vfs {
         metrics::histogram!(metric::FS_BATCH_CHANGES).record(outcomes.len() as f64);
         self.write_back
             .requeue_rest(parts.split_off(outcomes.len()));
-        let mut lost = false;
+        let (mut lost, mut retries) = (false, Vec::new());
         for (part, outcome) in parts.into_iter().zip(outcomes) {
+            if outcome.is_err() && part.completes_flush && part.reply.is_some() {
+                retries.push(self.await_retry(part.inode.clone()));
+            }
             lost |= self.apply_outcome(part, outcome.map_err(FsError::from), issued);
+        }
+        for committed in retries {
+            lost |= !committed.await;
         }
         if lost {
             self.write_back.cancel_dependent_parts();
@@ -105,14 +113,35 @@ impl Vfs {
         };
         let issued = self.leases.request_epoch();
         let changes: Vec<BatchPart> = parts.iter().map(|part| part.change.clone()).collect();
-        (
-            issued,
-            namespace.batch(changes).await.map_err(FsError::from),
-        )
+        let mut call = pin!(namespace.batch(changes));
+        loop {
+            tokio::select! {
+                biased;
+                outcomes = &mut call => return (issued, outcomes.map_err(FsError::from)),
+                () = self.timeouts.expired() => self.write_back.fail_waiters(Errno::ETIMEDOUT.into()),
+            }
+        }
+    }
+
+    /// Lets the flush of a file repeat its refused commit ahead of the queue, as it must after a session has expired.
+    /// The returned future tells whether the data was committed. Later renames wait for that.
+    fn await_retry(&self, inode: Arc<Inode>) -> impl Future<Output = bool> {
+        let (sender, committed) = oneshot::channel();
+        let data = inode.data();
+        *data.retry.lock() = Some(sender);
+        // The flush may have timed out already.
+        let is_running = data.buffer.lock().in_flight_bytes() > 0;
+        if !is_running {
+            data.retry.lock().take();
+        }
+        async move {
+            let committed = async { Ok(committed.await) };
+            matches!(self.timeouts.run_bounded(committed).await, Ok(Ok(true)))
+        }
     }
 
     /// Applies the outcome of one change to the cache, and passes it to the waiter. Returns whether an acknowledged
-    /// change was refused.
+    /// change was lost.
     fn apply_outcome(
         &self,
         mut part: Part,
@@ -125,7 +154,7 @@ impl Vfs {
             Err(_) => {
                 // The cached row has the times of the commit.
                 part.inode.invalidate();
-                part.acknowledged
+                false
             }
             Ok(_) => false,
         };

@@ -157,6 +157,10 @@ impl Vfs {
             self.mark_mirror_stale(inode).await;
         }
         let mut freed = data.buffer.lock().finish_flush(scope, self.now());
+        if let Some(queue) = data.retry.lock().take() {
+            // The queue may have stopped waiting.
+            let _ = queue.send(!lost);
+        }
         if lost {
             // Later writes would leave a gap in the file.
             freed += data.buffer.lock().abandon();
@@ -331,6 +335,12 @@ impl Vfs {
         self.locks.check(inode.id)?;
         // Unless another client writes in between, the cached pages will match the new version.
         let (cached, issued) = (inode.cached(), inode.request_epoch());
+        if inode.data().retry.lock().is_some() {
+            change.r#ref = Some(inode.reference());
+            inode.update_from_change(self.namespace.commit(change).await?, issued);
+            inode.set_cached(None);
+            return Ok(());
+        }
         if let Some(reply) = self.queue_commit(inode, &change, is_last) {
             let found = reply.await.map_err(|_| Errno::EIO)??;
             let version = found.row.as_ref().map(|row| row.data_version);

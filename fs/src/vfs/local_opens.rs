@@ -71,9 +71,7 @@ impl Vfs {
             return Ok(());
         }
         open.iter().for_each(|id| session.track_open(*id));
-        self.namespace
-            .report_opens(session.id(), open.clone())
-            .await?;
+        self.namespace.report_opens(session.id(), &open).await?;
         open.iter().for_each(|id| drop(unreported.remove(id)));
         Ok(())
     }

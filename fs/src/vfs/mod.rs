@@ -289,6 +289,17 @@ impl Vfs {
         committed
     }
 
+    /// Sends the write-back queue before a removal that is not queued. Fails with EIO if that loses a change, which may
+    /// be the copy of the file that is to be removed.
+    async fn drain_without_loss(&self) -> Result<()> {
+        let losses = self.losses.load(Ordering::Relaxed);
+        self.write_back.drain().await?;
+        match self.losses.load(Ordering::Relaxed) == losses {
+            true => Ok(()),
+            false => Err(Errno::EIO.into()),
+        }
+    }
+
     fn has_lost_changes(&self) -> bool {
         self.losses.load(Ordering::Relaxed) > 0
     }

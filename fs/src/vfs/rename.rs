@@ -75,7 +75,7 @@ impl Vfs {
             return Ok(());
         }
         // A queued commit of the file may be refused.
-        self.write_back.drain().await?;
+        self.drain_without_loss().await?;
         self.publish_at(&source, from.name, false).await?;
         self.send_rename(caller, (&source, from), (&destination, to), request)
             .await

@@ -32,6 +32,7 @@ impl Vfs {
         if self.queue_unlink(caller, &parent, &request) {
             return Ok(());
         }
+        self.drain_without_loss().await?;
         let _removal = self.begin_removal().await?;
         let change = self.changing_name(&parent, name);
         let issued = parent.request_epoch();

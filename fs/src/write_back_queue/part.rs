@@ -36,8 +36,8 @@ pub(crate) struct Part {
     pub(crate) entries: Vec<EntryName>,
     /// Unique to this part.
     pub(crate) queued_at: RequestEpoch,
-    /// Whether a system call may have returned, so that later changes rely on this one.
-    pub(crate) acknowledged: bool,
+    /// Whether this commit completes a flush, for which `close` and `rename` no longer wait.
+    pub(crate) completes_flush: bool,
     /// Whether the part is rolled back instead of sent.
     pub(crate) cancelled: bool,
     /// Receives the outcome, if a task waits for it.
@@ -67,7 +67,7 @@ impl Part {
             replaced: None,
             entries: Vec::new(),
             queued_at: leases.change_epoch(),
-            acknowledged: true,
+            completes_flush: false,
             cancelled: false,
             reply: None,
         }

@@ -323,3 +323,26 @@ async fn buckets_used_only_by_unknown_sessions_are_evicted() {
     assert!(response.delegated_buckets.is_empty());
     assert!(renew(&leases, &clock, 7, seen).await.invalidate_all);
 }
+
+#[tokio::test]
+async fn an_optional_delegation_resets_no_other_cache() {
+    let (clock, leases) = leases();
+    let (seen, other_seen) = (
+        attach(&leases, &clock, 7).await,
+        attach(&leases, &clock, 8).await,
+    );
+    visit(&leases, 8).await;
+    let request = RenewLeasesRequest {
+        session: 7,
+        acked_seq: seen,
+        optional_buckets: vec![BUCKET],
+        ..Default::default()
+    };
+    for _ in 0..2 * renewals_of_a_lease() {
+        assert!(!renew(&leases, &clock, 8, other_seen).await.invalidate_all);
+        renew(&leases, &clock, 7, seen).await;
+        assert!(!leases.grant_delegations(&request, clock.monotonic()));
+    }
+    leases.session_closed(8);
+    assert!(leases.grant_delegations(&request, clock.monotonic()));
+}

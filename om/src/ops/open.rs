@@ -16,6 +16,9 @@ use crate::reads::inode;
 use crate::rows::Rows;
 use crate::runner::Runner;
 
+/// Maximum number of opens that one Release reports.
+const MAX_OPENED_IDS: usize = 1000;
+
 impl Operation for OpenRequest {
     type Reply = OpenResponse;
 
@@ -104,6 +107,10 @@ impl LeaderOperation for ReleaseRequest {
             .is_none()
         {
             return Ok(ReleaseResponse {});
+        }
+        if self.opened_ids.len() > MAX_OPENED_IDS {
+            let message = format!("more than {MAX_OPENED_IDS} opened files in one request");
+            return Err(refuse::invalid(message));
         }
         for object in &self.opened_ids {
             leader.open_files.opened(self.session, *object);

@@ -344,3 +344,67 @@ fn a_part_is_refused_when_the_command_runs_out_of_inline_ids() {
     assert_eq!(outcomes[writes + 1], Status::InvalidRequest);
     assert_eq!(om.rows(tables::INLINE), PIECES as usize);
 }
+
+fn guarded(change: Change, moved_id: u64, removed_id: u64) -> BatchPart {
+    BatchPart {
+        precondition: Some(Precondition {
+            moved_id,
+            removed_id,
+            ..Default::default()
+        }),
+        ..part(change)
+    }
+}
+
+fn unlinked(dir: DirRef, name: &'static str) -> Change {
+    Change::Unlink(UnlinkRequest {
+        dir: Some(dir),
+        name: name.into(),
+        ..Default::default()
+    })
+}
+
+fn renamed(dir: DirRef, from: &'static str, to: &'static str) -> Change {
+    Change::Rename(RenameRequest {
+        from_dir: Some(dir),
+        from_name: from.into(),
+        to_dir: Some(dir),
+        to_name: to.into(),
+        ..Default::default()
+    })
+}
+
+#[test]
+fn removals_need_the_expected_inodes_and_wait_after_a_refusal() {
+    let temp = tempfile::tempdir().unwrap();
+    let mut om = Om::open(temp.path());
+    let (root, session) = om.bucket();
+    let a = om.reserve(session, 10);
+    let b = a + 1;
+    om.batch(
+        session,
+        parts([created(root, "a", a), created(root, "b", b)]),
+    );
+    for (part, status) in [
+        (part(unlinked(root, "a")), Status::InvalidRequest),
+        (
+            guarded(unlinked(root, "a"), 0, b),
+            Status::FileAlreadyExists,
+        ),
+        (
+            guarded(renamed(root, "a", "b"), a, 0),
+            Status::FileAlreadyExists,
+        ),
+        (guarded(renamed(root, "a", "c"), b, 0), Status::Stale),
+    ] {
+        let outcomes = om.batch(session, vec![part, guarded(unlinked(root, "b"), 0, b)]);
+        assert_eq!(statuses(&outcomes), [status], "the second part is left");
+    }
+    assert_eq!(bucket(&om, root).used_namespace, 2);
+    let all = vec![
+        guarded(renamed(root, "a", "b"), a, b),
+        guarded(unlinked(root, "b"), 0, a),
+    ];
+    assert_eq!(statuses(&om.batch(session, all)), [Status::Ok; 2]);
+    assert_eq!(bucket(&om, root).used_namespace, 0);
+}

@@ -221,3 +221,19 @@ fn the_original_stays_if_its_queued_copy_is_refused() {
     assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "a");
     assert!(lost);
 }
+
+#[test]
+fn a_conflict_does_not_mix_the_old_and_new_content_of_an_overwritten_file() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let overwrite = |dir: &Path| {
+        let mut file = File::options().write(true).open(dir.join("a")).unwrap();
+        file.write_all(b"old and long").unwrap();
+        file.sync_all().unwrap();
+        fs::create_dir(dir.join("taken")).unwrap();
+        file.set_len(0).unwrap();
+        file.write_all_at(b"new", 0).unwrap();
+    };
+    let take_name = |dir: &Path| fs::create_dir(dir.join("taken")).is_ok();
+    let (dir, _) = overtake(&cluster, overwrite, take_name);
+    assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "new");
+}

@@ -42,8 +42,10 @@ impl Vfs {
             let mut part = self.commit_part(&inode, commit);
             let (data, ticket) = (inode.data(), part.queued_at.epoch);
             part.reply = Some(sender);
-            part.acknowledged = is_last && data.buffer.lock().queue_in_flight(ticket);
-            if part.acknowledged {
+            part.completes_flush = is_last
+                && inode.backing_file().is_none()
+                && data.buffer.lock().queue_in_flight(ticket);
+            if part.completes_flush {
                 data.commit_queued.notify_waiters();
             }
             queue.push(part);
