@@ -85,6 +85,8 @@ table! {
         "Lease revocations that had to wait for names in the kernel to expire.";
     FS_PASSTHROUGH_FILES = Counter("fs_passthrough_files_total", "files", []):
         "Files opened with FUSE passthrough.";
+    FS_PREFETCHED_FILES = Counter("fs_prefetched_files_total", "files", []):
+        "Reads of small files that the mount had fetched ahead.";
     FS_REQUEST_SECONDS = Summary("fs_request_seconds", "seconds", [op]):
         "Latency of FUSE requests.";
     FS_WRITE_THROUGH = Counter("fs_write_through_total", "writes", []):

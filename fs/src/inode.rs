@@ -122,7 +122,9 @@ struct InodeState {
     invalidated_at: u64,
     /// Number of queued changes that the row includes and the OM has not acknowledged.
     queued_changes: u32,
-    /// How many of them are truncations.
+    /// Epoch of the last reply to a queued change.
+    settled_at: u64,
+    /// How many of the queued changes are truncations.
     queued_truncations: u32,
     /// Epoch of the last request whose reply showed that no other session has a write delegation.
     unshared_at: u64,
@@ -136,6 +138,16 @@ struct InodeState {
     create_unanswered: bool,
     /// Whether a reply was ignored because changes were queued.
     ignored_reply: bool,
+}
+
+impl InodeState {
+    fn version(&self) -> Version {
+        Version {
+            data: self.row.data_version,
+            size: self.row.size,
+            moved: self.moved,
+        }
+    }
 }
 
 impl Inode {
@@ -162,6 +174,7 @@ impl Inode {
             leased: 0,
             invalidated_at: 0,
             queued_changes: 0,
+            settled_at: 0,
             queued_truncations: 0,
             unshared_at: 0,
             opening_locally: false,
@@ -220,11 +233,7 @@ impl Inode {
             name: state.name.clone(),
             object_id: self.id,
         };
-        let version = Version {
-            data: state.row.data_version,
-            size: state.row.size,
-            moved: state.moved,
-        };
+        let version = state.version();
         (
             wire::Inode {
                 r#ref: Some(location),
@@ -233,6 +242,10 @@ impl Inode {
             },
             version,
         )
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        self.state.lock().version()
     }
 
     /// Whether `name` in `dir` is the last known location.

@@ -93,7 +93,7 @@ impl Inode {
         let mut state = self.state.lock();
         state.note_unshared(found.unshared, issued);
         // Under a lease, the cached row is at least as new as the reply.
-        let is_changed = state.queued_changes > 0 || state.changed > issued.epoch;
+        let is_changed = state.queued_changes > 0 || state.settled_at > issued.epoch;
         let is_current = is_changed && self.leases.is_valid(state.leased);
         if is_current || !state.accepts_replies() {
             return;
@@ -205,7 +205,8 @@ impl Inode {
         );
         state.queued_changes = state.queued_changes.saturating_sub(1);
         // A reply to an earlier read may lack the change, and a directory has no newer `update_id` to show that.
-        state.changed = self.leases.next_epoch();
+        state.settled_at = self.leases.next_epoch();
+        state.changed = state.settled_at;
         state.note_unshared(found.as_ref().is_some_and(|found| found.unshared), issued);
         if state.queued_changes > 0 {
             if let Some(row) = found.and_then(|found| found.row) {

@@ -328,3 +328,14 @@ fn an_inode_with_queued_changes_survives_forget() {
     table.drop_unused(7);
     assert!(table.peek(7).is_none());
 }
+
+#[test]
+fn a_read_that_a_batch_overtook_does_not_undo_a_queued_change() {
+    let table = table();
+    let dir = insert(&table, inode("a", 7, 5), table.request_epoch());
+    dir.apply_queued_entry_change(0, 42);
+    let issued = dir.request_epoch();
+    dir.complete_queued_change(None, issued);
+    dir.update_from_read(inode("a", 7, 6), issued);
+    assert_eq!(dir.attr().mtime_ns, 42);
+}

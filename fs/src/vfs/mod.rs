@@ -33,6 +33,7 @@ mod local_opens;
 pub mod locks;
 pub mod lookup;
 mod mmap_writes;
+mod neighbours;
 mod nodes;
 pub(crate) mod objects;
 pub mod open;
@@ -148,6 +149,7 @@ pub struct Vfs {
     /// Each rename in flight holds a read lock.
     renaming: RwLock<()>,
     local_opens: local_opens::LocalOpens,
+    neighbours: neighbours::Neighbours,
     /// Files that were closed, or opened locally.
     releases: mpsc::UnboundedSender<Arc<Inode>>,
     stop: watch::Sender<bool>,
@@ -211,6 +213,7 @@ impl Vfs {
             losses_reported: AtomicU64::new(0),
             pressure: Notify::new(),
             renaming: RwLock::default(),
+            neighbours: neighbours::Neighbours::default(),
             local_opens: local_opens::LocalOpens::default(),
             releases,
             stop: watch::Sender::new(false),

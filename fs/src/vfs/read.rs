@@ -65,8 +65,13 @@ impl Vfs {
             return Ok(Some(data));
         }
         let wanted = len.min(distance(offset, committed));
-        let base = match wanted {
-            0 => Bytes::new(),
+        let fetched = match offset == 0 && wanted > 0 {
+            true => self.read_with_neighbours(inode).await,
+            false => None,
+        };
+        let base = match fetched {
+            Some(content) if content.len() as u64 == committed => content.slice(..wanted),
+            _ if wanted == 0 => Bytes::new(),
             _ => self.reader(inode).read(offset, wanted).await?,
         };
         if base.len() < wanted {

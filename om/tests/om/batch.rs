@@ -397,7 +397,11 @@ fn removals_need_the_expected_inodes_and_wait_after_a_refusal() {
         ),
         (guarded(renamed(root, "a", "c"), b, 0), Status::Stale),
     ] {
-        let outcomes = om.batch(session, vec![part, guarded(unlinked(root, "b"), 0, b)]);
+        let parts = vec![part, guarded(unlinked(root, "b"), 0, b)];
+        let response = om.call_as(session, Body::Batch(BatchRequest { parts }));
+        let Some(Reply::Batch(BatchResponse { outcomes })) = response.body else {
+            panic!("{response:?}")
+        };
         assert_eq!(statuses(&outcomes), [status], "the second part is left");
     }
     assert_eq!(bucket(&om, root).used_namespace, 2);

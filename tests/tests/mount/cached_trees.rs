@@ -71,6 +71,32 @@ fn written_files_are_read_without_requests() {
     });
 }
 
+#[test]
+fn files_that_were_fetched_ahead_show_later_changes_by_another_mount() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let here = cluster.bucket("vol", "bucket");
+    let name = |n: u64| format!("{n:03}");
+    (0..100).for_each(|n| fs::write(here.join(name(n)), bytes(n, 4096)).unwrap());
+    cluster.stop();
+    cluster.restart();
+    let second = cluster.mount_again();
+    let there = second.path().join("vol/bucket");
+    for n in 0..100 {
+        // An expired lease ends the cached listing.
+        assert_eq!(names(&here).len(), 100);
+        let seed = if n % 10 == 9 { n + 1000 } else { n };
+        if seed != n {
+            let file = File::options().write(true).open(there.join(name(n)));
+            file.unwrap().write_all(&bytes(seed, 4096)).unwrap();
+        }
+        assert!(
+            fs::read(here.join(name(n))).unwrap() == bytes(seed, 4096),
+            "{n}"
+        );
+    }
+    assert!(cluster.metric("fs_prefetched_files_total", &[]) > 0);
+}
+
 /// Opens `path` until that needs no request.
 fn open_locally(cluster: &Cluster, path: &Path) -> File {
     wait_for(TIMEOUT, || {
