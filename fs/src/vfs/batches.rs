@@ -126,6 +126,10 @@ impl Vfs {
     /// Lets the flush of a file repeat its refused commit ahead of the queue, as it must after a session has expired.
     /// The returned future tells whether the data was committed. Later renames wait for that.
     fn await_retry(&self, inode: Arc<Inode>) -> impl Future<Output = bool> {
+        tracing::info!(
+            inode = inode.id,
+            "a commit was refused: the queue waits for its retry"
+        );
         let (sender, committed) = oneshot::channel();
         let data = inode.data();
         *data.retry.lock() = Some(sender);

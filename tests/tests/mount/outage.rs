@@ -8,6 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use ozone_tests::daemons::{is_mounted, unmount};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, content};
@@ -152,5 +154,64 @@ fn a_soft_mount_times_out_during_an_om_outage_and_recovers() {
     drop(file);
     unmount(&at);
     mount.wait().unwrap();
+    daemons.stop_all();
+}
+
+/// Replaces `config` by a large file while the OM is paused, behind a batch in flight, and then lets the session expire.
+fn replace_and_expire(daemons: &Daemons, dir: &Path, bytes: &[u8]) {
+    let signal = |daemon, signal| kill(Pid::from_raw(daemons.pid(daemon) as i32), signal).unwrap();
+    let expiries = || daemons.log(Daemon::Om).matches("session is silent").count();
+    let before = expiries();
+    // These allocate blocks, and give the mount time to get the delegation.
+    fs::create_dir(dir).unwrap();
+    for _ in 0..100 {
+        write_durably(&dir.join("config"), &bytes[..100 << 10]).unwrap();
+    }
+    write_durably(&dir.join("synced"), b"").unwrap();
+    std::thread::scope(|scope| {
+        signal(Daemon::Om, Signal::SIGSTOP);
+        let (done, queued) = std::sync::mpsc::channel::<()>();
+        scope.spawn(move || {
+            // The unlink of an fsynced file is sent at once.
+            fs::remove_file(dir.join("synced")).unwrap();
+            fs::write(dir.join("new"), bytes).unwrap();
+            fs::rename(dir.join("new"), dir.join("config")).unwrap();
+            drop(done);
+        });
+        // The calls block if the lease has ended.
+        let _ = queued.recv_timeout(Duration::from_secs(2));
+        signal(Daemon::Mount, Signal::SIGSTOP);
+        signal(Daemon::Om, Signal::SIGCONT);
+        wait_for(TIMEOUT, || match expiries() > before {
+            true => Ok(()),
+            false => Err("the session is alive".to_owned()),
+        });
+        signal(Daemon::Mount, Signal::SIGCONT);
+    });
+}
+
+#[test]
+fn a_queued_rename_waits_for_data_that_is_written_again_after_a_session_expiry() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let (bucket, bytes) = (
+        daemons.bucket("vol", "bucket"),
+        content::bytes(1, 200 << 10),
+    );
+    let mut dirs = (0..).map(|n| bucket.join(n.to_string()));
+    wait_for(2 * TIMEOUT, || {
+        let dir = dirs.next().unwrap();
+        replace_and_expire(&daemons, &dir, &bytes);
+        File::open(daemons.mountpoint())
+            .unwrap()
+            .sync_all()
+            .unwrap();
+        assert!(!dir.join("new").exists());
+        let key = format!("/vol/bucket/{}/config", dir.file_name().unwrap().display());
+        assert!(daemons.ozone(&["sh", "key", "cat", &key]).stdout == bytes);
+        match daemons.log(Daemon::Mount).contains("the queue waits") {
+            true => Ok(()),
+            false => Err("the commit was not queued when the session expired".to_owned()),
+        }
+    });
     daemons.stop_all();
 }

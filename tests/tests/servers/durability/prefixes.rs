@@ -13,8 +13,10 @@ use rand::{Rng, SeedableRng};
 
 use super::Written;
 
-/// Average number of changes between two fsyncs. Several batches long.
-const SYNC_INTERVAL: u32 = 1500;
+/// Average number of attempted changes between two fsyncs. Most attempts fail, as their paths are random.
+const SYNC_INTERVAL: u32 = 500;
+/// Changes that build the tree before the crash may come.
+const MIN_CHANGES: usize = 150;
 
 pub(super) struct Prefixes {
     dir: PathBuf,
@@ -43,7 +45,9 @@ impl Prefixes {
         loop {
             dir.sync_all()?;
             self.synced = self.changes.len();
-            let _ = acks.send(());
+            if self.synced >= MIN_CHANGES {
+                let _ = acks.send(());
+            }
             while !rng.random_ratio(1, SYNC_INTERVAL) {
                 let change = Change::random(rng);
                 let result = change.apply(&self.dir);
