@@ -130,6 +130,8 @@ struct InodeState {
     unshared_at: u64,
     /// Whether an open without the OM has begun, and has no handle yet.
     opening_locally: bool,
+    /// Until when the OM keeps the unlinked file for the kernel's references, on the clock of leases.
+    kept_until: Duration,
     /// The table's count of inserts when the inode was last looked up.
     last_used: u64,
     /// Whether the inode's create has not been sent to the OM yet.
@@ -178,6 +180,7 @@ impl Inode {
             queued_truncations: 0,
             unshared_at: 0,
             opening_locally: false,
+            kept_until: Duration::ZERO,
             last_used: 0,
             create_unsent: false,
             create_unanswered: false,

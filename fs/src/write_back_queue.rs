@@ -245,13 +245,12 @@ impl WriteBackQueue {
         }
     }
 
-    /// Cancels the queued unlinks, renames and links after an earlier change was lost. Nothing more is queued until they
+    /// Cancels the queued removals after an earlier change was lost. Nothing more is queued until they
     /// are rolled back, because it could build on them.
     pub(crate) fn cancel_dependent_parts(&self) {
         let state = &mut *self.state.lock();
         for QueuedPart { part, number, .. } in &mut state.parts {
-            // The commits that follow a truncation need it.
-            if part.change.precondition.is_some() && !part.is_truncation() {
+            if part.is_unsafe_after_loss() {
                 (part.cancelled, state.last_cancelled) = (true, *number);
             }
         }

@@ -188,7 +188,7 @@ async fn memory_is_bounded() {
 fn nothing_is_queued_until_cancelled_parts_are_rolled_back() {
     let fixture = fixture();
     let mut dependent = fixture.part(1);
-    dependent.change.precondition = Some(wire::Precondition::default());
+    dependent.replaced = Some(fixture.inode.clone());
     let queued = fixture.write_back.defer(BUCKET, |queue| {
         queue.push(dependent);
         Some(())

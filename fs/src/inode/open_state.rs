@@ -1,6 +1,12 @@
 //! Tracks whether an inode is open, on this mount and at the OM. The OM keeps an unlinked file while it counts as open.
 
+use std::time::Duration;
+
 use super::Inode;
+use crate::wire::InodeKind;
+
+/// Longest time for which an unlinked file is kept although it is not open. A stale entry can pin it in the kernel.
+const KEEP_TIME: Duration = Duration::from_secs(5);
 
 impl Inode {
     /// Marks the inode as created in memory, with its create still queued.
@@ -103,6 +109,24 @@ impl Inode {
         let open = state.handles > 0 || state.opening_locally;
         state.open_at_om |= open;
         open
+    }
+
+    /// Returns whether the OM must keep the file when it loses its name, and if so marks it as open there. That is also
+    /// the case while the kernel refers to it: a process has looked up the name, and is about to open the file.
+    pub(crate) fn keep_after_unlink(&self) -> bool {
+        let mut state = self.state.lock();
+        let referenced = state.unlinked && state.lookups > 0 && state.row.kind() == InodeKind::File;
+        if referenced {
+            (state.open_at_om, state.kept_until) = (true, self.leases.now() + KEEP_TIME);
+        }
+        drop(state);
+        self.mark_open_at_om_if_open() || referenced
+    }
+
+    /// Whether the release must wait because of [`keep_after_unlink`](Self::keep_after_unlink).
+    pub(crate) fn may_still_be_opened(&self) -> bool {
+        let state = self.state.lock();
+        state.lookups > 0 && self.leases.now() < state.kept_until
     }
 
     /// Whether the OM counts the file as open although no handle is left.

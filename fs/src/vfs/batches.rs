@@ -145,7 +145,7 @@ impl Vfs {
     }
 
     /// Applies the outcome of one change to the cache, and passes it to the waiter. Returns whether an acknowledged
-    /// change was lost.
+    /// change was lost on which later removals may rely.
     fn apply_outcome(
         &self,
         mut part: Part,
@@ -154,7 +154,7 @@ impl Vfs {
     ) -> bool {
         let reply = part.reply.take();
         let lost = match &outcome {
-            Err(error) if reply.is_none() => self.roll_back(&part, error),
+            Err(error) if reply.is_none() => self.roll_back(&part, error) && part.saves_data(),
             Err(_) => {
                 // The cached row has the times of the commit.
                 part.inode.invalidate();
@@ -175,6 +175,10 @@ impl Vfs {
             let version = found.and_then(|found| Some(found.row.as_ref()?.data_version));
             inode.advance_cached(part.queued_at, version);
             self.release_queued_buffer(&part);
+        }
+        if let Some(kept) = part.removed().filter(|removed| removed.needs_release()) {
+            // The send fails only at shutdown, when closing the session releases everything.
+            let _ = self.releases.send(kept.clone());
         }
         for EntryName { dir, name } in &part.entries {
             dir.names().lock().complete_queued(name);
@@ -256,9 +260,7 @@ impl Vfs {
 
 /// Notes in a part whether its new or removed file is open. The OM keeps such a file until the mount releases it.
 fn declare_open(part: &mut Part, session: &Session) {
-    let open = part
-        .removed()
-        .filter(|inode| inode.mark_open_at_om_if_open());
+    let open = part.removed().filter(|inode| inode.keep_after_unlink());
     if let (Some(id), Some(expected)) = (open.map(|inode| inode.id), &mut part.change.precondition)
     {
         session.track_open(id);

@@ -204,7 +204,7 @@ impl Vfs {
                 if !inode.is_open() {
                     free_reader(inode);
                 }
-            } else if inode.has_queued_changes() {
+            } else if inode.has_queued_changes() || inode.may_still_be_opened() {
                 let _ = self.releases.send(inode.clone());
             } else {
                 session.track_close(inode.id);

@@ -81,6 +81,23 @@ impl Part {
         }
     }
 
+    /// Whether the part stores data or gives it a name, so that a program may remove another copy afterwards.
+    pub(crate) fn saves_data(&self) -> bool {
+        matches!(
+            self.change.change,
+            Some(Change::Commit(_) | Change::Link(_) | Change::Rename(_))
+        )
+    }
+
+    /// Whether the part removes a file, or gives a name to one that has lost changes.
+    pub(crate) fn is_unsafe_after_loss(&self) -> bool {
+        let names = matches!(
+            self.change.change,
+            Some(Change::Link(_) | Change::Rename(_))
+        );
+        self.removed().is_some() || (names && self.inode.failure_count() > 0)
+    }
+
     pub(crate) fn is_commit(&self) -> bool {
         matches!(self.change.change, Some(Change::Commit(_)))
     }

@@ -237,3 +237,40 @@ fn a_conflict_does_not_mix_the_old_and_new_content_of_an_overwritten_file() {
     let (dir, _) = overtake(&cluster, overwrite, take_name);
     assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "new");
 }
+
+#[test]
+fn a_conflict_about_another_file_does_not_undo_a_log_rotation() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let rotate = |dir: &Path| {
+        fs::write(dir.join("taken"), "lost").unwrap();
+        fs::rename(dir.join("a"), dir.join("a.1")).unwrap();
+        fs::write(dir.join("a"), "new").unwrap();
+    };
+    let take_name = |dir: &Path| File::create_new(dir.join("taken")).is_ok();
+    let (dir, _) = overtake(&cluster, rotate, take_name);
+    let read = |name| fs::read_to_string(dir.join(name)).unwrap();
+    assert_eq!([read("a.1"), read("a")], ["a", "new"]);
+}
+
+#[test]
+fn a_name_that_renames_keep_replacing_can_always_be_opened() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    let (new, path) = (bucket.join("new"), bucket.join("file"));
+    fs::write(&path, "content").unwrap();
+    cluster.await_delegation(&bucket);
+    std::thread::scope(|scope| {
+        let path = &path;
+        let read = move |writable| {
+            for _ in 0..1000 {
+                let file = File::options().read(true).write(writable).open(path);
+                assert_eq!(std::io::read_to_string(file.unwrap()).unwrap(), "content");
+            }
+        };
+        let readers = [false, true].map(|writable| scope.spawn(move || read(writable)));
+        while !readers.iter().all(|reader| reader.is_finished()) {
+            fs::write(&new, "content").unwrap();
+            fs::rename(&new, path).unwrap();
+        }
+    });
+}
