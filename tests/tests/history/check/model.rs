@@ -29,6 +29,17 @@ impl Lock {
     }
 }
 
+/// One bit for each value.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ValueSet([u64; 4]);
+
+impl ValueSet {
+    pub(crate) fn with(mut self, value: Value) -> Self {
+        self.0[usize::from(value / 64)] |= 1 << (value % 64);
+        self
+    }
+}
+
 /// Whether a read includes the open of its file, which revalidates the kernel's pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Descriptor {
@@ -43,6 +54,8 @@ pub(crate) enum Op {
     Listed(Key),
     Put(Key, Value),
     PutIfAbsent(Key, Value),
+    /// A `Put` that was queued, and is refused if the name has one of the newer values in the set.
+    LatePut(Key, Value, ValueSet),
     /// The expected value, then the new one.
     PutIfMatch(Key, Value, Value),
     Unlink(Key),
@@ -150,12 +163,18 @@ impl State {
             Op::Lock(lock) if self.locks.iter().any(|held| held.conflicts_with(&lock)) => {
                 return Outcome::Refused;
             }
+            Op::LatePut(key, _, newer)
+                if self.get(key).is_some_and(|now| newer.with(now) == newer) =>
+            {
+                return Outcome::Refused;
+            }
             Op::Listed(_) => return Outcome::Exists,
             Op::Reread(value) => return Outcome::Value(value),
             Op::Read(_) => return Outcome::Content(self.file.clone()),
             Op::ReadPart(offset, length) => return Outcome::Content(self.part(offset, length)),
             Op::Size => return Outcome::Size(length(&self.file)),
             Op::Put(key, value)
+            | Op::LatePut(key, value, _)
             | Op::Write(key, value)
             | Op::PutIfAbsent(key, value)
             | Op::PutIfMatch(key, _, value) => {

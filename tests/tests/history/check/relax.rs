@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::model::{Descriptor, Op, Outcome};
+use super::model::{Descriptor, Key, Op, Outcome, ValueSet};
 use super::{Event, History, NEVER, Via};
 
 const LEASE: Duration = Duration::from_secs(1);
@@ -26,14 +26,14 @@ pub(super) fn relax(history: &History) -> Vec<Event> {
     for read in events.iter_mut().filter(|e| on_mount(e)) {
         allow_cached_pages(read, &history.events, trouble);
     }
-    if let Some(since) = trouble {
-        allow_late_creates(&mut events, &history.events, since);
-    }
     if let Some(killed) = history.om_killed {
         allow_late_writes(&mut events, &history.events, killed);
     }
     for event in events.iter_mut().filter(|e| e.failed()) {
         event.end = NEVER;
+    }
+    if let Some(since) = trouble {
+        allow_late_names(&mut events, &history.events, since);
     }
     allow_lost_changes(&mut events, &history.events);
     events.retain(|e| e.op.is_change() || !e.failed() && !matches!(e.op, Op::Sync | Op::Other(_)));
@@ -108,22 +108,69 @@ fn allow_lost_changes(events: &mut [Event], recorded: &[Event]) {
     }
 }
 
-/// From `since` on, a lease may have expired. The OM applies a buffered create late if the name is still free, even if
-/// another client has seen that it was absent.
-fn allow_late_creates(events: &mut [Event], recorded: &[Event], since: Duration) {
-    for (index, create) in recorded.iter().enumerate() {
-        if !matches!(create.op, Op::PutIfAbsent(_, 0)) || create.outcome != Outcome::Done {
+/// From `since` on, a lease may have expired. The OM applies a queued change of a name late, even if another client has
+/// seen the old state. A late unlink has no effect, and is no loss, if another client has removed the file first.
+fn allow_late_names(events: &mut [Event], recorded: &[Event], since: Duration) {
+    for (index, change) in recorded.iter().enumerate() {
+        let is_name = matches!(
+            change.op,
+            Op::Put(..)
+                | Op::PutIfAbsent(..)
+                | Op::Unlink(_)
+                | Op::Rename(..)
+                | Op::RenameIfAbsent(..)
+        );
+        if !is_name || !on_mount(change) || change.outcome != Outcome::Done {
             continue;
         }
-        let shares = |e: &Event| {
-            let recent = e.end < create.start && e.start + SHARED_FOR > create.end;
-            recent && e.via != create.via && e.changes() && !e.failed()
+        let others = || {
+            recorded
+                .iter()
+                .filter(|e| e.via != change.via && e.changes())
         };
+        let shares =
+            |e: &Event| e.end < change.start && e.start + SHARED_FOR > change.end && !e.failed();
         let until = synced_at(recorded, index);
-        if until >= since && !recorded.iter().any(shares) {
-            events[index].end = until;
-            ignore_witnesses(events, create, until);
+        if until < since || others().any(shares) {
+            continue;
         }
+        events[index].end = until;
+        ignore_witnesses(events, change, until);
+        if let Op::Put(key, value) = change.op {
+            let later = others().filter(|e| e.start > change.end);
+            // Empty files share the value 0.
+            let newer = later.fold(ValueSet::default(), |newer, e| match e.op {
+                Op::Put(at, new @ 1..)
+                | Op::PutIfAbsent(at, new @ 1..)
+                | Op::PutIfMatch(at, _, new @ 1..)
+                    if at == key =>
+                {
+                    newer.with(new)
+                }
+                _ => newer,
+            });
+            events[index].op = Op::LatePut(key, value, newer);
+        }
+        if let Op::Unlink(key) = change.op
+            && others().any(|e| {
+                removes(e.op, key) && e.start <= until && (e.failed() || e.end >= change.start)
+            })
+        {
+            events[index].outcome = Outcome::Failed("done, but possibly overtaken".to_owned());
+        }
+    }
+}
+
+/// Whether `op` takes the name `key` from the file that has it.
+fn removes(op: Op, key: Key) -> bool {
+    match op {
+        Op::Unlink(at)
+        | Op::Delete(at)
+        | Op::Put(at, _)
+        | Op::PutIfMatch(at, ..)
+        | Op::RenameIfAbsent(at, _) => at == key,
+        Op::Rename(from, to) => from == key || to == key,
+        _ => false,
     }
 }
 

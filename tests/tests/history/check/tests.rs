@@ -124,7 +124,10 @@ fn a_change_is_lost_only_before_fsync_and_with_an_error_or_a_kill() {
     };
     assert!(passes(&rows(Sync, eio())));
     assert!(passes_with(&rows(Other("close"), Done), &[0], None));
-    assert!(!passes_with(&rows(Other("close"), Done), &[], Some(5)));
+    // A pause delays the change, but not beyond the client's last fsync.
+    let mut paused = rows(Other("close"), Done);
+    (paused[3].1, paused[3].2) = (30_000, 30_001);
+    assert!(!passes_with(&paused, &[], Some(5)));
     assert!(!passes_with(&rows(Sync, Done), &[0], None));
 }
 
@@ -237,4 +240,20 @@ fn a_create_is_late_only_after_a_fault() {
     ];
     assert!(passes_with(&rows, &[], Some(3)));
     assert!(!passes(&rows));
+}
+
+#[test]
+fn an_unlink_is_late_only_after_a_fault_in_an_unshared_bucket_and_until_fsync() {
+    let rows = |unlinked, read| {
+        [
+            (1, 1, 2, Put(A, 1), Done),
+            (1, 3, 4, Sync, Done),
+            (0, unlinked, unlinked + 1, Unlink(A), Done),
+            (1, read, read + 1, Get(A), Value(1)),
+        ]
+    };
+    assert!(passes_with(&rows(2000, 3000), &[], Some(2500)));
+    assert!(!passes(&rows(2000, 3000)));
+    assert!(!passes_with(&rows(10, 3000), &[], Some(2500)));
+    assert!(!passes_with(&rows(2000, 30_000), &[], Some(2500)));
 }
