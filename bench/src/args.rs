@@ -78,7 +78,7 @@ pub(crate) struct RunArgs {
     /// Run only these groups of workloads
     #[arg(long, value_delimiter = ',')]
     pub(crate) only: Vec<Part>,
-    /// Use small sizes and one round (about a minute)
+    /// Use small sizes and one round
     #[arg(long)]
     pub(crate) quick: bool,
     /// Number of rounds; the median is reported

@@ -1,7 +1,7 @@
 //! Remembers recent reads of a view that does not change meanwhile.
 //!
 //! The operations of one batch read the same few rows again and again, such as their directory and their bucket, and
-//! look for the same absent ones. A read of RocksDB costs ten times as much as one from here.
+//! look for the same absent ones.
 
 use std::collections::HashMap;
 

@@ -286,29 +286,28 @@ impl Cluster {
     /// Returns the total seconds that the OM has spent on requests of type `op` since startup.
     pub fn om_seconds(&self, op: &str) -> f64 {
         let labels = [format!("op=\"{op}\"")];
-        let number = self.metric_text("om_request_seconds_sum", &labels);
-        number.map_or(0.0, |number| number.parse().expect("a number"))
+        let values = self.metric_values("om_request_seconds_sum", &labels);
+        values
+            .first()
+            .map_or(0.0, |number| number.parse().expect("a number"))
     }
 
     /// Returns the value of a metric, or 0 if it is not exported.
     pub fn metric(&self, name: &str, labels: &[String]) -> u64 {
-        let number = self.metric_text(name, labels);
-        number.map_or(0, |number| number.parse().expect("a number"))
+        let values = self.metric_values(name, labels);
+        values
+            .first()
+            .map_or(0, |number| number.parse().expect("a number"))
     }
 
     /// Returns the sum of a counter over all its labels.
     pub fn metric_sum(&self, name: &str) -> u64 {
-        let (_, text) = crate::http::get(self.om_http(), "/prom").expect("metrics");
-        let value = |line: &str| {
-            let rest = line
-                .strip_prefix(name)
-                .filter(|rest| rest.starts_with(['{', ' ']))?;
-            rest.rsplit(' ').next()?.parse::<u64>().ok()
-        };
-        text.lines().filter_map(value).sum()
+        let values = self.metric_values(name, &[]);
+        values.iter().filter_map(|n| n.parse::<u64>().ok()).sum()
     }
 
-    fn metric_text(&self, name: &str, labels: &[String]) -> Option<String> {
+    /// Returns the value of each series of a metric that has all `labels`.
+    fn metric_values(&self, name: &str, labels: &[String]) -> Vec<String> {
         let (_, text) = crate::http::get(self.om_http(), "/prom").expect("metrics");
         let wanted = |line: &&str| {
             let rest = line.strip_prefix(name);
@@ -316,9 +315,9 @@ impl Cluster {
                 rest.starts_with(['{', ' ']) && labels.iter().all(|label| rest.contains(label))
             })
         };
-        let line = text.lines().find(wanted);
-        let number = line.and_then(|line| line.rsplit(' ').next());
-        number.map(str::to_owned)
+        let lines = text.lines().filter(wanted);
+        let numbers = lines.filter_map(|line| line.rsplit(' ').next());
+        numbers.map(str::to_owned).collect()
     }
 
     /// Runs the binary against this cluster.

@@ -1,5 +1,6 @@
 //! Flushes write buffers. The file's writer makes the data durable on datanodes and returns extents, which the mount
-//! commits at the OM. fsync and close flush synchronously; age and memory pressure trigger background flushes.
+//! commits at the OM. fsync flushes synchronously, and so does close unless the commit can be queued. Age and memory
+//! pressure trigger background flushes.
 
 mod background;
 mod commit;
@@ -216,10 +217,15 @@ impl Vfs {
         *pause = (*pause * 2).min(BACKOFF.1);
     }
 
-    /// Frees the resources that a file no longer needs after a commit. No data may be in flight.
-    async fn release_idle(&self, inode: &Inode, writer: &mut Option<FileWriter>) {
+    /// Removes the file from the dirty files, unless it has buffered data.
+    pub(super) fn untrack_if_clean(&self, inode: &Inode) {
         self.dirty
             .remove_if(&inode.id, |_, inode| inode.data().buffer.lock().is_clean());
+    }
+
+    /// Frees the resources that a file no longer needs after a commit. No data may be in flight.
+    async fn release_idle(&self, inode: &Inode, writer: &mut Option<FileWriter>) {
+        self.untrack_if_clean(inode);
         if !inode.is_open() {
             if let Some(writer) = writer.take() {
                 writer.close().await;

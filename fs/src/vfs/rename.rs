@@ -69,7 +69,7 @@ impl Vfs {
         if target == Target::Exchange {
             self.publish_at(&destination, to.name, true).await?;
         }
-        if let Some(moved) = self.queue_rename(caller, (&source, &destination), &request, target) {
+        if let Some(moved) = self.queue_rename(caller, (&source, &destination), &request) {
             share_validity(&source, &destination);
             self.entry_moved(moved.id, to);
             return Ok(());

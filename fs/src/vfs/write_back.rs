@@ -15,7 +15,6 @@ use ozone_client::Session;
 use crate::attr::AttrReply;
 use crate::errno::Result;
 use crate::inode::Inode;
-use crate::name_cache::CachedName;
 use crate::vfs::flush::FLUSH_CONCURRENCY;
 use crate::vfs::open::Opened;
 use crate::vfs::{Caller, Vfs};
@@ -40,11 +39,7 @@ impl Vfs {
         opening: Option<OpenParams<'_>>,
     ) -> Option<Result<(AttrReply, Option<Opened>)>> {
         self.defer_change(parent.children().bucket_id, |queue| {
-            if !parent.is_leased() || parent.is_unlinked() {
-                return None;
-            }
-            let cached = parent.names().lock().find(&request.name, &self.leases);
-            if cached != CachedName::Absent {
+            if self.cached_child(parent, &request.name)?.is_some() {
                 return None;
             }
             let object_id = queue.next_id()?;

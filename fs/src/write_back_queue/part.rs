@@ -125,3 +125,27 @@ fn variable_bytes(change: &Change) -> usize {
         Change::Link(r) => r.name.len(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::{BlockSource, CommitRequest, Extent, InlineSource};
+
+    #[test]
+    fn a_part_is_as_large_as_its_extents() {
+        let extent = |source| Extent {
+            source: Some(source),
+            ..Default::default()
+        };
+        let inline = Source::Inline(InlineSource {
+            data: Bytes::from_static(b"content"),
+            ..Default::default()
+        });
+        let block = Source::Block(BlockSource::default());
+        let commit = Change::Commit(CommitRequest {
+            extents: [block.clone(), block, inline].map(extent).to_vec(),
+            ..Default::default()
+        });
+        assert_eq!(variable_bytes(&commit), 3 * EXTENT_OVERHEAD + 7);
+    }
+}

@@ -17,7 +17,8 @@ use ozone_tests::content::rounds;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
-const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+use crate::queued_names::within_requests;
+
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Threads that create files.
 const WRITERS: usize = 4;
@@ -29,6 +30,10 @@ fn content(n: usize) -> String {
 /// Creates a directory of small files, without fsync.
 fn populate(dir: &Path, files: usize) {
     fs::create_dir(dir).unwrap();
+    write_files(dir, files);
+}
+
+fn write_files(dir: &Path, files: usize) {
     for n in 0..files {
         fs::write(dir.join(n.to_string()), content(n)).unwrap();
     }
@@ -54,26 +59,15 @@ fn check(dir: &Path, files: usize) {
 fn buffered_changes_need_few_calls_and_survive_a_restart() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
-    let calls = |cluster: &Cluster| {
-        let ops = ["Create", "Commit", "SetAttr", "Batch", "Lookup", "GetAttr"];
-        ops.iter().map(|op| cluster.om_requests(op)).sum::<u64>()
-    };
+    let ops = ["Create", "Commit", "SetAttr", "Batch", "Lookup", "GetAttr"];
     let old = TimeSpec::new(1_000_000_000, 123);
-    // Retry in a new directory, because the delegation expires if the machine stalls for a second.
-    let mut dirs = (0..).map(|n| bucket.join(format!("dir{n}")));
-    let dir = wait_for(RETRY_TIMEOUT, || {
-        cluster.await_delegation(&bucket);
-        let (dir, before) = (dirs.next().unwrap(), calls(&cluster));
-        populate(&dir, 500);
+    let dir = within_requests(&cluster, &bucket, (&ops, 99), |dir| {
+        write_files(dir, 500);
         for n in 0..500 {
             let path = dir.join(n.to_string());
             fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
             let follow = UtimensatFlags::FollowSymlink;
             utimensat(nix::fcntl::AT_FDCWD, &path, &old, &old, follow).unwrap();
-        }
-        match calls(&cluster) - before {
-            ..100 => Ok(dir),
-            count => Err(format!("{count} calls for 500 small files")),
         }
     });
     std::os::unix::fs::symlink(dir.join("1"), bucket.join("link")).unwrap();

@@ -25,7 +25,7 @@ impl Vfs {
             async move { ns.read_page(location, &after, PAGE).await }
         };
         let page = self.call_as(caller, call).await?;
-        // Volumes and buckets can change without a lease on their directory being revoked.
+        // Listings of volumes and buckets are not cached.
         if page.leased && location.bucket_id != 0 && self.leases.is_valid(issued.generation) {
             self.cache_page(dir, &after, &page, issued)?;
         }

@@ -26,10 +26,9 @@ impl Vfs {
             if !inode.is_leased() || inode.is_unlinked() || !has_plain_xattrs(request, inode) {
                 return None;
             }
-            let is_new = inode.is_create_unanswered();
             if request
                 .size
-                .is_some_and(|size| !self.prepare_truncation(inode, size, is_new))
+                .is_some_and(|size| !self.prepare_truncation(inode, size))
             {
                 return None;
             }

@@ -114,17 +114,16 @@ impl Vfs {
 
     fn release_buffer(&self, inode: &Inode, freed: usize) {
         self.budget.release(freed);
-        self.dirty
-            .remove_if(&inode.id, |_, inode| inode.data().buffer.lock().is_clean());
+        self.untrack_if_clean(inode);
     }
 
     /// Discards the buffered data that a queued truncation to `size` removes. Returns false, without an effect, if the
     /// truncation must be synchronous.
-    pub(super) fn prepare_truncation(&self, inode: &Inode, size: u64, is_new: bool) -> bool {
+    pub(super) fn prepare_truncation(&self, inode: &Inode, size: u64) -> bool {
         let is_cheap = |row: &wire::InodeRow| {
             row.kind() == InodeKind::File && (row.size <= MAX_TRUNCATED_BYTES || size >= row.size)
         };
-        let may_buffer = is_new || self.is_delegated(inode);
+        let may_buffer = inode.is_create_unanswered() || self.is_delegated(inode);
         if !inode.with_row(is_cheap) || !may_buffer || inode.backing_file().is_some() {
             return false;
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::attr::AttrReply;
 use crate::inode::Inode;
 use crate::name_cache::CachedName;
-use crate::vfs::{Caller, Target, Vfs};
+use crate::vfs::{Caller, Vfs};
 use crate::wire::batch_part::Change;
 use crate::wire::{LinkRequest, Precondition, RenameRequest, UnlinkRequest};
 use crate::write_back_queue::{EntryName, Part, QueueGuard};
@@ -50,10 +50,9 @@ impl Vfs {
         caller: &Caller,
         (source, destination): (&Arc<Inode>, &Arc<Inode>),
         request: &RenameRequest,
-        target: Target,
     ) -> Option<Arc<Inode>> {
         let (bucket, to_dir) = (source.children().bucket_id, destination.children());
-        if target == Target::Exchange || request.whiteout || to_dir.bucket_id != bucket {
+        if request.exchange || request.whiteout || to_dir.bucket_id != bucket {
             return None;
         }
         self.defer_change(bucket, |queue| {
@@ -61,7 +60,7 @@ impl Vfs {
             let replaced = self.cached_child(destination, &request.to_name)?;
             let directory = inode.is_directory();
             let may_replace = |old: &Arc<Inode>| {
-                target == Target::Replace
+                !request.no_replace
                     && old.id != inode.id
                     && old.is_directory() == directory
                     && self.is_removable(old)
@@ -135,7 +134,7 @@ impl Vfs {
 
     /// Returns the inode that `name` refers to, or `Some(None)` if the name is free. Returns `None` unless leases cover
     /// the directory, the name and the inode.
-    fn cached_child(&self, dir: &Inode, name: &[u8]) -> Option<Option<Arc<Inode>>> {
+    pub(super) fn cached_child(&self, dir: &Inode, name: &[u8]) -> Option<Option<Arc<Inode>>> {
         if !dir.is_leased() || dir.is_unlinked() {
             return None;
         }

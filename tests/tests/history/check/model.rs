@@ -38,6 +38,10 @@ impl ValueSet {
         self.0[usize::from(value / 64)] |= 1 << (value % 64);
         self
     }
+
+    fn contains(self, value: Value) -> bool {
+        self.with(value) == self
+    }
 }
 
 /// Whether a read includes the open of its file, which revalidates the kernel's pages.
@@ -163,9 +167,7 @@ impl State {
             Op::Lock(lock) if self.locks.iter().any(|held| held.conflicts_with(&lock)) => {
                 return Outcome::Refused;
             }
-            Op::LatePut(key, _, newer)
-                if self.get(key).is_some_and(|now| newer.with(now) == newer) =>
-            {
+            Op::LatePut(key, _, newer) if self.get(key).is_some_and(|now| newer.contains(now)) => {
                 return Outcome::Refused;
             }
             Op::Listed(_) => return Outcome::Exists,
