@@ -10,7 +10,10 @@ BIN := $(CARGO_TARGET_DIR)/debug/ozone
 TEST_THREADS ?= 4
 # `test` recompiles a changed crate in seconds, and runs slower.
 PROFILE ?= dev
-TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml)
+# Small incremental builds spend much time in the kernel, so more jobs than cores keep these busy.
+TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --jobs $(shell expr 2 \* $$(nproc)))
+# Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
+BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
 .PHONY: help setup tools build binaries test-binaries up dist check lint docs deny root test one soak bench
 
@@ -40,14 +43,14 @@ tools: setup
 	@scripts/setup.sh test
 
 build: setup
-	cargo build --profile $(PROFILE) -p ozone
+	$(BUILD) --profile $(PROFILE) -p ozone
 
 binaries: setup
-	cargo build --workspace --bins
+	$(BUILD) --workspace --bins
 
 # Tests run servers with debug assertions. These binaries replace those of `build` until the next `make build`.
 test-binaries: setup
-	cargo build $(TEST_CONFIG) --profile test --workspace --bins --examples
+	$(BUILD) $(TEST_CONFIG) --profile test --workspace --bins --examples
 
 up: build
 	@mkdir -p "$(DIR)"; mkdir -p "$(MOUNT)" 2>/dev/null || true # ozone up cleans up a stale mount.
@@ -81,7 +84,7 @@ ONE_BINARIES := $(if $(filter mount servers s3 history,$(TEST)),-p ozone,--works
 	@$(MAKE) --no-print-directory setup && touch -c $@
 
 one: root .cargo/native.toml
-	cargo build $(TEST_CONFIG) --profile test $(ONE_BINARIES)
+	$(BUILD) $(TEST_CONFIG) --profile test $(ONE_BINARIES)
 	cargo test -p ozone-tests $(TEST) -- --test-threads=1 --nocapture
 
 test: root tools test-binaries
