@@ -1,5 +1,6 @@
 //! The FUSE adapter: decodes each kernel request, calls [`Vfs`] and replies. It contains no filesystem logic.
 
+pub(crate) mod busy_poll;
 mod convert;
 mod dir;
 mod init;
@@ -27,6 +28,7 @@ use fuser::{
 };
 use tokio::runtime::Handle;
 
+use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
 use crate::fuse::passthrough::ReplyRegistry;
 use crate::fuse::reply::{done, xattr};
@@ -41,13 +43,15 @@ pub(crate) struct Fuse {
     vfs: Arc<Vfs>,
     runtime: Handle,
     interrupts: interrupts::Interrupts,
+    busy_poll: Arc<BusyPoll>,
 }
 
 impl Fuse {
     /// Must be called within the runtime that is to run the requests.
-    pub(crate) fn new(vfs: Arc<Vfs>) -> Self {
+    pub(crate) fn new(vfs: Arc<Vfs>, busy_poll: Arc<BusyPoll>) -> Self {
         Self {
             vfs,
+            busy_poll,
             runtime: Handle::current(),
             interrupts: interrupts::Interrupts::default(),
         }
@@ -62,22 +66,22 @@ impl Filesystem for Fuse {
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move { vfs.lookup_node(&caller, parent.0, &name).await };
-        self.run("lookup", reply, work, reply::lookup);
+        self.run(req, "lookup", reply, work, reply::lookup);
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
         self.vfs.forget(crate::alias::inode_of(ino.0), nlookup);
     }
 
-    fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(&self, req: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let vfs = self.vfs.clone();
         let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
-        self.run("getattr", reply, work, reply::attr);
+        self.run(req, "getattr", reply, work, reply::attr);
     }
 
     fn statx(
         &self,
-        _: &Request,
+        req: &Request,
         ino: INodeNo,
         _: Option<FileHandle>,
         _: u32,
@@ -86,7 +90,7 @@ impl Filesystem for Fuse {
     ) {
         let vfs = self.vfs.clone();
         let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
-        self.run("statx", reply, work, reply::statx);
+        self.run(req, "statx", reply, work, reply::statx);
     }
 
     fn setattr(
@@ -123,13 +127,15 @@ impl Filesystem for Fuse {
             vfs.attributes_of(ino.0, |ino| vfs.set_attr(&caller, ino, changes))
                 .await
         };
-        self.run("setattr", reply, work, reply::attr);
+        self.run(req, "setattr", reply, work, reply::attr);
     }
 
-    fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
+    fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
         let vfs = self.vfs.clone();
         let work = async move { vfs.read_link(vfs.ino(ino.0)).await };
-        self.run("readlink", reply, work, |reply, target| reply.data(&target));
+        self.run(req, "readlink", reply, work, |reply, target| {
+            reply.data(&target)
+        });
     }
 
     fn mknod(
@@ -148,7 +154,7 @@ impl Filesystem for Fuse {
             let node = node_of(mode, rdev)?.with_umask(umask);
             vfs.create_node(&caller, parent.0, &name, node).await
         };
-        self.run("mknod", reply, work, reply::entry);
+        self.run(req, "mknod", reply, work, reply::entry);
     }
 
     fn mkdir(
@@ -164,19 +170,19 @@ impl Filesystem for Fuse {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let node = NewNode::of(InodeKind::Directory, mode & 0o7777).with_umask(umask);
         let work = async move { vfs.create_node(&caller, parent.0, &name, node).await };
-        self.run("mkdir", reply, work, reply::entry);
+        self.run(req, "mkdir", reply, work, reply::entry);
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move { vfs.unlink(&caller, parent.0, &name).await };
-        self.run("unlink", reply, work, done);
+        self.run(req, "unlink", reply, work, done);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move { vfs.rmdir(&caller, parent.0, &name).await };
-        self.run("rmdir", reply, work, done);
+        self.run(req, "rmdir", reply, work, done);
     }
 
     fn symlink(
@@ -194,7 +200,7 @@ impl Filesystem for Fuse {
             ..NewNode::of(InodeKind::Symlink, 0o777)
         };
         let work = async move { vfs.create_node(&caller, parent.0, &name, node).await };
-        self.run("symlink", reply, work, reply::entry);
+        self.run(req, "symlink", reply, work, reply::entry);
     }
 
     fn rename(
@@ -229,7 +235,7 @@ impl Filesystem for Fuse {
             };
             vfs.rename(&caller, from, to, target, whiteout).await
         };
-        self.run("rename", reply, work, done);
+        self.run(req, "rename", reply, work, done);
     }
 
     fn link(
@@ -242,7 +248,7 @@ impl Filesystem for Fuse {
     ) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(newname));
         let work = async move { vfs.link(&caller, vfs.ino(ino.0), newparent.0, &name).await };
-        self.run("link", reply, work, reply::entry);
+        self.run(req, "link", reply, work, reply::entry);
     }
 
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
@@ -256,7 +262,7 @@ impl Filesystem for Fuse {
                 Err(error) => reply::refuse("open", reply, &error),
             }
         };
-        self.start("open", work);
+        self.start(req, "open", work);
     }
 
     fn create(
@@ -274,7 +280,7 @@ impl Filesystem for Fuse {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
         let work = async move { vfs.create(&caller, parent.0, &name, node, flags).await };
-        self.run("create", reply, work, reply::created);
+        self.run(req, "create", reply, work, reply::created);
     }
 
     fn tmpfile(
@@ -291,12 +297,12 @@ impl Filesystem for Fuse {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
         let work = async move { vfs.create_tmpfile(&caller, parent.0, node, flags).await };
-        self.run("tmpfile", reply, work, reply::created);
+        self.run(req, "tmpfile", reply, work, reply::created);
     }
 
     fn read(
         &self,
-        _: &Request,
+        req: &Request,
         _: INodeNo,
         fh: FileHandle,
         offset: u64,
@@ -305,6 +311,7 @@ impl Filesystem for Fuse {
         owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        self.announce_transfer(size as usize);
         let vfs = self.vfs.clone();
         let work = async move {
             // Only direct reads name a lock owner.
@@ -313,7 +320,7 @@ impl Filesystem for Fuse {
                 None => vfs.read_pages(fh.0, offset, size as usize).await,
             }
         };
-        self.run("read", reply, work, |reply, data| reply.data(&data));
+        self.run(req, "read", reply, work, |reply, data| reply.data(&data));
     }
 
     fn write(
@@ -340,12 +347,12 @@ impl Filesystem for Fuse {
         owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        self.flush_file(caller_of(req), locks::open_file(ino, fh), owner, reply);
+        self.flush_file(req, locks::open_file(ino, fh), owner, reply);
     }
 
     fn release(
         &self,
-        _: &Request,
+        req: &Request,
         ino: INodeNo,
         fh: FileHandle,
         _: OpenFlags,
@@ -353,7 +360,7 @@ impl Filesystem for Fuse {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        self.release_file(locks::open_file(ino, fh), reply);
+        self.release_file(req, locks::open_file(ino, fh), reply);
     }
 
     fn getlk(
@@ -411,14 +418,20 @@ impl Filesystem for Fuse {
         Ok(())
     }
 
-    fn fsync(&self, _: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
+    fn fsync(&self, req: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
         let vfs = self.vfs.clone();
-        self.run("fsync", reply, async move { vfs.fsync(fh.0).await }, done);
+        self.run(
+            req,
+            "fsync",
+            reply,
+            async move { vfs.fsync(fh.0).await },
+            done,
+        );
     }
 
-    fn opendir(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn opendir(&self, req: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let opened = std::future::ready(self.vfs.open_dir(ino.0));
-        self.run("opendir", reply, opened, |reply, handle| {
+        self.run(req, "opendir", reply, opened, |reply, handle| {
             reply.opened(FileHandle(handle), FopenFlags::empty())
         });
     }
@@ -445,21 +458,28 @@ impl Filesystem for Fuse {
         self.list_plus(req, fh, offset, reply);
     }
 
-    fn releasedir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+    fn releasedir(
+        &self,
+        req: &Request,
+        _: INodeNo,
+        fh: FileHandle,
+        _: OpenFlags,
+        reply: ReplyEmpty,
+    ) {
         self.vfs.release_dir(fh.0);
-        self.run("releasedir", reply, std::future::ready(Ok(())), done);
+        self.run(req, "releasedir", reply, std::future::ready(Ok(())), done);
     }
 
-    fn fsyncdir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
+    fn fsyncdir(&self, req: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
         let vfs = self.vfs.clone();
         let work = async move { vfs.fsync_dir(fh.0).await };
-        self.run("fsyncdir", reply, work, done);
+        self.run(req, "fsyncdir", reply, work, done);
     }
 
-    fn statfs(&self, _: &Request, ino: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
         let vfs = self.vfs.clone();
         let work = async move { vfs.stat_fs(vfs.ino(ino.0)).await };
-        self.run("statfs", reply, work, reply::statfs);
+        self.run(req, "statfs", reply, work, reply::statfs);
     }
 
     fn setxattr(
@@ -481,25 +501,25 @@ impl Filesystem for Fuse {
             vfs.set_xattr(&caller, vfs.ino(ino.0), attribute, flags)
                 .await
         };
-        self.run("setxattr", reply, work, done);
+        self.run(req, "setxattr", reply, work, done);
     }
 
-    fn getxattr(&self, _: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+    fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let (vfs, name) = (self.vfs.clone(), owned(name));
         let work = async move { vfs.get_xattr(vfs.ino(ino.0), &name).await };
-        self.run("getxattr", reply, work, xattr(size));
+        self.run(req, "getxattr", reply, work, xattr(size));
     }
 
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let work = async move { vfs.list_xattrs(&caller, vfs.ino(ino.0)).await };
-        self.run("listxattr", reply, work, xattr(size));
+        self.run(req, "listxattr", reply, work, xattr(size));
     }
 
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move { vfs.remove_xattr(&caller, vfs.ino(ino.0), name).await };
-        self.run("removexattr", reply, work, done);
+        self.run(req, "removexattr", reply, work, done);
     }
 
     fn fallocate(
@@ -519,12 +539,12 @@ impl Filesystem for Fuse {
             length,
         };
         let work = async move { vfs.fallocate(&caller, range, mode).await };
-        self.run("fallocate", reply, work, done);
+        self.run(req, "fallocate", reply, work, done);
     }
 
     fn lseek(
         &self,
-        _: &Request,
+        req: &Request,
         _: INodeNo,
         fh: FileHandle,
         offset: i64,
@@ -536,7 +556,7 @@ impl Filesystem for Fuse {
         };
         let vfs = self.vfs.clone();
         let work = async move { vfs.seek(fh.0, from, whence).await };
-        self.run("lseek", reply, work, |reply, found| {
+        self.run(req, "lseek", reply, work, |reply, found| {
             reply.offset(i64::try_from(found).unwrap_or(i64::MAX))
         });
     }

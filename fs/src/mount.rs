@@ -2,7 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::errno::FsError;
 use crate::fuse::Fuse;
+use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::kernel::Kernel;
 use crate::fuse::notify_threads::NotifyThreads;
 use crate::guard::Guard;
@@ -150,9 +151,8 @@ pub fn mount(
     Box::pin(async move {
         let path = check(mountpoint, &options).await?;
         let vfs = Vfs::start(client, vfs_options(&path, &options)).await?;
-        let fuse = Fuse::new(vfs.clone());
         let guard = options.guard.clone();
-        let (session, notify_threads) = match start(path.clone(), options, fuse).await {
+        let (session, notify_threads) = match start(path.clone(), options, vfs.clone()).await {
             Ok(started) => started,
             Err(error) => {
                 vfs.shutdown().await;
@@ -226,11 +226,14 @@ fn check_fuse() -> Result<(), MountError> {
 async fn start(
     path: PathBuf,
     options: MountOptions,
-    fuse: Fuse,
+    vfs: Arc<Vfs>,
 ) -> Result<(BackgroundSession, NotifyThreads), MountError> {
+    let busy_poll = Arc::new(BusyPoll::new(options.threads, options.busy_poll));
+    let fuse = Fuse::new(vfs, busy_poll.clone());
     blocking(move || {
         let session = Session::new(fuse, &path, &config(&options)).and_then(|session| {
             let notify_threads = NotifyThreads::start(&session)?;
+            busy_poll.set_device(session.as_fd().try_clone_to_owned()?);
             Ok((session.spawn()?, notify_threads))
         });
         let session = session.map_err(|error| refused(&path, error))?;

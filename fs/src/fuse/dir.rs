@@ -28,7 +28,7 @@ impl Fuse {
                 Err(error) => reply::refuse("readdir", reply, &error),
             }
         };
-        self.start("readdir", work);
+        self.start(req, "readdir", work);
     }
 
     pub(super) fn list_plus(
@@ -47,6 +47,6 @@ impl Fuse {
                 Err(error) => reply::refuse("readdirplus", reply, &error),
             }
         };
-        self.start("readdirplus", work);
+        self.start(req, "readdirplus", work);
     }
 }

@@ -9,8 +9,8 @@ use fuser::{
 use nix::libc;
 
 use super::Fuse;
+use super::convert::caller_of;
 use super::reply::done;
-use crate::vfs::Caller;
 use crate::vfs::locks::OpenFile;
 use crate::wire::FileLock;
 
@@ -94,13 +94,19 @@ impl Fuse {
                 () = interrupted => Err(nix::errno::Errno::EINTR.into()),
             }
         };
-        self.run("getlk", reply, work, |reply, conflict| match conflict {
-            Some(held) if held.exclusive => {
-                reply.locked(held.start, held.end, libc::F_WRLCK, held.pid)
-            }
-            Some(held) => reply.locked(held.start, held.end, libc::F_RDLCK, held.pid),
-            None => reply.locked(0, 0, libc::F_UNLCK, 0),
-        });
+        self.run(
+            request,
+            "getlk",
+            reply,
+            work,
+            |reply, conflict| match conflict {
+                Some(held) if held.exclusive => {
+                    reply.locked(held.start, held.end, libc::F_WRLCK, held.pid)
+                }
+                Some(held) => reply.locked(held.start, held.end, libc::F_RDLCK, held.pid),
+                None => reply.locked(0, 0, libc::F_UNLCK, 0),
+            },
+        );
     }
 
     pub(super) fn set_lock(
@@ -114,34 +120,34 @@ impl Fuse {
         let vfs = self.vfs.clone();
         if unlock {
             let work = async move { vfs.unlock(open, lock).await };
-            return self.run("unlock", reply, work, done);
+            return self.run(request, "unlock", reply, work, done);
         }
         let interrupted = self.interrupted(request, blocking);
         let work = async move { vfs.lock(open, lock, blocking, interrupted).await };
-        self.run("setlk", reply, work, done);
+        self.run(request, "setlk", reply, work, done);
     }
 
     pub(super) fn flush_file(
         &self,
-        caller: Caller,
+        request: &Request,
         open: OpenFile,
         owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        let vfs = self.vfs.clone();
+        let (vfs, caller) = (self.vfs.clone(), caller_of(request));
         let work = async move {
             let flushed = vfs.flush(&caller, open.handle).await;
             flushed.and(vfs.close_locks(open, owner.0).await)
         };
-        self.run("flush", reply, work, done);
+        self.run(request, "flush", reply, work, done);
     }
 
-    pub(super) fn release_file(&self, open: OpenFile, reply: ReplyEmpty) {
+    pub(super) fn release_file(&self, request: &Request, open: OpenFile, reply: ReplyEmpty) {
         let vfs = self.vfs.clone();
         let work = async move {
             let unlocked = vfs.release_locks(open).await;
             vfs.release(open.handle).await.and(unlocked)
         };
-        self.run("release", reply, work, done);
+        self.run(request, "release", reply, work, done);
     }
 }

@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use fuser::Request;
 use metrics::Histogram;
 use ozone_common::metric;
 use ozone_common::request;
@@ -17,10 +18,14 @@ use super::Fuse;
 use super::reply::{self, Refuse};
 use crate::errno::Result;
 
+/// Copying this much takes longer than waking another reader.
+const BULK_BYTES: usize = 128 << 10;
+
 impl Fuse {
     /// Runs `work` and replies with its result.
     pub(super) fn run<R, T, W>(
         &self,
+        req: &Request,
         op: &'static str,
         reply: R,
         work: W,
@@ -38,15 +43,30 @@ impl Fuse {
                 Err(error) => reply::refuse(op, reply, &error),
             }
         };
-        self.start(op, task);
+        self.start(req, op, task);
     }
 
-    pub(super) fn start(&self, op: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn start(
+        &self,
+        req: &Request,
+        op: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
         let started = Instant::now();
-        start(&self.runtime, op, async move {
+        let is_done = start(&self.runtime, op, async move {
             work.await;
             record_latency(op, started);
         });
+        if is_done {
+            self.busy_poll.after_reply(req.pid(), started);
+        }
+    }
+
+    /// Called before a read or write of `bytes`.
+    pub(super) fn announce_transfer(&self, bytes: usize) {
+        if bytes >= BULK_BYTES {
+            self.busy_poll.before_bulk_request();
+        }
     }
 }
 
@@ -65,15 +85,19 @@ pub(super) fn record_latency(op: &'static str, started: Instant) {
 }
 
 /// Polls `work` once on this thread, and spawns it if it has to wait. A panic fails only this request: its dropped
-/// reply sends EIO.
-fn start(runtime: &Handle, op: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+/// reply sends EIO. Returns whether `work` has finished.
+fn start(
+    runtime: &Handle,
+    op: &'static str,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> bool {
     let mut work = Box::pin(request::begin_fast(op, Box::pin(work)));
     let _runtime = runtime.enter();
     let mut context = Context::from_waker(Waker::noop());
     // A future that has panicked is dropped and never polled again.
     let first = catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(&mut context)));
     match first {
-        Ok(Poll::Ready(())) => {}
+        Ok(Poll::Ready(())) => return true,
         Ok(Poll::Pending) => drop(runtime.spawn(work)),
         Err(panic) => {
             let message = panic.downcast_ref::<&str>().copied();
@@ -81,6 +105,7 @@ fn start(runtime: &Handle, op: &'static str, work: impl Future<Output = ()> + Se
             tracing::error!(op, panic = message, "a request panicked and fails with EIO");
         }
     }
+    false
 }
 
 #[cfg(test)]

@@ -33,12 +33,14 @@ impl Fuse {
     pub(super) fn write_file(&self, req: &Request, write: Write, data: &[u8], reply: ReplyWrite) {
         let size = u32::try_from(data.len()).unwrap_or(u32::MAX);
         let started = Instant::now();
+        self.announce_transfer(data.len());
         match self.vfs.admit_write(write) {
             Ok(Some(file)) => {
-                return self.vfs.buffer_write(file, data, move || {
+                self.vfs.buffer_write(file, data, move || {
                     reply.written(size);
                     super::start::record_latency("write", started);
                 });
+                return self.busy_poll.after_reply(req.pid(), started);
             }
             Ok(None) => {}
             Err(error) => return reply::refuse("write", reply, &error),
@@ -49,6 +51,8 @@ impl Fuse {
             Bytes::copy_from_slice(data),
         );
         let work = async move { vfs.write(&caller, write, data).await };
-        self.run("write", reply, work, move |reply, ()| reply.written(size));
+        self.run(req, "write", reply, work, move |reply, ()| {
+            reply.written(size)
+        });
     }
 }
