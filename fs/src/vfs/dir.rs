@@ -33,6 +33,7 @@ pub(crate) const DOTS: u64 = 2;
 pub struct DirHandle {
     inode: Arc<Inode>,
     cursor: tokio::sync::Mutex<Cursor>,
+    next_page: parking_lot::Mutex<Option<pages::NextPage>>,
     /// The directory's count of write-back errors when this handle last reported one.
     failures_seen: AtomicU64,
 }
@@ -62,6 +63,7 @@ impl Vfs {
             failures_seen: AtomicU64::new(inode.failures_reported()),
             inode,
             cursor: tokio::sync::Mutex::default(),
+            next_page: parking_lot::Mutex::default(),
         }))
     }
 
@@ -90,6 +92,7 @@ impl Vfs {
         let mut cursor = handle.cursor.lock().await;
         if position == 0 {
             *cursor = Cursor::default();
+            *handle.next_page.lock() = None;
             self.record_access(caller, handle.inode.id, nix::libc::O_RDONLY)
                 .await;
         }
@@ -97,7 +100,7 @@ impl Vfs {
         if emit_dots(inode.attr(), inode.parent().parent_id, position, sink) {
             return Ok(());
         }
-        let fetch = |after| self.page(caller, inode, after);
+        let fetch = |after| self.page(caller, &handle, after);
         let emit = |entry: &wire::Inode, next, issued| {
             self.emit(inode, entry, next, plus.then_some(issued), sink)
         };

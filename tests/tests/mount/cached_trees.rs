@@ -58,6 +58,25 @@ fn a_listed_directory_is_served_from_memory_until_another_mount_changes_it() {
 }
 
 #[test]
+fn the_next_page_of_a_listing_is_requested_before_the_program_reaches_it() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.await_delegation(&bucket);
+    (0..1500).for_each(|n| drop(File::create(bucket.join(format!("file{n:0200}"))).unwrap()));
+    cluster.stop();
+    cluster.restart();
+    let before = cluster.om_requests("ReadDir");
+    let mut listing = fs::read_dir(&bucket).unwrap();
+    listing.next().unwrap().unwrap();
+    wait_for(TIMEOUT, || match cluster.om_requests("ReadDir") - before {
+        2 => Ok(()),
+        pages => Err(format!("{pages} pages were requested")),
+    });
+    assert_eq!(listing.count(), 1499);
+    assert_eq!(cluster.om_requests("ReadDir") - before, 2);
+}
+
+#[test]
 fn written_files_are_read_without_requests() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");

@@ -2,34 +2,85 @@
 
 use bytes::Bytes;
 use ozone_client::Namespace;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::PAGE;
 use super::cursor::Fetched;
+use super::{DirHandle, PAGE};
 use crate::errno::Result;
 use crate::inode::Inode;
 use crate::leases::RequestEpoch;
 use crate::vfs::{Caller, Vfs};
 use crate::wire::{self, ReadDirResponse};
 
+/// A request for the page that follows the one being read.
+pub(super) struct NextPage {
+    after: Bytes,
+    issued: RequestEpoch,
+    reply: AbortOnDropHandle<Option<ReadDirResponse>>,
+}
+
 impl Vfs {
-    /// Returns the entries of `dir` that follow the name `after`.
-    pub(super) async fn page(&self, caller: &Caller, dir: &Inode, after: Bytes) -> Result<Fetched> {
-        let issued = self.inodes.request_epoch();
+    /// Returns the entries of the directory that follow the name `after`.
+    pub(super) async fn page(
+        &self,
+        caller: &Caller,
+        handle: &DirHandle,
+        after: Bytes,
+    ) -> Result<Fetched> {
+        let (dir, issued) = (&handle.inode, self.inodes.request_epoch());
         if let Some((entries, more)) = self.cached_page(dir, &after) {
             return Ok((entries, more, issued));
         }
+        let next = handle.next_page.lock().take();
+        let prefetched = match next.filter(|next| next.after == after) {
+            Some(next) => next.reply.await.ok().flatten().zip(Some(next.issued)),
+            None => None,
+        };
+        let (page, issued) = match prefetched {
+            Some(prefetched) => prefetched,
+            None => (self.request_page(caller, dir, &after).await?, issued),
+        };
+        *handle.next_page.lock() = self.prefetch_page(caller, dir, &page).await;
+        // Listings of volumes and buckets are not cached.
+        if page.leased && dir.children().bucket_id != 0 && self.leases.is_valid(issued.generation) {
+            self.cache_page(dir, &after, &page, issued)?;
+        }
+        Ok((page.entries, page.more, issued))
+    }
+
+    async fn request_page(
+        &self,
+        caller: &Caller,
+        dir: &Inode,
+        after: &Bytes,
+    ) -> Result<ReadDirResponse> {
         self.drain_inode(dir).await?;
         let location = dir.children();
         let call = |ns: Namespace| {
             let after = after.clone();
             async move { ns.read_page(location, &after, PAGE).await }
         };
-        let page = self.call_as(caller, call).await?;
-        // Listings of volumes and buckets are not cached.
-        if page.leased && location.bucket_id != 0 && self.leases.is_valid(issued.generation) {
-            self.cache_page(dir, &after, &page, issued)?;
-        }
-        Ok((page.entries, page.more, issued))
+        self.call_as(caller, call).await
+    }
+
+    /// Requests the page after `page`. The listing repeats a request that fails.
+    async fn prefetch_page(
+        &self,
+        caller: &Caller,
+        dir: &Inode,
+        page: &ReadDirResponse,
+    ) -> Option<NextPage> {
+        let last = page.entries.last().filter(|_| page.more)?;
+        let after = last.r#ref.as_ref()?.name.clone();
+        let namespace = self.callers.namespace(caller).await;
+        let (location, name, issued) = (dir.children(), after.clone(), self.inodes.request_epoch());
+        let read = async move { namespace.read_page(location, &name, PAGE).await.ok() };
+        // The OM's reply would not show queued changes.
+        (!dir.has_queued_changes()).then(|| NextPage {
+            after,
+            issued,
+            reply: AbortOnDropHandle::new(self.runtime.spawn(read)),
+        })
     }
 
     /// Returns `None` unless leases cover the directory, all its names, and the inodes of the page.
