@@ -12,6 +12,8 @@ const MAX_WAL: u64 = 128 << 20;
 const METADATA_BLOCK: usize = 4 << 10;
 /// Bits per key of a bloom filter: one false positive in a hundred.
 const BLOOM_BITS: f64 = 10.0;
+/// Size of each memtable's bloom filter, as a fraction of the budget of all. Most changes first look for absent rows.
+const MEMTABLE_BLOOM_RATIO: f64 = 0.001;
 
 /// The access pattern of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -126,6 +128,7 @@ impl DbOptions {
     pub(crate) fn table(&self, kind: TableKind) -> Options {
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_cache(&self.cache.0);
+        blocks.set_bloom_filter(BLOOM_BITS, false);
         blocks.set_block_size(16 << 10);
         blocks.set_cache_index_and_filter_blocks(true);
         blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
@@ -135,10 +138,11 @@ impl DbOptions {
         blocks.set_metadata_block_size(METADATA_BLOCK);
         blocks.set_pin_top_level_index_and_filter(true);
         let mut options = Options::default();
-        match kind {
-            TableKind::Lookup => blocks.set_bloom_filter(BLOOM_BITS, false),
-            TableKind::Queue => options.add_compact_on_deletion_collector_factory(4096, 1024, 0.5),
+        if kind == TableKind::Queue {
+            options.add_compact_on_deletion_collector_factory(4096, 1024, 0.5);
         }
+        options.set_memtable_whole_key_filtering(true);
+        options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
         options.set_block_based_table_factory(&blocks);
         options.set_write_buffer_size(self.memtable_total);
         options.set_arena_block_size(ARENA_BLOCK);

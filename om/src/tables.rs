@@ -119,33 +119,44 @@ pub fn volume_key(volume: &str) -> Vec<u8> {
 
 /// Key of a bucket, by names.
 pub fn bucket_key(volume: &str, bucket: &str) -> Vec<u8> {
-    format!("/{volume}/{bucket}").into_bytes()
+    ["/", volume, "/", bucket].concat().into_bytes()
 }
 
 /// Key of a volume, by id.
 pub fn volume_id_key(volume: u64) -> Vec<u8> {
-    format!("/{volume}").into_bytes()
+    decimal_key(&[volume], 0)
 }
 
 /// Key of an inode, by ids.
 pub fn id_key(volume: u64, bucket: u64, object: u64) -> Vec<u8> {
-    format!("/{volume}/{bucket}/{object}").into_bytes()
+    decimal_key(&[volume, bucket, object], 0)
 }
 
 /// Key of a bucket, by ids.
 pub fn bucket_id_key(volume: u64, bucket: u64) -> Vec<u8> {
-    format!("/{volume}/{bucket}").into_bytes()
+    decimal_key(&[volume, bucket], 0)
 }
 
 /// Prefix of a directory's entries, in [`DIRECTORY`] and [`FILE`].
 pub fn children_prefix(volume: u64, bucket: u64, parent: u64) -> Vec<u8> {
-    format!("/{volume}/{bucket}/{parent}/").into_bytes()
+    child_key(volume, bucket, parent, b"")
 }
 
 /// Key of a name in a directory, in [`DIRECTORY`] and [`FILE`].
 pub fn child_key(volume: u64, bucket: u64, parent: u64, name: &[u8]) -> Vec<u8> {
-    let mut key = children_prefix(volume, bucket, parent);
+    let mut key = decimal_key(&[volume, bucket, parent], 1 + name.len());
+    key.push(b'/');
     key.extend_from_slice(name);
+    key
+}
+
+/// Returns `/<id>` for each id, with room for `more` bytes. Avoids `format!`, as every operation builds many such keys.
+fn decimal_key(ids: &[u64], more: usize) -> Vec<u8> {
+    let mut key = Vec::with_capacity(ids.len() * "/18446744073709551615".len() + more);
+    for id in ids {
+        key.push(b'/');
+        key.extend_from_slice(itoa::Buffer::new().format(*id).as_bytes());
+    }
     key
 }
 
@@ -180,7 +191,8 @@ pub fn parse_child_key(key: &[u8]) -> Option<ChildKey<'_>> {
 
 /// Big-endian key of numbers.
 pub fn number_key(numbers: &[u64]) -> Vec<u8> {
-    numbers.iter().flat_map(|n| n.to_be_bytes()).collect()
+    let parts: Vec<_> = numbers.iter().map(|n| n.to_be_bytes()).collect();
+    parts.into_flattened()
 }
 
 /// Parses a [`number_key`]; `None` if it does not have `N` numbers.
