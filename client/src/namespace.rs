@@ -73,6 +73,11 @@ impl Namespace {
         Self { om }
     }
 
+    /// Returns the identity that requests carry.
+    pub fn caller(&self) -> &Caller {
+        self.om.caller()
+    }
+
     /// Returns a handle for another caller.
     pub fn for_caller(&self, caller: &Caller) -> Self {
         Self::new(self.om.for_caller(caller))

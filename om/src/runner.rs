@@ -303,24 +303,22 @@ fn status_name(response: &OmResponse) -> &'static str {
     Status::try_from(response.status).map_or("UNKNOWN", |s| s.as_str_name())
 }
 
+/// Writes as many lines as the request's targets need, so that a batch omits no name.
 fn audit(kind: Type, request: &OmRequest, response: &OmResponse) {
-    let user = request
-        .user_info
-        .as_ref()
-        .map(|u| u.user_name())
-        .unwrap_or_default();
-    tracing::debug!(target: "audit", user, op = kind.as_str_name(), targets = ?audit_targets(request), ret = status_name(response), "");
-}
-
-/// Runs only while the audit log is enabled.
-fn audit_targets(request: &OmRequest) -> Vec<String> {
-    let mut targets = Vec::new();
+    if !tracing::enabled!(target: "audit", tracing::Level::DEBUG) {
+        return;
+    }
+    let user = request.user_info.as_ref().map_or("", |u| u.user_name());
+    let mut all: Vec<String> = Vec::new();
     if let Some(body) = &request.body {
         body.targets(&mut |target| {
-            if targets.len() < AUDIT_TARGETS && !matches!(target, Target::Session(0)) {
-                targets.push(target.to_string().chars().take(AUDIT_CHARS).collect());
+            if !matches!(target, Target::Session(0)) {
+                all.push(target.to_string().chars().take(AUDIT_CHARS).collect());
             }
         });
     }
-    targets
+    let none = all.is_empty().then_some(&all[..]);
+    for targets in all.chunks(AUDIT_TARGETS).chain(none) {
+        tracing::debug!(target: "audit", user, op = kind.as_str_name(), ?targets, ret = status_name(response), "");
+    }
 }

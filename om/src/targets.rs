@@ -101,6 +101,9 @@ impl RequestTargets {
     }
 
     fn bucket(&mut self, volume: &str, bucket: &str) {
+        if matches!(self.by_name.last(), Some(ByName::Bucket(v, b)) if v == volume && b == bucket) {
+            return;
+        }
         let (volume, bucket) = (volume.to_owned(), bucket.to_owned());
         self.by_name.push(ByName::Bucket(volume, bucket));
     }

@@ -6,6 +6,7 @@ use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};
 
 use crate::auth::Users;
+use crate::deletions::Deletions;
 use crate::error::to_s3_error;
 use crate::memory::Memory;
 
@@ -18,6 +19,7 @@ pub(crate) struct Gateway {
     pub(crate) layout: BucketLayoutProto,
     /// The memory limit that all requests share.
     pub(crate) memory: Memory,
+    pub(crate) deletions: Deletions,
 }
 
 pub(crate) type HandlerResult<T> = S3Result<S3Response<T>>;

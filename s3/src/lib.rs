@@ -18,6 +18,7 @@ mod chunks;
 mod conditions;
 mod content;
 mod copy;
+mod deletions;
 mod error;
 mod gateway;
 mod get_request;

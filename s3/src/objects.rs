@@ -10,13 +10,15 @@ use crate::attributes::{headers, tags_from_header};
 use crate::body::{self, Declared};
 use crate::body_digests;
 use crate::conditions;
+use crate::deletions::BATCH_KEYS;
 use crate::error::{error_with_message, is_xml_char, to_s3_error};
 use crate::gateway::{Gateway, HandlerResult};
 use crate::names;
 
 /// Maximum number of keys per DeleteObjects request.
 const MAX_DELETES: usize = 1000;
-const DELETE_CONCURRENCY: usize = 32;
+/// Concurrent deletions of one request. They fill the next batch while one is in flight.
+const DELETE_CONCURRENCY: usize = 2 * BATCH_KEYS;
 
 /// Extracts the declared length and digests from an upload request.
 macro_rules! declared {
@@ -115,8 +117,14 @@ impl Gateway {
         if_match: Option<String>,
     ) -> S3Result<()> {
         let name = names::key(objects, &self.volume, bucket, key).await?;
-        match objects.delete_object(name, if_match.clone()).await {
-            Err(error) if error.is_not_found() && if_match.is_none() => match to_s3_error(error) {
+        if if_match.is_some() {
+            return objects
+                .delete_object(name, if_match)
+                .await
+                .map_err(to_s3_error);
+        }
+        match self.deletions.delete(objects, name).await {
+            Err(error) if error.is_not_found() => match to_s3_error(error) {
                 error if error.code() == &s3s::S3ErrorCode::NoSuchKey => Ok(()),
                 error => Err(error),
             },

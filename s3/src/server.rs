@@ -26,6 +26,7 @@ use tokio_util::task::TaskTracker;
 use crate::auth::Users;
 use crate::body_digests;
 use crate::chunks;
+use crate::deletions::Deletions;
 use crate::error::{add_error_details, is_outcome_unknown};
 use crate::gateway::Gateway;
 use crate::memory::Memory;
@@ -158,6 +159,7 @@ fn service(
         volume,
         layout,
         memory: memory.clone(),
+        deletions: Deletions::default(),
     };
     let mut builder = S3ServiceBuilder::new(gateway.clone());
     builder.set_auth(users);

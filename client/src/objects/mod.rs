@@ -77,6 +77,11 @@ macro_rules! call_until_resolved {
 pub(crate) use call_until_resolved;
 
 impl Objects {
+    /// Returns the name of the user that requests carry.
+    pub fn user(&self) -> &str {
+        &self.namespace.caller().user
+    }
+
     pub(crate) fn new(
         namespace: Namespace,
         data: Data,

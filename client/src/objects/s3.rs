@@ -5,9 +5,9 @@ use ozone_proto::hdds::KeyValue;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
-    DeleteKeyRequest, GetKeyInfoRequest, GetS3SecretRequest, KeyArgs, KeyInfo, ListObjectsRequest,
-    ListObjectsResponse, LookupS3SecretRequest, PutKeyRequest, ReadKeyRequest,
-    RevokeS3SecretRequest, SetS3SecretRequest,
+    DeleteKeyRequest, DeleteObjectsRequest, GetKeyInfoRequest, GetS3SecretRequest, KeyArgs,
+    KeyInfo, ListObjectsRequest, ListObjectsResponse, LookupS3SecretRequest, PutKeyRequest,
+    ReadKeyRequest, RevokeS3SecretRequest, SetS3SecretRequest,
 };
 
 use super::upload::Upload;
@@ -146,6 +146,22 @@ impl Objects {
             as_object: Some(true),
         };
         call_until_resolved!(self, DeleteKeyRequest, DeleteKeyResponse, request).map(drop)
+    }
+
+    /// Removes up to 1,000 keys as S3 does, all or none. Skips missing keys.
+    pub async fn delete_objects(
+        &self,
+        volume: &str,
+        bucket: &str,
+        keys: Vec<String>,
+    ) -> Result<()> {
+        let request = DeleteObjectsRequest {
+            volume_name: volume.to_owned(),
+            bucket_name: bucket.to_owned(),
+            keys,
+            holders: Vec::new(),
+        };
+        call_until_resolved!(self, DeleteObjects, DeleteObjects, request).map(drop)
     }
 
     /// Lists one page of a bucket's keys in byte order.

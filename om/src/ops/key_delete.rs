@@ -1,7 +1,9 @@
 //! DeleteKey: deletes a key or a directory. A recursive deletion takes constant time, and leaves the subtree to the
 //! background purge.
 
-use ozone_proto::namespace::{DirRef, InodeKind};
+use std::collections::BTreeSet;
+
+use ozone_proto::namespace::{DirRef, InodeKind, OpenHolders};
 use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, Status};
 
 use super::unlink::detach_directory;
@@ -58,11 +60,16 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
     let args = &request.key_args;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
+    if request.as_object() {
+        let object = Object::find(apply, &root, &args.key_name)?
+            .ok_or_else(|| key_path::not_found(&args.key_name))?;
+        etag::check_conditions(args, Some(&object.found.row))?;
+        let emptied = object.remove(apply, request.holders.as_ref())?;
+        prune(apply, &root, [emptied].into())?;
+        return Ok(DeleteKeyResponse::default());
+    }
     let (dir, name, found) = key_path::resolve(apply, &root, &args.key_name)?
         .ok_or_else(|| key_path::not_found(&args.key_name))?;
-    if request.as_object() {
-        return as_object(request, apply, (&root, &dir, name, found));
-    }
     if !namespace::is_dir(&found.row) {
         unlink::drop_name(apply, &dir, name, found, request.holders.as_ref())?;
         apply.touch_directory(&dir, 0)?;
@@ -90,56 +97,65 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
     Ok(DeleteKeyResponse::default())
 }
 
-/// Deletes with S3 semantics: only a key with a trailing slash matches a directory, and only a key without one matches
-/// a file. Inodes that S3 does not list are not found.
-fn as_object(
-    request: &DeleteKeyRequest,
-    apply: &mut Apply<'_>,
-    (root, dir, name, found): (&DirRef, &DirRef, &[u8], StoredInode),
-) -> Result<DeleteKeyResponse> {
-    let args = &request.key_args;
-    let directory = namespace::is_dir(&found.row);
-    let listed = directory || namespace::kind(&found.row) == InodeKind::File;
-    if !listed || directory != layout::of(root).is_directory_name(&args.key_name) {
-        return Err(key_path::not_found(&args.key_name));
-    }
-    etag::check_conditions(args, Some(&found.row))?;
-    if !directory {
-        unlink::drop_name(apply, dir, name, found, request.holders.as_ref())?;
-        apply.touch_directory(dir, 0)?;
-        prune(apply, root, *dir)?;
-        return Ok(DeleteKeyResponse::default());
-    }
-    let mut row = found.row;
-    let inside = DirRef {
-        parent_id: row.object_id,
-        ..*dir
-    };
-    row.implied = true;
-    apply.store(&found.slot, &row)?;
-    prune(apply, root, inside)?;
-    Ok(DeleteKeyResponse::default())
+/// An entry that S3 shows as a key.
+pub(super) struct Object<'k> {
+    dir: DirRef,
+    name: &'k [u8],
+    found: StoredInode,
 }
 
-/// Removes `dir` and its ancestors while they are empty and were created implicitly.
-fn prune(apply: &mut Apply<'_>, root: &DirRef, mut dir: DirRef) -> Result<()> {
-    while dir.parent_id != root.parent_id {
-        let row = namespace::directory(apply, &dir)?.row;
-        let location =
-            namespace::directory_location(apply, dir.volume_id, dir.bucket_id, dir.parent_id)?;
-        let Some(location) = location.filter(|_| row.implied) else {
-            return Ok(());
+impl<'k> Object<'k> {
+    /// Only a key with a trailing slash matches a directory, and only a key without one matches a file. Inodes that S3
+    /// does not list are not found.
+    pub(super) fn find(apply: &Apply<'_>, root: &DirRef, key: &'k str) -> Result<Option<Self>> {
+        let Some((dir, name, found)) = key_path::resolve(apply, root, key)? else {
+            return Ok(None);
         };
-        if !namespace::is_empty(apply, &dir)? {
-            return Ok(());
+        let directory = namespace::is_dir(&found.row);
+        let listed = directory || namespace::kind(&found.row) == InodeKind::File;
+        let matches = listed && directory == layout::of(root).is_directory_name(key);
+        Ok(matches.then_some(Self { dir, name, found }))
+    }
+
+    /// Removes a file, or marks a directory as implied. Returns the id of the directory to [`prune`].
+    pub(super) fn remove(
+        self,
+        apply: &mut Apply<'_>,
+        holders: Option<&OpenHolders>,
+    ) -> Result<u64> {
+        let Self {
+            dir,
+            name,
+            mut found,
+        } = self;
+        if !namespace::is_dir(&found.row) {
+            unlink::drop_name(apply, &dir, name, found, holders)?;
+            apply.touch_directory(&dir, 0)?;
+            return Ok(dir.parent_id);
         }
-        let above = DirRef {
-            parent_id: location.parent_id,
-            ..dir
-        };
-        let (volume, bucket) = (dir.volume_id, dir.bucket_id);
-        detach_directory(apply, &above, &location.name, volume, bucket, row.object_id)?;
-        dir = above;
+        found.row.implied = true;
+        apply.store(&found.slot, &found.row)?;
+        Ok(found.row.object_id)
+    }
+}
+
+/// Removes the directories `ids` and their ancestors while they are empty and were created implicitly. Goes up level by
+/// level, because each test for emptiness skips all entries that this command has removed there.
+pub(super) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>) -> Result<()> {
+    let (volume, bucket) = (root.volume_id, root.bucket_id);
+    let dir = |parent_id| DirRef { parent_id, ..*root };
+    while !ids.is_empty() {
+        for id in std::mem::take(&mut ids) {
+            if id != root.parent_id
+                && let Some(location) = namespace::directory_location(apply, volume, bucket, id)?
+                && namespace::directory(apply, &dir(id))?.row.implied
+                && namespace::is_empty(apply, &dir(id))?
+            {
+                let above = dir(location.parent_id);
+                detach_directory(apply, &above, &location.name, volume, bucket, id)?;
+                ids.insert(location.parent_id);
+            }
+        }
     }
     Ok(())
 }

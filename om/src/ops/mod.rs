@@ -30,6 +30,7 @@ mod lookup;
 pub mod multipart;
 mod multipart_list;
 mod multipart_write;
+mod objects_delete;
 mod open;
 pub mod pack_inline;
 mod preallocate;
@@ -83,6 +84,7 @@ registry! {
         DelegateLocks => DelegateLocks,
         DeleteBucketRequest => DeleteBucketResponse,
         DeleteKeyRequest => DeleteKeyResponse,
+        DeleteObjects => DeleteObjects,
         DeleteSnapshotRequest => DeleteSnapshotResponse,
         DeleteVolumeRequest => DeleteVolumeResponse,
         DropOrphans => CloseSession,

@@ -241,6 +241,31 @@ fn implicit_directories_are_removed_with_their_last_key() {
 }
 
 #[test]
+fn a_deletion_of_several_keys_prunes_their_directories_or_has_no_effect() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    om.bucket();
+    let keys = ["a/b/c/d", "a/b/e", "a/f/", "a/f/g", "h/i"];
+    for key in keys.iter().chain(&["h/kept"]) {
+        assert_eq!(put(&mut om, key), Status::Ok);
+    }
+    let delete = |om: &mut Om, more: &[&str]| {
+        let request = DeleteObjectsRequest {
+            volume_name: "vol".into(),
+            bucket_name: "bucket".into(),
+            keys: keys.iter().chain(more).map(|&key| key.into()).collect(),
+            holders: Vec::new(),
+        };
+        om.call(Body::DeleteObjects(request)).status()
+    };
+    assert_eq!(delete(&mut om, &["nul\0"]), Status::InvalidKeyName);
+    assert_eq!(list(&om, "", "", "", 10).len(), keys.len() + 1);
+    assert_eq!(delete(&mut om, &["absent", "a/b/e", "h"]), Status::Ok);
+    assert_eq!(list(&om, "", "", "", 10), ["h/kept"]);
+    assert_eq!(om.rows(tables::DIRECTORY), 1);
+}
+
+#[test]
 fn an_empty_directory_is_listed() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());

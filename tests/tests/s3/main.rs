@@ -4,6 +4,7 @@
 
 mod clients;
 mod concurrent_replace;
+mod deletions;
 mod etags;
 mod filesystem_buckets;
 mod interfaces;

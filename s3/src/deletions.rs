@@ -1,0 +1,89 @@
+//! Group commit of deletions. A user has one request in flight for each bucket, and the keys that arrive meanwhile form
+//! the next one. They share one command, and thus one write of the OM's log.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use ozone_client::objects::KeyName;
+use ozone_client::{ClientError, Objects};
+use ozone_common::request::carry;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+/// Most keys in one command, which delays all others while it is applied.
+pub(crate) const BATCH_KEYS: usize = 250;
+
+type Outcome = Result<(), ClientError>;
+
+/// The waiting deletions. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct Deletions(Arc<Mutex<HashMap<Scope, Vec<Deletion>>>>);
+
+/// Deletions of one scope may share a command. It is in the map while a task sends them.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Scope {
+    user: String,
+    volume: String,
+    bucket: String,
+}
+
+struct Deletion {
+    key: String,
+    /// Dropped if the key must be sent alone.
+    reply: oneshot::Sender<Outcome>,
+}
+
+impl Deletions {
+    /// Deletes a key as the caller of `objects`, and returns when that is durable. A missing key may be reported.
+    pub(crate) async fn delete(&self, objects: &Objects, name: KeyName<'_>) -> Outcome {
+        let scope = Scope {
+            user: objects.user().to_owned(),
+            volume: name.volume.to_owned(),
+            bucket: name.bucket.to_owned(),
+        };
+        let (reply, outcome) = oneshot::channel();
+        let start_sender = |scope: &Scope| {
+            tokio::spawn(carry(self.clone().send(objects.clone(), scope.clone())));
+            Vec::new()
+        };
+        let key = name.key.to_owned();
+        self.0
+            .lock()
+            .entry(scope)
+            .or_insert_with_key(start_sender)
+            .push(Deletion { key, reply });
+        match outcome.await {
+            Ok(outcome) => outcome,
+            Err(_) => objects.delete_object(name, None).await,
+        }
+    }
+
+    /// Sends the deletions of `scope` until none is left.
+    async fn send(self, objects: Objects, scope: Scope) {
+        while let Some(batch) = self.take(&scope) {
+            let (keys, replies): (_, Vec<_>) = batch.into_iter().map(|d| (d.key, d.reply)).unzip();
+            let outcome = objects.delete_objects(&scope.volume, &scope.bucket, keys);
+            let outcome = outcome.await;
+            // One key may have caused the refusal of all.
+            if replies.len() > 1 && matches!(outcome, Err(ClientError::Om { .. })) {
+                continue;
+            }
+            for reply in replies {
+                // The client may have disconnected.
+                let _ = reply.send(outcome.clone());
+            }
+        }
+    }
+
+    /// Returns the next batch, or removes the scope. Skips the deletions of clients that have disconnected.
+    fn take(&self, scope: &Scope) -> Option<Vec<Deletion>> {
+        let mut scopes = self.0.lock();
+        let waiting = scopes.get_mut(scope)?;
+        waiting.retain(|deletion| !deletion.reply.is_closed());
+        if waiting.is_empty() {
+            scopes.remove(scope);
+            return None;
+        }
+        Some(waiting.drain(..waiting.len().min(BATCH_KEYS)).collect())
+    }
+}
