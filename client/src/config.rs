@@ -1,5 +1,6 @@
 //! Client configuration.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, om_nodes};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
+use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_security::settings::client_identity;
 
@@ -16,11 +18,23 @@ use crate::{ClientError, Result};
 /// Maximum block length, as a multiple of the allocated size.
 const MAX_BLOCK_GROWTH: u64 = 4;
 
+/// The service of an OM in this process.
+#[derive(Clone)]
+pub struct LocalOm(pub Arc<dyn OzoneManagerService>);
+
+impl fmt::Debug for LocalOm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LocalOm")
+    }
+}
+
 /// Addresses, identity, sizes and timeouts of a client.
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
     /// `host:port` of each OM. Any of them may be the leader.
     pub om: Vec<String>,
+    /// The only OM, if it runs in this process. Calls to it bypass the network, and carry no certificate.
+    pub local_om: Option<LocalOm>,
     /// The default caller of requests.
     pub caller: Caller,
     /// A flush of up to this many bytes is stored as inline data in the OM.
@@ -68,6 +82,7 @@ impl ClientConfig {
     pub fn new(om: Vec<String>) -> Self {
         Self {
             om,
+            local_om: None,
             caller: Caller::of_process(),
             inline_limit: 16 << 10,
             block_size: 256 << 20,

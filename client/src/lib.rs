@@ -20,8 +20,11 @@ use ozone_common::caller::Caller;
 use ozone_rpc::channel::Channels;
 use tokio::sync::Mutex;
 
-pub use config::ClientConfig;
-pub use data::{Data, FileReader, FileWriter, MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile};
+pub use config::{ClientConfig, LocalOm};
+pub use data::{
+    Data, FileReader, FileWriter, MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile,
+    inline_extents,
+};
 pub use error::{ClientError, Result};
 pub use namespace::Namespace;
 pub use objects::Objects;

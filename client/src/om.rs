@@ -23,7 +23,7 @@ use ozone_rpc::{CLUSTER_ID_HEADER, MAX_MESSAGE};
 use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 
-use crate::config::ClientConfig;
+use crate::config::{ClientConfig, LocalOm};
 use crate::{ClientError, Result};
 
 /// Timeout for one server before the next is tried.
@@ -49,6 +49,7 @@ pub(crate) struct OmClient {
 struct Shared {
     calls: Arc<CallIds>,
     channels: Arc<Channels>,
+    local: Option<LocalOm>,
     failover: Failover,
     deadline: Duration,
     first_deadline: Duration,
@@ -88,6 +89,7 @@ impl OmClient {
         let shared = Shared {
             calls: CallIds::new(&*config.rng),
             channels,
+            local: config.local_om.clone(),
             failover: Failover::new(config.om.clone(), clock.clone(), rng, policy),
             deadline: config.om_deadline,
             first_deadline: config.first_deadline,
@@ -253,18 +255,11 @@ impl Shared {
         server: String,
         request: OmRequest,
     ) -> Result<OmResponse, AttemptError> {
-        let channel = self.channels.get(&server);
-        let channel = channel.map_err(|error| {
-            AttemptError::Transport(tonic::Status::unavailable(error.to_string()))
-        })?;
-        let mut stub = OzoneManagerServiceClient::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE);
         let mut request = tonic::Request::new(request);
         if let Some(id) = self.cluster_id.get() {
             request.metadata_mut().insert(CLUSTER_ID_HEADER, id.clone());
         }
-        let response = stub.submit_request(request).await;
+        let response = self.submit(&server, request).await;
         let response = response.map_err(|status| self.transport_error(&server, status))?;
         if let Some(id) = response.metadata().get(CLUSTER_ID_HEADER) {
             self.cluster_id.get_or_init(|| id.clone());
@@ -279,6 +274,23 @@ impl Shared {
             | Status::ScmInSafeMode => Err(AttemptError::Deferred(Box::new(response))),
             _ => Ok(response),
         }
+    }
+
+    async fn submit(
+        &self,
+        server: &str,
+        request: tonic::Request<OmRequest>,
+    ) -> Result<tonic::Response<OmResponse>, tonic::Status> {
+        if let Some(LocalOm(service)) = &self.local {
+            return service.submit_request(request).await;
+        }
+        let channel = self.channels.get(server);
+        let channel = channel.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
+        let mut stub = OzoneManagerServiceClient::new(channel)
+            .max_decoding_message_size(MAX_MESSAGE)
+            .max_encoding_message_size(MAX_MESSAGE);
+        // Boxed, because the future takes kilobytes, which each caller would move.
+        Box::pin(stub.submit_request(request)).await
     }
 
     fn transport_error(&self, server: &str, status: tonic::Status) -> AttemptError {

@@ -5,6 +5,7 @@
 
 mod delegations;
 mod part;
+mod upload;
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -20,6 +21,7 @@ use crate::leases::Leases;
 use crate::vfs::Caller;
 
 pub(crate) use part::{EntryName, Part};
+pub(crate) use upload::Upload;
 
 /// Capacity of the queue. Further changes wait for room.
 const MAX_PARTS: usize = 4096;

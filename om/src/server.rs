@@ -14,7 +14,9 @@ use ozone_common::rng::Rng;
 use ozone_common::version_file::VersionFile;
 use ozone_common::worker::Workers;
 use ozone_kv::BlockCache;
-use ozone_proto::om::ozone_manager_service_server::OzoneManagerServiceServer;
+use ozone_proto::om::ozone_manager_service_server::{
+    OzoneManagerService, OzoneManagerServiceServer,
+};
 use ozone_raft::{ChannelConnect, HostConfig, RaftHost};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::server::ServerHandle;
@@ -78,6 +80,7 @@ pub struct OmOptions {
 
 /// A running OM.
 pub struct OmServer {
+    service: Arc<OmService>,
     runner: Arc<Runner>,
     host: Arc<RaftHost>,
     workers: Workers,
@@ -287,17 +290,18 @@ impl OmServer {
         let metrics = saved_metrics(&options, &layout, &leader)?;
         workers.spawn(metrics.clone());
         bootstrap::assign_root_owner(&leader).await?;
-        let service = OzoneManagerServiceServer::new(OmService {
+        let service = Arc::new(OmService {
             runner: runner.clone(),
             guard: guard(&[Role::Client]),
             callers: Callers::new(options.clock.clone()),
             cluster_id: version.cluster_id.parse().map_err(start)?,
         });
-        let service = service
+        let routes = OzoneManagerServiceServer::from_arc(service.clone())
             .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
             .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
-        let client = listener.serve(Routes::new(service));
+        let client = listener.serve(Routes::new(routes));
         Ok(Self {
+            service,
             runner,
             host,
             workers,
@@ -315,6 +319,11 @@ impl OmServer {
             foreign = self.cluster.wait_for_mismatch() => foreign,
             failed = self.runner.leader.group.failed() => OmError::from(failed),
         }
+    }
+
+    /// Returns the service for clients in this process. It trusts their claimed identity, as it does without TLS.
+    pub fn service(&self) -> Arc<dyn OzoneManagerService> {
+        self.service.clone()
     }
 
     /// Returns the bound addresses.

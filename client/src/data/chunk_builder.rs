@@ -77,7 +77,7 @@ impl ChunkBuilder {
 }
 
 /// Converts `(file offset, data)` pairs to inline extents. Later parts overwrite earlier ones.
-pub(crate) fn inline_extents(parts: Vec<(u64, Bytes)>) -> Vec<Extent> {
+pub fn inline_extents(parts: Vec<(u64, Bytes)>) -> Vec<Extent> {
     let mut overlay = Overlay::default();
     for run in adjacent(parts) {
         let length: usize = run.1.iter().map(Bytes::len).sum();

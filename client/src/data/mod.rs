@@ -38,7 +38,7 @@ pub use reader::FileReader;
 pub use short_circuit::passthrough::{MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile};
 pub use writer::FileWriter;
 
-pub(crate) use chunk_builder::inline_extents;
+pub use chunk_builder::inline_extents;
 pub(crate) use pool::{BlockPool, PoolKey};
 
 /// Prefetch budget of all readers of a client, in KiB.

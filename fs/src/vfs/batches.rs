@@ -16,8 +16,8 @@ use crate::inode::Inode;
 use crate::leases::RequestEpoch;
 use crate::vfs::flush::{TICK, WRITE_BACK_AGE};
 use crate::vfs::{Caller, Stale, Vfs};
+use crate::wire;
 use crate::wire::batch_part::Change;
-use crate::wire::{self, BatchPart};
 use crate::write_back_queue::{EntryName, Part};
 
 /// Number of object ids per reservation.
@@ -104,15 +104,16 @@ impl Vfs {
             Ok(session) => session,
             Err(error) => return (self.leases.request_epoch(), Err(error)),
         };
-        parts
-            .iter_mut()
-            .for_each(|part| declare_open(part, &session));
+        let mut changes = Vec::with_capacity(parts.len());
+        for part in parts {
+            declare_open(part, &session);
+            changes.push(self.change_to_send(part, session.id()).await);
+        }
         let namespace = match caller {
             Some(caller) => self.callers.namespace(&caller).await,
             None => self.namespace.clone(),
         };
         let issued = self.leases.request_epoch();
-        let changes: Vec<BatchPart> = parts.iter().map(|part| part.change.clone()).collect();
         let mut call = pin!(namespace.batch(changes));
         loop {
             tokio::select! {

@@ -293,12 +293,7 @@ impl Vfs {
             return Ok(writer);
         }
         let session = self.session().await?;
-        let dir = inode.parent();
-        let bucket = wire::DirRef {
-            parent_id: dir.bucket_id,
-            ..dir
-        };
-        Ok(writer.insert(self.client.data().writer(bucket, &session)))
+        Ok(writer.insert(self.client.data().writer(inode.parent(), &session)))
     }
 
     /// Closes a failed writer. The next writer resends the in-flight data.

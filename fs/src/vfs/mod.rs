@@ -157,6 +157,8 @@ pub struct Vfs {
     /// Whether the mount is invalidating all its caches.
     resetting: AtomicBool,
     write_back: WriteBackQueue,
+    /// Monotonic time until which closes do not queue content that needs an upload.
+    uploads_paused_until: parking_lot::Mutex<Duration>,
     /// The inodes in passthrough mode.
     pub(crate) passthrough_inodes: DashMap<u64, Arc<Inode>>,
     pub(crate) passthrough_enabled: AtomicBool,
@@ -218,6 +220,7 @@ impl Vfs {
             releases,
             stop: watch::Sender::new(false),
             write_back: WriteBackQueue::new(clock.clone(), leases.clone()),
+            uploads_paused_until: parking_lot::Mutex::default(),
             leases,
             resetting: AtomicBool::new(false),
             passthrough_inodes: DashMap::new(),

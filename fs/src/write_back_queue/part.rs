@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::Upload;
 use crate::errno::Result;
 use crate::inode::Inode;
 use crate::leases::{Leases, RequestEpoch};
@@ -42,6 +43,8 @@ pub(crate) struct Part {
     pub(crate) cancelled: bool,
     /// Receives the outcome, if a task waits for it.
     pub(crate) reply: Option<oneshot::Sender<Result<wire::Inode>>>,
+    /// Its extents replace the inline ones of a commit.
+    pub(crate) upload: Option<Upload>,
     /// Estimated size.
     pub(crate) bytes: usize,
 }
@@ -70,6 +73,7 @@ impl Part {
             completes_flush: false,
             cancelled: false,
             reply: None,
+            upload: None,
         }
     }
 

@@ -24,8 +24,10 @@ use crate::rows::Rows;
 use crate::unlink::{self, replicated};
 use crate::{block_refs, fencing, inline_packing, limits, tables};
 
-/// Bytes that one commit may carry inline.
-pub const MAX_INLINE: usize = 64 << 10;
+/// Bytes that a key or a part may carry inline.
+const MAX_INLINE: usize = 64 << 10;
+/// Likewise for a commit. A mount needs that much for content that it has acknowledged, and no datanode accepts.
+const MAX_COMMIT_INLINE: usize = 1 << 20;
 /// Maximum number of inline values in one command. An inline id is the log index followed by a 16-bit counter.
 const MAX_VALUES: u64 = 1 << 16;
 
@@ -119,7 +121,8 @@ pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitRes
     }
     let size = limits::file_size(request.size)?;
     let file = FileId::of(dir, &row);
-    let extents = store_extents(apply, file, &positioned(request, row.size))?;
+    let extents = positioned(request, row.size);
+    let extents = store_with_limit(apply, file, &extents, MAX_COMMIT_INLINE)?;
     let reach = extents.iter().map(crate::extents::end).max().unwrap_or(0);
     inline_packing::queue::add(apply, dir, &location.name, &row, &extents)?;
     let holes = request

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ozone_client::{Client, ClientConfig};
+use ozone_client::{Client, ClientConfig, LocalOm};
 use ozone_common::caller::Caller;
 use ozone_common::config::Config;
 use ozone_common::net::TcpNet;
@@ -55,7 +55,7 @@ pub(super) async fn start(
         }
     };
     let om_address = om.addresses().client.to_string();
-    let (client, s3) = match start_gateway(&config, &om_address).await {
+    let (client, s3) = match start_gateway(&config, &om).await {
         Ok(started) => started,
         Err(error) => {
             om.shutdown().await;
@@ -76,9 +76,13 @@ pub(super) async fn start(
 }
 
 /// Connects the client of this process and starts the S3 gateway on it.
-async fn start_gateway(config: &Config, om: &str) -> Result<(Client, S3Server), String> {
+async fn start_gateway(config: &Config, om: &OmServer) -> Result<(Client, S3Server), String> {
     let mut client = ClientConfig::from_config(config).map_err(|e| e.to_string())?;
-    client.om = vec![om.to_owned()];
+    client.om = vec![om.addresses().client.to_string()];
+    // With TLS, the client's rights follow from the certificate of its connection.
+    if !tls_enabled(config).map_err(|e| e.to_string())? {
+        client.local_om = Some(LocalOm(om.service()));
+    }
     let client = Client::connect(client).await.map_err(|e| e.to_string())?;
     let s3 = S3Server::start(config, &*TcpNet::shared(), client.clone()).await;
     Ok((client, s3.map_err(|e| e.to_string())?))

@@ -19,6 +19,7 @@ mod passthrough_inode;
 mod permissions;
 mod posix;
 mod queued_names;
+mod queued_uploads;
 mod shared_content;
 mod shared_names;
 mod short_circuit;

@@ -1,11 +1,12 @@
 //! Queued commits and truncations.
 //!
-//! Closing a small file queues its bytes as inline extents, ahead of any later rename or link. They also stay in the
-//! write buffer, which serves reads until the OM has replied.
+//! Closing a small file queues its bytes, ahead of any later rename or link: as inline extents, or with an [`Upload`].
+//! They also stay in the write buffer, which serves reads until the OM has replied.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use ozone_common::checksum::crc32c;
+use ozone_client::inline_extents;
 use tokio::sync::oneshot;
 
 use crate::errno::Result;
@@ -13,13 +14,16 @@ use crate::inode::Inode;
 use crate::vfs::Vfs;
 use crate::vfs::dirty::Piece;
 use crate::wire::batch_part::Change;
-use crate::wire::extent::Source;
-use crate::wire::{self, CommitRequest, Extent, InlineSource, InodeKind};
-use crate::write_back_queue::Part;
+use crate::wire::{self, BatchPart, CommitRequest, InodeKind};
+use crate::write_back_queue::{Part, Upload};
 
 /// Most bytes that a close queues: as the first content of a file (the OM's limit), and as a later change.
-const MAX_FIRST_BYTES: usize = 64 << 10;
+const MAX_FIRST_BYTES: usize = 1 << 20;
 const MAX_LATER_BYTES: usize = 16 << 10;
+/// More queued bytes than this go to datanodes.
+const MAX_INLINE_BYTES: usize = 64 << 10;
+/// After a failed upload, closes wait for the datanodes for this long, and so report their errors.
+const UPLOAD_PAUSE: Duration = Duration::from_secs(30);
 /// Largest file whose truncation is queued. The OM frees larger ones in several commands, ahead of the batch.
 const MAX_TRUNCATED_BYTES: u64 = 1 << 20;
 
@@ -68,6 +72,7 @@ impl Vfs {
                 return None;
             }
             let limit = match inode.with_row(|row| row.size) {
+                0 if self.now() < *self.uploads_paused_until.lock() => MAX_INLINE_BYTES,
                 0 => MAX_FIRST_BYTES,
                 _ => MAX_LATER_BYTES,
             };
@@ -77,8 +82,9 @@ impl Vfs {
                 return Some(());
             };
             let pieces = buffer.queue_commit(limit, queued_at.epoch)?;
+            let upload = self.start_upload(inode, &pieces);
             let commit = CommitRequest {
-                extents: pieces.into_iter().map(inline_extent).collect(),
+                extents: inline_extents(pieces),
                 mtime_ns: times.mtime_ns,
                 fencing_token: Some(buffer.fencing_token),
                 session: session.unwrap_or_default(),
@@ -87,11 +93,39 @@ impl Vfs {
             drop(buffer);
             queue.push(Part {
                 queued_at,
+                upload,
                 ..self.commit_part(inode, &commit)
             });
             Some(())
         });
         queued.is_some()
+    }
+
+    fn start_upload(&self, inode: &Inode, pieces: &[Piece]) -> Option<Upload> {
+        let bytes: usize = pieces.iter().map(|(_, data)| data.len()).sum();
+        (bytes > MAX_INLINE_BYTES).then(|| {
+            let session = self.current_session();
+            let writer = self.client.data().writer(inode.parent(), &session);
+            Upload::start(&self.runtime, (session.id(), writer), pieces.to_vec())
+        })
+    }
+
+    /// Returns the change of `part` to send under `session`. Waits for its upload.
+    pub(crate) async fn change_to_send(&self, part: &mut Part, session: u64) -> BatchPart {
+        let mut change = part.change.clone();
+        if let (Some(upload), Some(Change::Commit(commit))) = (&mut part.upload, &mut change.change)
+        {
+            if let Some(extents) = upload.extents(session).await {
+                commit.extents = extents;
+            } else {
+                tracing::warn!(
+                    inode = part.inode.id,
+                    "a closed file could not be uploaded: the OM stores it for now"
+                );
+                *self.uploads_paused_until.lock() = self.now() + UPLOAD_PAUSE;
+            }
+        }
+        change
     }
 
     /// Applies the times of a commit to the cached row, and returns the part to queue.
@@ -131,18 +165,6 @@ impl Vfs {
         freed
             .inspect(|freed| self.release_buffer(inode, *freed))
             .is_some()
-    }
-}
-
-fn inline_extent((file_offset, data): Piece) -> Extent {
-    Extent {
-        file_offset,
-        length: data.len() as u64,
-        source: Some(Source::Inline(InlineSource {
-            crc32c: Some(crc32c(&data)),
-            data,
-            ..Default::default()
-        })),
     }
 }
 

@@ -1,0 +1,77 @@
+//! Closed files that are too large to be stored inline: their upload runs behind the program, in the write-back queue.
+
+use std::fs::{self, File};
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use ozone_tests::content::bytes;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, blocks};
+
+use crate::queued_names::within_requests;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const SIZE: usize = 200 << 10;
+const FILES: u64 = 40;
+
+#[test]
+fn uploaded_files_share_batches_and_survive_a_kill() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    let dir = within_requests(
+        &cluster,
+        &bucket,
+        (&["Batch", "Commit"], FILES / 2),
+        |dir| {
+            for n in 0..FILES {
+                fs::write(dir.join("new"), bytes(n, SIZE)).unwrap();
+                fs::rename(dir.join("new"), dir.join(n.to_string())).unwrap();
+            }
+            File::open(dir).unwrap().sync_all().unwrap();
+        },
+    );
+    let stored = blocks::used(&cluster.dir().join("datanode-1/data"));
+    assert!(stored >= FILES * SIZE as u64, "{stored} bytes in blocks");
+    cluster.kill9();
+    cluster.restart();
+    for n in 0..FILES {
+        assert!(fs::read(dir.join(n.to_string())).unwrap() == bytes(n, SIZE));
+    }
+}
+
+#[test]
+fn a_closed_file_becomes_durable_while_its_only_datanode_hangs() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let bucket = daemons.bucket("vol", "bucket");
+    let datanode = Pid::from_raw(daemons.pid(Daemon::Datanode(1)).cast_signed());
+    let (new, published) = (bucket.join("new"), bucket.join("published"));
+    let replace = |seed| {
+        fs::write(&new, bytes(seed, SIZE)).unwrap();
+        fs::rename(&new, &published).unwrap();
+        File::open(&bucket).unwrap().sync_all().unwrap();
+    };
+    // Without the bucket delegation, which a stall of the machine can end, close waits for the datanode.
+    let mut seeds = 1..;
+    let seed = wait_for(TIMEOUT, || {
+        replace(0);
+        let seed = seeds.next().unwrap();
+        kill(datanode, Signal::SIGSTOP).unwrap();
+        std::thread::scope(|scope| {
+            let (done, finished) = std::sync::mpsc::channel();
+            scope.spawn(move || {
+                replace(seed);
+                done.send(())
+            });
+            let finished = finished.recv_timeout(Duration::from_secs(10));
+            kill(datanode, Signal::SIGCONT).unwrap();
+            finished
+                .map(|()| seed)
+                .map_err(|_| "the program waits".to_owned())
+        })
+    });
+    daemons.kill9(Daemon::Datanode(1));
+    let read = daemons.ozone(&["sh", "key", "cat", "vol/bucket/published"]);
+    assert!(read.stdout == bytes(seed, SIZE));
+    daemons.stop_all();
+}
