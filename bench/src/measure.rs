@@ -27,8 +27,8 @@ impl Workload {
     }
 }
 
-/// Counts of FUSE requests, of OM requests, and of the write-back batches among those.
-pub(crate) type Requests = [f64; 3];
+/// Counts of FUSE requests, of OM requests, of the write-back batches among those, and of the fsyncs of all Raft logs.
+pub(crate) type Requests = [f64; 4];
 
 /// A workload's rates, indexed by target and round.
 #[derive(Debug)]

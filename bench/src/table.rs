@@ -52,11 +52,17 @@ pub(crate) fn render(results: &Results, replication: Replication) -> String {
 /// Renders the mount's requests for each file or crate. Each batch is one write of the OM's log.
 pub(crate) fn render_requests(results: &Results) -> String {
     let mut lines = vec![format!(
-        "{:<30} {:>8} {:>8} {:>8}",
-        "requests for each item", "FUSE", "OM", "batches"
+        "{:<30} {:>8} {:>8} {:>8} {:>17}",
+        "requests for each item", "FUSE", "OM", "batches", "log fsyncs/batch"
     )];
-    for (name, [fuse, om, batches]) in &results.requests {
-        lines.push(format!("  {name:<28} {fuse:>8.2} {om:>8.3} {batches:>8.3}"));
+    for (name, [fuse, om, batches, fsyncs]) in &results.requests {
+        let each = match *batches > 0.0 {
+            true => format!("{:.2}", fsyncs / batches),
+            false => "-".to_owned(),
+        };
+        lines.push(format!(
+            "  {name:<28} {fuse:>8.2} {om:>8.3} {batches:>8.3} {each:>17}"
+        ));
     }
     lines.join("\n")
 }

@@ -96,6 +96,7 @@ impl Targets {
             "fs_request_seconds_count",
             "om_requests_total",
             "fs_batch_changes_count",
+            "raft_log_fsyncs_total",
         ];
         counters.map(|name| self.cluster.metric_sum(name) as f64)
     }
