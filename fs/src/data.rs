@@ -83,6 +83,8 @@ pub(crate) struct WriteBuffer {
     /// The ticket under which the write-back queue holds all data: as a copy of `dirty`, or as the extents of
     /// `in_flight`. The other map is empty then.
     queued: Option<u64>,
+    /// Whether an earlier state of `dirty` was queued.
+    was_queued: bool,
     page_cache: PageCache,
 }
 
@@ -150,7 +152,7 @@ impl WriteBuffer {
         }
         let pieces = self.dirty.all();
         (pieces.len() <= MAX_QUEUED_PIECES).then(|| {
-            self.queued = Some(ticket);
+            (self.queued, self.was_queued) = (Some(ticket), true);
             pieces
         })
     }
@@ -165,6 +167,11 @@ impl WriteBuffer {
     /// Whether the write-back queue holds all buffered data.
     pub(crate) fn is_queued(&self) -> bool {
         self.queued.is_some()
+    }
+
+    /// Whether another queued commit would repeat bytes of an earlier one.
+    pub(crate) fn was_queued(&self) -> bool {
+        self.was_queued
     }
 
     /// Drops the data that was queued as `ticket`, unless the buffer has changed since. Returns the bytes freed.
@@ -186,7 +193,7 @@ impl WriteBuffer {
     }
 
     fn discard_dirty(&mut self) -> usize {
-        (self.queued, self.since) = (None, None);
+        (self.queued, self.was_queued, self.since) = (None, false, None);
         std::mem::take(&mut self.dirty).bytes()
     }
 

@@ -2,11 +2,13 @@
 //! the next one. They share one command, and thus one write of the OM's log.
 
 use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use ozone_client::objects::KeyName;
+use ozone_client::wire::om::Status;
 use ozone_client::{ClientError, Objects};
-use ozone_common::request::carry;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -43,7 +45,7 @@ impl Deletions {
         };
         let (reply, outcome) = oneshot::channel();
         let start_sender = |scope: &Scope| {
-            tokio::spawn(carry(self.clone().send(objects.clone(), scope.clone())));
+            tokio::spawn(self.clone().send(objects.clone(), scope.clone()));
             Vec::new()
         };
         let key = name.key.to_owned();
@@ -63,9 +65,11 @@ impl Deletions {
         while let Some(batch) = self.take(&scope) {
             let (keys, replies): (_, Vec<_>) = batch.into_iter().map(|d| (d.key, d.reply)).unzip();
             let outcome = objects.delete_objects(&scope.volume, &scope.bucket, keys);
-            let outcome = outcome.await;
-            // One key may have caused the refusal of all.
-            if replies.len() > 1 && matches!(outcome, Err(ClientError::Om { .. })) {
+            // A panic must not leave the scope without a sender.
+            let Ok(outcome) = AssertUnwindSafe(outcome).catch_unwind().await else {
+                continue;
+            };
+            if replies.len() > 1 && outcome.as_ref().is_err_and(may_concern_one_key) {
                 continue;
             }
             for reply in replies {
@@ -86,4 +90,9 @@ impl Deletions {
         }
         Some(waiting.drain(..waiting.len().min(BATCH_KEYS)).collect())
     }
+}
+
+fn may_concern_one_key(error: &ClientError) -> bool {
+    let status = error.om_status();
+    status.is_some_and(|status| !matches!(status, Status::VolumeNotFound | Status::BucketNotFound))
 }

@@ -13,12 +13,12 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use crate::daemons::is_mounted;
+use crate::metrics;
 use crate::panics::assert_no_panic;
 use crate::refused::Refused;
 use crate::wait::wait_for;
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
-const DELEGATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Last line of the startup summary.
 const LAST_LINE: &str = "Ctrl-C stops it";
 /// Bytes of the log to print on failure.
@@ -266,27 +266,15 @@ impl Cluster {
         self.metric("om_requests_total", &labels)
     }
 
-    /// Uses a bucket until the mount holds its delegation and buffers creates. The delegation expires if the mount or
-    /// the OM stalls for a second.
+    /// See [`metrics::await_delegation`].
     pub fn await_delegation(&self, bucket: &Path) {
-        let mut n = 0;
-        wait_for(DELEGATION_TIMEOUT, || {
-            let before = self.om_requests("Create");
-            n += 1;
-            let probe = bucket.join(format!(".alone-{n}"));
-            fs::create_dir(&probe).expect("a directory");
-            fs::remove_dir(&probe).expect("an empty directory");
-            match self.om_requests("Create") == before {
-                true => Ok(()),
-                false => Err("creates are not buffered: no bucket delegation".to_owned()),
-            }
-        });
+        metrics::await_delegation(self.om_http(), bucket);
     }
 
     /// Returns the total seconds that the OM has spent on requests of type `op` since startup.
     pub fn om_seconds(&self, op: &str) -> f64 {
         let labels = [format!("op=\"{op}\"")];
-        let values = self.metric_values("om_request_seconds_sum", &labels);
+        let values = metrics::values(self.om_http(), "om_request_seconds_sum", &labels);
         values
             .first()
             .map_or(0.0, |number| number.parse().expect("a number"))
@@ -294,7 +282,7 @@ impl Cluster {
 
     /// Returns the value of a metric, or 0 if it is not exported.
     pub fn metric(&self, name: &str, labels: &[String]) -> u64 {
-        let values = self.metric_values(name, labels);
+        let values = metrics::values(self.om_http(), name, labels);
         values
             .first()
             .map_or(0, |number| number.parse().expect("a number"))
@@ -302,22 +290,8 @@ impl Cluster {
 
     /// Returns the sum of a counter over all its labels.
     pub fn metric_sum(&self, name: &str) -> u64 {
-        let values = self.metric_values(name, &[]);
+        let values = metrics::values(self.om_http(), name, &[]);
         values.iter().filter_map(|n| n.parse::<u64>().ok()).sum()
-    }
-
-    /// Returns the value of each series of a metric that has all `labels`.
-    fn metric_values(&self, name: &str, labels: &[String]) -> Vec<String> {
-        let (_, text) = crate::http::get(self.om_http(), "/prom").expect("metrics");
-        let wanted = |line: &&str| {
-            let rest = line.strip_prefix(name);
-            rest.is_some_and(|rest| {
-                rest.starts_with(['{', ' ']) && labels.iter().all(|label| rest.contains(label))
-            })
-        };
-        let lines = text.lines().filter(wanted);
-        let numbers = lines.filter_map(|line| line.rsplit(' ').next());
-        numbers.map(str::to_owned).collect()
     }
 
     /// Runs the binary against this cluster.

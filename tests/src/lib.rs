@@ -15,6 +15,7 @@ pub mod daemons;
 pub mod freeze;
 pub mod http;
 pub mod memory;
+pub mod metrics;
 pub mod ozone_fs;
 mod panics;
 pub mod ports;

@@ -9,6 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use rand::Rng;
 use rand::rngs::StdRng;
+use rustix::fs::{XattrFlags, lgetxattr, lremovexattr, lsetxattr};
+use rustix::io::Errno;
 
 use crate::content::bytes;
 
@@ -18,6 +20,10 @@ const NAMES: u32 = 6;
 const DEPTH: u32 = 3;
 /// Maximum bytes per write, chosen so that only some files are small enough to stay buffered.
 const PIECE: usize = 40_000;
+/// One write in eight may be this much longer, so that it is not stored inline.
+const LONG_FACTOR: usize = 8;
+/// The extended attribute that changes set and remove.
+const XATTR: &str = "user.mark";
 
 /// The compared attributes and content of one path.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,6 +33,7 @@ pub struct Entry {
     size: u64,
     /// Compared only if set explicitly.
     mtime: Option<i64>,
+    xattr: Option<[u8; 8]>,
     content: Vec<u8>,
 }
 
@@ -52,7 +59,13 @@ pub fn scan(root: &Path) -> BTreeMap<PathBuf, Entry> {
             } else {
                 fs::read(&path).unwrap()
             };
+            let mut value = [0; 8];
+            let xattr = match lgetxattr(&path, XATTR, &mut value) {
+                Err(Errno::NODATA) => None,
+                found => Some(found.map(|_| value).unwrap()),
+            };
             let one = Entry {
+                xattr,
                 mode: meta.mode(),
                 nlink: meta.nlink(),
                 // Directory sizes differ between filesystems.
@@ -110,9 +123,14 @@ impl Change {
                 .map(|_| format!("n{}", rng.random_range(0..NAMES)))
                 .collect()
         };
-        let length = rng.random_range(0..PIECE);
+        let factor = if rng.random_ratio(1, 8) {
+            LONG_FACTOR
+        } else {
+            1
+        };
+        let length = rng.random_range(0..PIECE * factor);
         Self {
-            kind: rng.random_range(0..14),
+            kind: rng.random_range(0..15),
             path: path(rng),
             other: path(rng),
             at: rng.random_range(0..PIECE as u64),
@@ -151,6 +169,13 @@ impl Change {
                 let bits = if meta.is_dir() { bits | 0o700 } else { bits };
                 fs::set_permissions(path, Permissions::from_mode(bits))
             }
+            13 if self.at.is_multiple_of(3) => Ok(lremovexattr(path, XATTR)?),
+            13 => Ok(lsetxattr(
+                path,
+                XATTR,
+                &self.at.to_le_bytes(),
+                XattrFlags::empty(),
+            )?),
             _ => {
                 let time = SystemTime::UNIX_EPOCH + Duration::from_secs(self.at);
                 OpenOptions::new()

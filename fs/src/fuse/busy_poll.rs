@@ -112,12 +112,14 @@ impl Policy {
         }
     }
 
-    /// Records a request that was read at `started` and answered at `now`. Requests without a caller, such as RELEASE,
-    /// have the thread id 0.
+    /// Records a request that was read at `started` and answered at `now`. The thread id is 0 for RELEASE, and
+    /// for all callers outside the mount's PID namespace.
     fn next(&mut self, caller: u32, started: Instant, now: Instant) -> Next {
         let gap = started.saturating_duration_since(self.last_reply);
         self.last_reply = now;
-        self.credits = if caller != 0 && caller != self.caller {
+        self.credits = if caller == 0 {
+            self.credits.saturating_sub(1)
+        } else if caller != self.caller {
             self.caller = caller;
             0
         } else if gap < self.window && now >= self.suspended_until {
@@ -177,9 +179,12 @@ mod tests {
     #[test]
     fn readers_park_during_a_tight_loop_except_the_last_which_polls() {
         let mut policy = Policy::new(2, WINDOW, Instant::now());
-        assert_eq!(requests(&mut policy, &[7, 0], SHORT), Some(Next::Park));
+        assert_eq!(requests(&mut policy, &[7], SHORT), Some(Next::Park));
         policy.parked = 1;
-        assert_eq!(requests(&mut policy, &[7], SHORT), Some(Next::Poll(WINDOW)));
+        assert_eq!(
+            requests(&mut policy, &[7, 7, 0], SHORT),
+            Some(Next::Poll(WINDOW))
+        );
     }
 
     #[test]
@@ -187,6 +192,7 @@ mod tests {
         for (window, callers, gap) in [
             (WINDOW, &[7][..], WINDOW),
             (WINDOW, &[7, 8], SHORT),
+            (WINDOW, &[0], SHORT),
             (Duration::ZERO, &[7], Duration::ZERO),
         ] {
             let mut policy = Policy::new(1, window, Instant::now());

@@ -107,12 +107,14 @@ impl Vfs {
         let mut changes = Vec::with_capacity(parts.len());
         for part in parts {
             declare_open(part, &session);
-            changes.push(self.change_to_send(part, session.id()).await);
+            changes.push(part.change_to_send(session.id()).await);
         }
         let namespace = match caller {
             Some(caller) => self.callers.namespace(&caller).await,
             None => self.namespace.clone(),
         };
+        // The session may have been replaced meanwhile, and the changes refer to its blocks and open files.
+        let namespace = namespace.for_session(Arc::new(session.id().into()));
         let issued = self.leases.request_epoch();
         let mut call = pin!(namespace.batch(changes));
         loop {

@@ -24,6 +24,7 @@ use crate::inode::Inode;
 use crate::vfs::dirty::Piece;
 use crate::vfs::{Stale, Vfs};
 use crate::wire;
+use crate::wire::extent::Source;
 
 pub(super) use background::{BackgroundFlushes, flush_loop};
 
@@ -281,7 +282,14 @@ impl Vfs {
         for (offset, bytes) in pieces {
             writer.write(offset, bytes).await?;
         }
-        Ok(writer.flush().await?)
+        let extents = writer.flush().await?;
+        if extents
+            .iter()
+            .any(|e| matches!(e.source, Some(Source::Block(_))))
+        {
+            self.upload_failed.store(false, Ordering::Relaxed);
+        }
+        Ok(extents)
     }
 
     async fn writer<'a>(

@@ -25,7 +25,7 @@ pub(crate) mod end_of_file;
 mod eviction;
 mod export;
 pub mod fallocate;
-mod flush;
+pub(crate) mod flush;
 mod invalidate;
 mod leases;
 mod live;
@@ -157,8 +157,8 @@ pub struct Vfs {
     /// Whether the mount is invalidating all its caches.
     resetting: AtomicBool,
     write_back: WriteBackQueue,
-    /// Monotonic time until which closes do not queue content that needs an upload.
-    uploads_paused_until: parking_lot::Mutex<Duration>,
+    /// Set from a failed upload until datanodes store data again. Meanwhile closes wait for them, and report errors.
+    upload_failed: Arc<AtomicBool>,
     /// The inodes in passthrough mode.
     pub(crate) passthrough_inodes: DashMap<u64, Arc<Inode>>,
     pub(crate) passthrough_enabled: AtomicBool,
@@ -220,7 +220,7 @@ impl Vfs {
             releases,
             stop: watch::Sender::new(false),
             write_back: WriteBackQueue::new(clock.clone(), leases.clone()),
-            uploads_paused_until: parking_lot::Mutex::default(),
+            upload_failed: Arc::default(),
             leases,
             resetting: AtomicBool::new(false),
             passthrough_inodes: DashMap::new(),

@@ -77,6 +77,17 @@ impl Part {
         }
     }
 
+    /// Returns the change to send under `session`. Waits for the upload.
+    pub(crate) async fn change_to_send(&mut self, session: u64) -> BatchPart {
+        let mut part = self.change.clone();
+        if let (Some(upload), Some(Change::Commit(commit))) = (&mut self.upload, &mut part.change)
+            && let Some(extents) = upload.extents(session).await
+        {
+            commit.extents = extents;
+        }
+        part
+    }
+
     /// Returns the inode that loses a name.
     pub(crate) fn removed(&self) -> Option<&Arc<Inode>> {
         match self.change.change {

@@ -3,6 +3,8 @@
 //! It starts at `close`, and the batch waits for it. The part keeps the bytes, and sends them inline if the upload
 //! fails. Acknowledged content therefore needs no datanode, and a hanging one delays the queue only for [`TIMEOUT`].
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ozone_client::FileWriter;
@@ -11,10 +13,11 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::vfs::dirty::Piece;
+use crate::vfs::flush::WRITE_BACK_AGE;
 use crate::wire::Extent;
 
-/// Allows for the switch from a paused datanode to the others, and is well below the time limit of a recall.
-const TIMEOUT: Duration = Duration::from_secs(3);
+/// A change waits this long in the queue anyway, unless a program or another client asks for it.
+const TIMEOUT: Duration = WRITE_BACK_AGE;
 
 /// Durable extents, and the writer that keeps their blocks allocated until they are committed.
 type Stored = (Vec<Extent>, FileWriter);
@@ -27,11 +30,12 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    /// Starts to write `pieces` with a writer of `session`.
+    /// Starts to write `pieces` with a writer of `session`. Sets `failed` if that fails.
     pub(crate) fn start(
         runtime: &Handle,
         (session, mut writer): (u64, FileWriter),
         pieces: Vec<Piece>,
+        failed: Arc<AtomicBool>,
     ) -> Self {
         let store = async move {
             for (offset, bytes) in pieces {
@@ -40,10 +44,18 @@ impl Upload {
             Ok::<_, ozone_client::ClientError>((writer.flush().await?, writer))
         };
         let bounded = async move {
-            let stored = tokio::time::timeout(TIMEOUT, store).await.ok()?;
-            stored
-                .inspect_err(|error| tracing::debug!(%error, "an upload failed"))
-                .ok()
+            let error = match tokio::time::timeout(TIMEOUT, store).await {
+                Ok(Ok(stored)) => return Some(stored),
+                Ok(Err(error)) => error.to_string(),
+                Err(elapsed) => elapsed.to_string(),
+            };
+            if !failed.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    error,
+                    "cannot upload a closed file: the OM stores it, and closes wait for datanodes"
+                );
+            }
+            None
         };
         Self {
             session,
@@ -53,11 +65,15 @@ impl Upload {
     }
 
     /// Waits for the end of the upload. Returns `None` if it failed, or if its blocks do not belong to `session`.
-    pub(crate) async fn extents(&mut self, session: u64) -> Option<Vec<Extent>> {
+    pub(super) async fn extents(&mut self, session: u64) -> Option<Vec<Extent>> {
         if let Some(running) = self.running.take() {
             self.stored = running.await.ok().flatten();
         }
         let (extents, _) = self.stored.as_ref()?;
-        (session == self.session).then(|| extents.clone())
+        if session != self.session {
+            tracing::info!("an upload has expired with its session: the OM stores the file");
+            return None;
+        }
+        Some(extents.clone())
     }
 }

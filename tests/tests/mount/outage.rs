@@ -12,9 +12,11 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ozone_tests::daemons::{is_mounted, unmount};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Daemon, DaemonOptions, Daemons, content};
+use ozone_tests::{Daemon, DaemonOptions, Daemons, content, metrics};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The size of a file whose close waits for the datanodes.
+const LONG: usize = 1200 << 10;
 const OUTAGE: Duration = Duration::from_secs(65);
 
 fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -162,9 +164,10 @@ fn replace_and_expire(daemons: &Daemons, dir: &Path, bytes: &[u8]) {
     let signal = |daemon, signal| kill(Pid::from_raw(daemons.pid(daemon) as i32), signal).unwrap();
     let expiries = || daemons.log(Daemon::Om).matches("session is silent").count();
     let before = expiries();
-    // These allocate blocks, and give the mount time to get the delegation.
     fs::create_dir(dir).unwrap();
-    for _ in 0..100 {
+    metrics::await_delegation(daemons.http_port(Daemon::Om), dir);
+    // These allocate blocks.
+    for _ in 0..20 {
         write_durably(&dir.join("config"), &bytes[..100 << 10]).unwrap();
     }
     write_durably(&dir.join("synced"), b"").unwrap();
@@ -176,6 +179,10 @@ fn replace_and_expire(daemons: &Daemons, dir: &Path, bytes: &[u8]) {
             fs::remove_file(dir.join("synced")).unwrap();
             fs::write(dir.join("new"), bytes).unwrap();
             fs::rename(dir.join("new"), dir.join("config")).unwrap();
+            if bytes.len() < LONG {
+                // This close waits for the datanode, which gives the upload before it time to finish.
+                fs::write(dir.join("long"), content::bytes(2, LONG)).unwrap();
+            }
             drop(done);
         });
         // The calls block if the lease has ended.
@@ -192,11 +199,18 @@ fn replace_and_expire(daemons: &Daemons, dir: &Path, bytes: &[u8]) {
 
 #[test]
 fn a_queued_rename_waits_for_data_that_is_written_again_after_a_session_expiry() {
+    replace_until_logged(LONG, "the queue waits");
+}
+
+#[test]
+fn a_queued_file_survives_the_expiry_of_the_session_that_uploaded_it() {
+    replace_until_logged(200 << 10, "an upload has expired");
+}
+
+/// Replaces a file of `size` bytes across a session expiry, until the mount's log shows the intended race.
+fn replace_until_logged(size: usize, message: &str) {
     let mut daemons = Daemons::start(DaemonOptions::single_replica());
-    let (bucket, bytes) = (
-        daemons.bucket("vol", "bucket"),
-        content::bytes(1, 200 << 10),
-    );
+    let (bucket, bytes) = (daemons.bucket("vol", "bucket"), content::bytes(1, size));
     let mut dirs = (0..).map(|n| bucket.join(n.to_string()));
     wait_for(2 * TIMEOUT, || {
         let dir = dirs.next().unwrap();
@@ -208,7 +222,7 @@ fn a_queued_rename_waits_for_data_that_is_written_again_after_a_session_expiry()
         assert!(!dir.join("new").exists());
         let key = format!("/vol/bucket/{}/config", dir.file_name().unwrap().display());
         assert!(daemons.ozone(&["sh", "key", "cat", &key]).stdout == bytes);
-        match daemons.log(Daemon::Mount).contains("the queue waits") {
+        match daemons.log(Daemon::Mount).contains(message) {
             true => Ok(()),
             false => Err("the commit was not queued when the session expired".to_owned()),
         }

@@ -7,7 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ozone_tests::content::bytes;
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, blocks};
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, blocks, metrics};
 
 use crate::queued_names::within_requests;
 
@@ -55,6 +55,7 @@ fn a_closed_file_becomes_durable_while_its_only_datanode_hangs() {
     let mut seeds = 1..;
     let seed = wait_for(TIMEOUT, || {
         replace(0);
+        metrics::await_delegation(daemons.http_port(Daemon::Om), &bucket);
         let seed = seeds.next().unwrap();
         kill(datanode, Signal::SIGSTOP).unwrap();
         std::thread::scope(|scope| {

@@ -180,3 +180,31 @@ fn a_new_cluster_on_a_full_disk_fails_and_names_the_directory() {
     write_durably(&bucket.join("f"), b"content").unwrap();
     cluster.stop();
 }
+
+#[test]
+fn close_reports_a_full_disk_and_files_that_it_has_accepted_are_kept() {
+    const SIZE: usize = 500 << 10;
+    let disk = PowerDisk::sized(DISK);
+    disk.take(150 * MIB);
+    let mut cluster = Cluster::start(on_disk(&disk));
+    let bucket = cluster.bucket("vol", "bucket");
+    Acked::default().fill(&bucket);
+    cluster.await_delegation(&bucket);
+    let path = |n: u64| bucket.join(format!("closed-{n}"));
+    let write = |n| {
+        let mut file = fs::File::create(path(n))?;
+        io::Write::write_all(&mut file, &bytes(n, SIZE))?;
+        Ok::<_, io::Error>(nix::unistd::close(file)?)
+    };
+    // The queue holds 4 MiB, and the refused write may have left room for as much.
+    let refused = (0..40).find_map(|n| Some((n, write(n).err()?)));
+    let (accepted, error) = refused.expect("close reports the full disk");
+    assert_eq!(error.kind(), ErrorKind::StorageFull, "{error}");
+    disk.free();
+    cluster.stop();
+    cluster.restart();
+    for n in 0..accepted {
+        assert!(fs::read(path(n)).unwrap() == bytes(n, SIZE), "file {n}");
+    }
+    cluster.stop();
+}

@@ -4,7 +4,7 @@
 //! They also stay in the write buffer, which serves reads until the OM has replied.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
 use ozone_client::inline_extents;
 use tokio::sync::oneshot;
@@ -14,7 +14,7 @@ use crate::inode::Inode;
 use crate::vfs::Vfs;
 use crate::vfs::dirty::Piece;
 use crate::wire::batch_part::Change;
-use crate::wire::{self, BatchPart, CommitRequest, InodeKind};
+use crate::wire::{self, CommitRequest, InodeKind};
 use crate::write_back_queue::{Part, Upload};
 
 /// Most bytes that a close queues: as the first content of a file (the OM's limit), and as a later change.
@@ -22,8 +22,6 @@ const MAX_FIRST_BYTES: usize = 1 << 20;
 const MAX_LATER_BYTES: usize = 16 << 10;
 /// More queued bytes than this go to datanodes.
 const MAX_INLINE_BYTES: usize = 64 << 10;
-/// After a failed upload, closes wait for the datanodes for this long, and so report their errors.
-const UPLOAD_PAUSE: Duration = Duration::from_secs(30);
 /// Largest file whose truncation is queued. The OM frees larger ones in several commands, ahead of the batch.
 const MAX_TRUNCATED_BYTES: u64 = 1 << 20;
 
@@ -71,13 +69,15 @@ impl Vfs {
             if inode.is_unlinked() {
                 return None;
             }
-            let limit = match inode.with_row(|row| row.size) {
-                0 if self.now() < *self.uploads_paused_until.lock() => MAX_INLINE_BYTES,
-                0 => MAX_FIRST_BYTES,
-                _ => MAX_LATER_BYTES,
-            };
+            let is_empty = inode.with_row(|row| row.size == 0);
             let queued_at = self.leases.change_epoch();
             let mut buffer = data.buffer.lock();
+            let may_upload = !buffer.was_queued() && !self.upload_failed.load(Ordering::Relaxed);
+            let limit = match (is_empty, may_upload) {
+                (true, true) => MAX_FIRST_BYTES,
+                (true, false) => MAX_INLINE_BYTES,
+                (false, _) => MAX_LATER_BYTES,
+            };
             let Some(times) = buffer.times().filter(|_| !buffer.is_queued()) else {
                 return Some(());
             };
@@ -106,26 +106,14 @@ impl Vfs {
         (bytes > MAX_INLINE_BYTES).then(|| {
             let session = self.current_session();
             let writer = self.client.data().writer(inode.parent(), &session);
-            Upload::start(&self.runtime, (session.id(), writer), pieces.to_vec())
+            let failed = self.upload_failed.clone();
+            Upload::start(
+                &self.runtime,
+                (session.id(), writer),
+                pieces.to_vec(),
+                failed,
+            )
         })
-    }
-
-    /// Returns the change of `part` to send under `session`. Waits for its upload.
-    pub(crate) async fn change_to_send(&self, part: &mut Part, session: u64) -> BatchPart {
-        let mut change = part.change.clone();
-        if let (Some(upload), Some(Change::Commit(commit))) = (&mut part.upload, &mut change.change)
-        {
-            if let Some(extents) = upload.extents(session).await {
-                commit.extents = extents;
-            } else {
-                tracing::warn!(
-                    inode = part.inode.id,
-                    "a closed file could not be uploaded: the OM stores it for now"
-                );
-                *self.uploads_paused_until.lock() = self.now() + UPLOAD_PAUSE;
-            }
-        }
-        change
     }
 
     /// Applies the times of a commit to the cached row, and returns the part to queue.

@@ -63,10 +63,10 @@ impl Prefixes {
 
 /// Whether a random change can get this error from any filesystem.
 fn is_refusal(error: &io::Error) -> bool {
-    use Errno::{EEXIST, EINVAL, EISDIR, ELOOP, ENOENT, ENOTDIR, ENOTEMPTY, EPERM};
+    use Errno::{EEXIST, EINVAL, EISDIR, ELOOP, ENODATA, ENOENT, ENOTDIR, ENOTEMPTY, EPERM};
     let errno = Errno::from_raw(error.raw_os_error().unwrap_or_default());
     [
-        EEXIST, EINVAL, EISDIR, ELOOP, ENOENT, ENOTDIR, ENOTEMPTY, EPERM,
+        EEXIST, EINVAL, EISDIR, ELOOP, ENODATA, ENOENT, ENOTDIR, ENOTEMPTY, EPERM,
     ]
     .contains(&errno)
 }
