@@ -100,8 +100,8 @@ pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameRes
         ));
     }
     namespace::directory(apply, &from)?;
-    namespace::directory(apply, &to)?;
-    if from.parent_id != to.parent_id {
+    if from != to {
+        namespace::directory(apply, &to)?;
         apply.check_reachable(&to)?;
     }
     if request.exchange {
@@ -141,7 +141,10 @@ pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameRes
     }
     let across = directory && from.parent_id != to.parent_id;
     let from_parent = apply.touch_directory(&from, -i32::from(across))?;
-    let to_parent = apply.touch_directory(&to, i32::from(across))?;
+    let to_parent = match from == to {
+        true => from_parent.clone(),
+        false => apply.touch_directory(&to, i32::from(across))?,
+    };
     touch_ctime(apply, &moves.to, moves.to_name)?;
     Ok(RenameResponse {
         object_id: id,
