@@ -122,9 +122,7 @@ impl MountOptions {
                 self.soft = Some(Duration::from_secs(seconds as u64));
             }
             ("threads", Some(value)) => self.threads = at_least_one(option, value)?,
-            ("busy_poll_us", Some(value)) => {
-                self.busy_poll = Duration::from_micros(number(option, value)?);
-            }
+            ("busy_poll_us", Some(value)) => self.busy_poll = poll_window(option, value)?,
             ("dirty_mb", Some(value)) => self.dirty_limit = mebibytes(option, value)?,
             ("cached_inodes", Some(value)) => self.cached_inodes = at_least_one(option, value)?,
             ("read_ahead_mb", Some(value)) => self.read_ahead = mebibytes(option, value)?,
@@ -183,6 +181,16 @@ fn at_least_one(option: &str, value: &str) -> Result<usize, MountError> {
             expected: "1 or more after '='",
         }),
         number => Ok(number),
+    }
+}
+
+fn poll_window(option: &str, value: &str) -> Result<Duration, MountError> {
+    match number(option, value)? {
+        micros @ 0..=1000 => Ok(Duration::from_micros(micros)),
+        _ => Err(MountError::Option {
+            option: option.to_owned(),
+            expected: "0 to 1000 microseconds after '='",
+        }),
     }
 }
 
@@ -252,6 +260,7 @@ mod tests {
             "ttl_ms",
             "ttl_ms=soon",
             "threads=0",
+            "busy_poll_us=1001",
             "dirty_mb=-1",
             "ro=1",
             "verify=never",

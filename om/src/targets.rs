@@ -191,7 +191,10 @@ mod tests {
         assert_eq!(named(&lookup(Some(DirRef::default()))), 0);
         assert_eq!(named(&lookup(Some(VOLUME))), 1);
         assert_eq!(named(&Body::DeleteKeyRequest(Default::default())), 1);
-        assert_eq!(named(&Body::CopyKey(Default::default())), 2);
+        let mut copy = ozone_proto::om::CopyKeyRequest::default();
+        assert_eq!(named(&Body::CopyKey(copy.clone())), 1);
+        copy.source.bucket_name = "other".into();
+        assert_eq!(named(&Body::CopyKey(copy)), 2);
         assert_eq!(named(&Body::KeepAlive(Default::default())), 0);
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct BusyPoll {
     unpark: Condvar,
 }
 
-/// What a reader does before it reads the next request.
+/// The step of a reader before its next read.
 #[derive(Debug, PartialEq, Eq)]
 enum Next {
     Read,
