@@ -105,6 +105,10 @@ table! {
         "OM requests that have completed.";
     OM_TRIAL_APPLIES = Counter("om_trial_applies_total", "commands", []):
         "Trial applies, which find the leases to revoke before a change in a shared bucket.";
+    RAFT_CHECKPOINT_SENT_BYTES = Counter("raft_checkpoint_sent_bytes_total", "bytes", []):
+        "File content that this process has sent to members that are new, lag or differ.";
+    RAFT_REPLICA_DIFFERENCES = Counter("raft_replica_differences_total", "comparisons", []):
+        "Comparisons in which this leader found replicas with different checksums. Alert on any increase.";
     RAFT_LOG_FSYNCS = Counter("raft_log_fsyncs_total", "fsyncs", []):
         "Group commits of the Raft logs of this process.";
     RPC_REJECTED_CALLERS = Counter("rpc_rejected_callers_total", "requests", []):

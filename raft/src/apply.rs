@@ -1,5 +1,7 @@
 //! Adapts a [`StateMachine`] to openraft: batching, the applied position, and snapshots.
 
+mod checksums;
+mod restore;
 mod thread;
 
 use std::io;
@@ -13,10 +15,12 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 
+pub(crate) use self::checksums::Scan;
+use self::checksums::Scans;
 use self::thread::ApplyThread;
+use crate::checkpoint::{Checkpoint, CheckpointDir};
 use crate::machine::{ApplyBatch, Command, StateMachine};
-use crate::snapshot::{SnapshotDir, SnapshotFiles};
-use crate::types::{LogId, Membership, SnapshotMeta, StoredMembership, Types};
+use crate::types::{LogId, Membership, Proposal, SnapshotMeta, StoredMembership, Types};
 use crate::wire;
 use crate::{RaftError, StateMachineError};
 
@@ -26,7 +30,7 @@ const MAX_BATCH_ENTRIES: usize = 4096;
 const MAX_BATCH_BYTES: usize = 4 << 20;
 
 /// A snapshot without files only records how far the state is durable.
-pub(crate) type Snapshot = openraft::alias::SnapshotOf<Types, Option<SnapshotFiles>>;
+pub(crate) type Snapshot = openraft::alias::SnapshotOf<Types, Option<Checkpoint>>;
 
 /// The last applied entry and the membership at that entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,17 +40,20 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    fn encode(&self) -> Vec<u8> {
-        let message = wire::Position {
+    pub(crate) fn to_wire(&self) -> wire::Position {
+        wire::Position {
             applied: self.applied.as_ref().map(wire::write_log_id),
             membership: Some(wire::write_stored(&self.membership)),
-        };
-        message.encode_to_vec()
+        }
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, StateMachineError> {
         let message = wire::Position::decode(bytes).map_err(StateMachineError::new)?;
-        let membership = wire::read_stored(message.membership).map_err(StateMachineError::new)?;
+        Self::from_wire(message).map_err(StateMachineError::new)
+    }
+
+    pub(crate) fn from_wire(message: wire::Position) -> Result<Self, wire::WireError> {
+        let membership = wire::read_stored(message.membership)?;
         let applied = message.applied.map(wire::read_log_id);
         Ok(Self {
             applied,
@@ -59,7 +66,7 @@ impl Position {
         self.applied.map_or(0, |id| id.index() + 1)
     }
 
-    fn meta(&self) -> SnapshotMeta {
+    pub(crate) fn meta(&self) -> SnapshotMeta {
         SnapshotMeta {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),
@@ -81,7 +88,10 @@ struct Shared {
     progress: Mutex<Progress>,
     /// Index after the last applied entry.
     applied: watch::Sender<u64>,
-    snapshot_dir: SnapshotDir,
+    checkpoint_dir: CheckpointDir,
+    scans: Scans,
+    /// Held by each step that needs the position to move only forwards, and by a resync, which moves it back.
+    exclusive: tokio::sync::Mutex<()>,
     /// Whether the state machine had a stored position when it was opened.
     marked: bool,
 }
@@ -94,7 +104,7 @@ impl Adapter {
     /// Starts the apply thread and loads the stored position.
     pub(crate) async fn start(
         machine: Arc<dyn StateMachine>,
-        snapshot_dir: SnapshotDir,
+        checkpoint_dir: CheckpointDir,
         name: &str,
     ) -> Result<Self, RaftError> {
         let thread = ApplyThread::start(name).map_err(StateMachineError::from)?;
@@ -119,7 +129,9 @@ impl Adapter {
             thread,
             progress,
             applied,
-            snapshot_dir,
+            checkpoint_dir,
+            scans: Scans::default(),
+            exclusive: Default::default(),
             marked,
         })))
     }
@@ -143,8 +155,8 @@ impl Adapter {
         .await
     }
 
-    pub(crate) fn snapshot_dir(&self) -> &SnapshotDir {
-        &self.0.snapshot_dir
+    pub(crate) fn checkpoint_dir(&self) -> &CheckpointDir {
+        &self.0.checkpoint_dir
     }
 
     /// Waits until the entry at `index` is applied.
@@ -156,6 +168,7 @@ impl Adapter {
 
     /// Makes all applied entries durable and returns their position.
     pub(crate) async fn flush(&self) -> io::Result<Position> {
+        let _exclusive = self.0.exclusive.lock().await;
         self.call(|shared| {
             let position = shared.progress.lock().position.clone();
             shared.machine.flush()?;
@@ -178,17 +191,51 @@ impl Adapter {
             .map_err(io::Error::other)
     }
 
+    async fn apply_entries(
+        &self,
+        mut entries: impl Stream<Item = io::Result<EntryResponder<Types>>> + Unpin,
+    ) -> io::Result<()> {
+        let mut batch = Batch::after(self.position());
+        let (mut entries_in, mut bytes_in) = (0, 0);
+        while let Some(entry) = entries.try_next().await? {
+            bytes_in += batch.push(entry);
+            entries_in += 1;
+            let ends = |last| self.0.machine.ends_batch(last);
+            let is_full = entries_in >= MAX_BATCH_ENTRIES || bytes_in >= MAX_BATCH_BYTES;
+            if is_full || batch.ends_with_checksum || batch.commands.last().is_some_and(ends) {
+                let next = Batch::after(batch.position.clone());
+                self.apply_batch(std::mem::replace(&mut batch, next))
+                    .await?;
+                (entries_in, bytes_in) = (0, 0);
+            }
+        }
+        if entries_in > 0 {
+            self.apply_batch(batch).await?;
+        }
+        Ok(())
+    }
+
     async fn apply_batch(&self, batch: Batch) -> io::Result<()> {
         let Batch {
             commands,
             responders,
             position,
+            ends_with_checksum,
         } = batch;
         let (replies, blanks): (Vec<_>, Vec<_>) = responders
             .into_iter()
             .partition(|waiting| waiting.command.is_some());
-        self.call(move |shared| shared.apply(&commands, position, replies))
-            .await?;
+        self.call(move |shared| {
+            let checksum_at = position.applied.filter(|_| ends_with_checksum);
+            // Registered first: a member that has applied the entry must already report the scan.
+            let scan = checksum_at.and_then(|at| shared.scans.register(at.index()));
+            shared.apply(&commands, position, replies)?;
+            if let Some(scan) = scan {
+                scan.start(shared.machine.clone());
+            }
+            Ok(())
+        })
+        .await?;
         for waiting in blanks {
             waiting.responder.send(Bytes::new());
         }
@@ -213,7 +260,7 @@ impl Shared {
                 .is_none_or(|last| last.index < position.next()),
             "the position must cover the whole batch"
         );
-        let encoded = position.encode();
+        let encoded = position.to_wire().encode_to_vec();
         let replies = self.machine.apply(ApplyBatch {
             commands,
             position: &encoded,
@@ -246,6 +293,7 @@ struct Batch {
     commands: Vec<Command>,
     responders: Vec<PendingReply>,
     position: Position,
+    ends_with_checksum: bool,
 }
 
 impl Batch {
@@ -253,6 +301,7 @@ impl Batch {
         Self {
             commands: Vec::new(),
             responders: Vec::new(),
+            ends_with_checksum: false,
             position,
         }
     }
@@ -265,14 +314,15 @@ impl Batch {
         match entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Membership(membership) => self.set_membership(id, membership),
-            EntryPayload::Normal(data) => {
-                bytes = data.0.len();
+            EntryPayload::Normal(Proposal::Checksum) => self.ends_with_checksum = true,
+            EntryPayload::Normal(Proposal::Command(data)) => {
+                bytes = data.len();
                 command = Some(self.commands.len());
                 let term = id.committed_leader_id().term;
                 self.commands.push(Command {
                     index: id.index(),
                     term,
-                    data: data.0,
+                    data,
                 });
             }
         }
@@ -288,7 +338,7 @@ impl Batch {
 }
 
 impl RaftStateMachine<Types> for Adapter {
-    type SnapshotData = Option<SnapshotFiles>;
+    type SnapshotData = Option<Checkpoint>;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
@@ -296,28 +346,12 @@ impl RaftStateMachine<Types> for Adapter {
         Ok((position.applied, position.membership))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut batch = Batch::after(self.position());
-        let (mut entries_in, mut bytes_in) = (0, 0);
-        while let Some(entry) = entries.try_next().await? {
-            bytes_in += batch.push(entry);
-            entries_in += 1;
-            let ends = |last| self.0.machine.ends_batch(last);
-            let is_full = entries_in >= MAX_BATCH_ENTRIES || bytes_in >= MAX_BATCH_BYTES;
-            if is_full || batch.commands.last().is_some_and(ends) {
-                let next = Batch::after(batch.position.clone());
-                self.apply_batch(std::mem::replace(&mut batch, next))
-                    .await?;
-                (entries_in, bytes_in) = (0, 0);
-            }
-        }
-        if entries_in > 0 {
-            self.apply_batch(batch).await?;
-        }
-        Ok(())
+        let _exclusive = self.0.exclusive.lock().await;
+        self.apply_entries(entries).await
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -327,56 +361,25 @@ impl RaftStateMachine<Types> for Adapter {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Option<SnapshotFiles>,
+        snapshot: Option<Checkpoint>,
     ) -> Result<(), io::Error> {
-        let expected = meta.last_log_id;
-        self.call(move |shared| {
-            let files =
-                snapshot.ok_or_else(|| StateMachineError::new("the snapshot has no files"))?;
-            shared.machine.restore(files.dir())?;
-            let loaded = shared
-                .machine
-                .load()?
-                .ok_or_else(|| StateMachineError::new("the restored state has no position"))?;
-            let position = Position::decode(&loaded)?;
-            if position.applied != expected {
-                let got = position.applied;
-                let message =
-                    format!("restored state is at {got:?}, but the snapshot is at {expected:?}");
-                return Err(StateMachineError::new(message));
-            }
-            let next = position.next();
-            *shared.progress.lock() = Progress {
-                position: position.clone(),
-                flushed: Some(position),
-            };
-            shared.applied.send_replace(next);
-            Ok(())
-        })
-        .await
+        let files = snapshot.ok_or_else(|| io::Error::other("the snapshot has no files"))?;
+        let _exclusive = self.0.exclusive.lock().await;
+        self.restore(files, meta.last_log_id).await
     }
 
-    /// Called when a follower needs a snapshot. Checkpoints the current state on demand, provided that a snapshot has
-    /// been built or installed before.
+    /// Returns only the durable position: a member that needs the files fetches a checkpoint.
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        if self.0.progress.lock().flushed.is_none() {
-            return Ok(None);
-        }
-        self.call(|shared| {
-            let files = shared.snapshot_dir.create("out")?;
-            shared.machine.checkpoint(files.dir())?;
-            let meta = shared.progress.lock().position.meta();
-            Ok(Some(Snapshot {
-                meta,
-                snapshot: Some(files),
-            }))
-        })
-        .await
+        let flushed = self.0.progress.lock().flushed.clone();
+        Ok(flushed.map(|position| Snapshot {
+            meta: position.meta(),
+            snapshot: None,
+        }))
     }
 }
 
 impl RaftSnapshotBuilder<Types> for Adapter {
-    type SnapshotData = Option<SnapshotFiles>;
+    type SnapshotData = Option<Checkpoint>;
 
     /// Building a snapshot only flushes the state machine, which allows the log to be purged.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {

@@ -18,6 +18,40 @@ pub struct Peer {
     pub address: String,
 }
 
+/// The description of a member in the replicated membership. Outside of a service, only `address` is set.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MemberInfo {
+    /// The node id in the configuration, such as `om1`. It outlives the loss of a disk, unlike the Raft id.
+    pub name: String,
+    /// `host:port` of the member's Raft listener.
+    pub address: String,
+    /// `host:port` at which clients reach the member.
+    pub client_address: String,
+    /// The newest layout whose commands the member's software can apply.
+    pub layout_version: u32,
+}
+
+impl From<&Peer> for MemberInfo {
+    fn from(peer: &Peer) -> Self {
+        Self {
+            address: peer.address.clone(),
+            ..Self::default()
+        }
+    }
+}
+
+/// This member's configuration of its service.
+#[derive(Debug, Clone)]
+pub struct ServiceConfig {
+    pub own: MemberInfo,
+    /// The Raft addresses of the other configured members.
+    pub others: Vec<String>,
+    /// Whether to found the group once all configured members report that they are empty.
+    pub may_found: bool,
+    /// How often the leader compares the replicas.
+    pub checksum_interval: Duration,
+}
+
 /// Per-process configuration.
 #[derive(Clone)]
 pub struct HostConfig {
@@ -74,6 +108,19 @@ pub struct RaftOptions {
     pub cache_bytes: usize,
     /// The disk that holds the log.
     pub disk: Arc<dyn Disk>,
+}
+
+impl RaftOptions {
+    /// Returns the options of a service. All clients wait for its leader, so followers replace a silent one after 0.9
+    /// to 1.2 s: the read lease plus an election timeout.
+    pub fn service() -> Self {
+        Self {
+            heartbeat: Duration::from_millis(100),
+            election_min: Duration::from_millis(300),
+            election_max: Duration::from_millis(600),
+            ..Self::default()
+        }
+    }
 }
 
 impl Default for RaftOptions {

@@ -40,6 +40,12 @@ pub enum RaftError {
     /// The member list or membership change is invalid.
     #[error("invalid Raft membership: {0}")]
     Members(String),
+    /// The leader has removed this member from the group.
+    #[error(
+        "this server was decommissioned, or replaced by another of its name: to add it again, empty its directories \
+         and bootstrap it"
+    )]
+    Removed,
     /// The options are inconsistent.
     #[error("invalid Raft options: {0}")]
     Options(String),

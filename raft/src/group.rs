@@ -1,9 +1,14 @@
 //! The handle of one replicated state machine on this member.
 
 mod barrier;
+mod checkpoints;
+mod comparison;
 mod consistency;
+mod membership;
 mod open;
+mod service;
 mod status;
+mod tenure;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,29 +16,35 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
+use openraft::RaftLogReader;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError as CoreError};
-use openraft::raft::VoteRequest;
+use openraft::raft::{ClientWriteResponse, VoteRequest};
 use openraft::storage::RaftStateMachine;
-use openraft::{BasicNode, ChangeMembers, RaftLogReader};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tonic::Status;
 use uuid::Uuid;
 
 use self::barrier::Barriers;
+pub use self::comparison::Comparison;
+pub use self::membership::{Member, MemberRole};
 pub(crate) use self::open::Shared;
 pub use self::status::{GroupStatus, Leadership, LogPosition};
+pub use self::tenure::Tenure;
 use crate::apply::Adapter;
 use crate::log::LogStore;
 use crate::net::Connections;
-use crate::snapshot::SnapshotDir;
-use crate::types::{CommandData, MemberId, Types};
+use crate::types::{MemberId, Proposal, Types};
 use crate::{Peer, RaftError, RaftOptions, Result};
 
 pub(crate) type Raft = openraft::Raft<Types, Adapter>;
 
 /// Maximum size of a command.
 pub const MAX_COMMAND_BYTES: usize = 16 << 20;
+
+/// How long barriers and leadership transfers wait. Long enough for an election.
+const WAIT_LIMIT: Duration = Duration::from_millis(2400);
 
 /// This member's replica of a Raft group.
 pub struct Group {
@@ -47,7 +58,8 @@ pub struct Group {
     leadership: watch::Receiver<Leadership>,
     vote_holdoff: Option<VoteHoldoff>,
     barriers: Barriers,
-    tasks: Vec<AbortHandle>,
+    service: service::ServiceState,
+    tasks: Mutex<Vec<AbortHandle>>,
 }
 
 /// A period after a restart in which this member votes only for its previous leader. That leader may still hold a read
@@ -60,7 +72,7 @@ struct VoteHoldoff {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
+        self.tasks.lock().iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -91,16 +103,19 @@ impl Group {
                     limit: MAX_COMMAND_BYTES,
                 });
             }
-            self.propose_when_leading(data).await
+            Ok(self
+                .propose_when_leading(Proposal::Command(data))
+                .await?
+                .data)
         })
     }
 
-    async fn propose_when_leading(&self, data: Bytes) -> Result<Bytes> {
+    async fn propose_when_leading(&self, proposal: Proposal) -> Result<ClientWriteResponse<Types>> {
         let deadline = Instant::now() + self.options.election_max;
         let mut backoff = Duration::from_millis(1);
         loop {
-            let refusal = match self.raft.client_write(CommandData(data.clone())).await {
-                Ok(response) => return Ok(response.data),
+            let refusal = match self.raft.client_write(proposal.clone()).await {
+                Ok(response) => return Ok(response),
                 Err(refusal) => refusal,
             };
             // A newly elected leader rejects writes until a quorum has acknowledged it.
@@ -124,7 +139,7 @@ impl Group {
     /// calls share one barrier.
     pub fn read_barrier(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let limit = self.options.election_max * 2;
+            let limit = WAIT_LIMIT;
             tokio::time::timeout(limit, self.barriers.pass(|| self.barrier()))
                 .await
                 .unwrap_or(Err(RaftError::Timeout(limit)))
@@ -135,7 +150,7 @@ impl Group {
     /// does not wait for entries to be applied.
     pub fn confirm_leader(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let limit = self.options.election_max * 2;
+            let limit = WAIT_LIMIT;
             let read = tokio::time::timeout(limit, self.read_log_id()).await;
             match read.unwrap_or(Err(RaftError::Timeout(limit)))? {
                 Some(_) => Ok(()),
@@ -144,6 +159,12 @@ impl Group {
                 }),
             }
         })
+    }
+
+    /// Waits until this member has applied the entry at `index`.
+    pub async fn wait_applied(&self, index: u64) -> Result<()> {
+        let applied = tokio::time::timeout(WAIT_LIMIT, self.adapter.wait_applied(index));
+        applied.await.map_err(|_| RaftError::Timeout(WAIT_LIMIT))
     }
 
     /// Transfers leadership to `to` and waits until that member is the leader.
@@ -157,12 +178,21 @@ impl Group {
             if !self.status().members.iter().any(|member| member.id == to) {
                 return Err(RaftError::Members(format!("{to} is not a member")));
             }
+            if to == self.me.0 {
+                return Ok(());
+            }
+            // Writes stop during a transfer, so it must not begin towards a member that cannot take over.
+            if !self.is_available(to) {
+                return Err(RaftError::Members(format!(
+                    "{to} is down or far behind: start it, or choose another member"
+                )));
+            }
             self.raft
                 .trigger()
                 .transfer_leader(MemberId(to))
                 .await
                 .map_err(fatal)?;
-            let limit = self.options.election_max * 2;
+            let limit = WAIT_LIMIT;
             let mut watch = self.leadership.clone();
             let done =
                 watch.wait_for(|seen| seen.leader.as_ref().is_some_and(|peer| peer.id == to));
@@ -171,45 +201,6 @@ impl Group {
                 Ok(Err(_)) => Err(RaftError::ShuttingDown),
                 Ok(Ok(_)) => Ok(()),
             }
-        })
-    }
-
-    /// Replaces the voters with `members` by joint consensus. Returns when new members have caught up and the change is
-    /// committed. Must be called on the leader.
-    pub fn change_members(&self, members: Vec<Peer>) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            if members.is_empty() {
-                return Err(RaftError::Members(
-                    "a group needs at least one member".into(),
-                ));
-            }
-            let status = self.status();
-            let known = |id: Uuid| {
-                status
-                    .members
-                    .iter()
-                    .chain(&status.learners)
-                    .find(move |peer| peer.id == id)
-            };
-            for peer in &members {
-                let (id, node) = (MemberId(peer.id), BasicNode::new(&peer.address));
-                let changed = match known(peer.id) {
-                    Some(before) if before.address == peer.address => continue,
-                    Some(_) => {
-                        let moved = ChangeMembers::SetNodes([(id, node)].into());
-                        self.raft.change_membership(moved, false).await
-                    }
-                    None => self.raft.add_learner(id, node, true).await,
-                };
-                changed.map_err(|e| self.write_error(e))?;
-            }
-            let voters = members.iter().map(|peer| MemberId(peer.id));
-            let change = ChangeMembers::ReplaceAllVoters(voters.collect());
-            self.raft
-                .change_membership(change, false)
-                .await
-                .map_err(|e| self.write_error(e))?;
-            Ok(())
         })
     }
 
@@ -232,10 +223,6 @@ impl Group {
 
     pub(crate) fn raft(&self) -> &Raft {
         &self.raft
-    }
-
-    pub(crate) fn snapshot_dir(&self) -> &SnapshotDir {
-        self.adapter.snapshot_dir()
     }
 
     /// Rejects a vote request while the leader from before the restart may hold a read lease, unless that leader is the
@@ -261,7 +248,7 @@ impl Group {
     ///
     /// With `all`, first applies the rest of the log, including uncommitted entries.
     pub(crate) async fn close(&self, all: bool) -> Result<()> {
-        self.tasks.iter().for_each(AbortHandle::abort);
+        self.tasks.lock().iter().for_each(AbortHandle::abort);
         if let Err(cause) = self.raft.shutdown().await {
             tracing::error!(group = %self.id, %cause, "Raft group did not shut down cleanly");
         }
@@ -302,6 +289,6 @@ fn peer_of(forward: ForwardToLeader<Types>) -> Option<Peer> {
     let (id, node) = forward.leader_id.zip(forward.leader_node)?;
     Some(Peer {
         id: id.0,
-        address: node.addr,
+        address: node.address,
     })
 }

@@ -19,7 +19,7 @@ use crate::{Group, GroupConfig, HostConfig, Peer, RaftError, Result, StateMachin
 
 /// The groups of a process by id. The value is `None` while the group is being opened.
 pub(crate) struct Registry {
-    node_id: Uuid,
+    pub(crate) node_id: Uuid,
     groups: RwLock<HashMap<Uuid, Option<Arc<Group>>>>,
     /// Groups that failed to open or close. Peers must not conclude that this member has left them.
     broken: RwLock<HashSet<Uuid>>,

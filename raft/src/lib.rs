@@ -9,9 +9,13 @@
 //!   own.
 //! - [`Group::read_barrier`] makes local reads linearizable.
 //!
+//! The OMs and the SCMs each form a *service*: a group whose members know each other by configured addresses.
+//! [`Group::maintain`] keeps its membership and verifies its replicas, and a [`Tenure`] bounds the leader's soft state.
+//!
 //! Only this crate depends on openraft; `docs/adr/0001-openraft-0.10.md` explains the choice of version.
 
 mod apply;
+mod checkpoint;
 mod config;
 mod connect;
 mod error;
@@ -20,15 +24,17 @@ mod host;
 mod log;
 mod machine;
 mod net;
-mod snapshot;
 mod types;
 mod wire;
 
-pub use config::{GroupConfig, HostConfig, Peer, RaftOptions};
+pub use config::{GroupConfig, HostConfig, MemberInfo, Peer, RaftOptions, ServiceConfig};
 pub use connect::{ChannelConnect, Connect, PlainConnect};
 pub use error::{RaftError, Result};
-pub use group::{Group, GroupStatus, Leadership, LogPosition, MAX_COMMAND_BYTES};
+pub use group::{
+    Comparison, Group, GroupStatus, Leadership, LogPosition, MAX_COMMAND_BYTES, Member, MemberRole,
+    Tenure,
+};
 pub use host::{CloseMode, RaftHost};
 pub use log::check_log_format;
-pub use machine::{ApplyBatch, Command, StateMachine, StateMachineError};
+pub use machine::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
 pub use net::{RaftService, RaftServiceServer};

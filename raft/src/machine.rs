@@ -5,7 +5,7 @@
 //! block on disk.
 
 use std::error::Error;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
@@ -27,6 +27,15 @@ pub struct ApplyBatch<'a> {
     /// To be stored in the same atomic write as the effects of the commands, and returned by
     /// [`StateMachine::load`].
     pub position: &'a [u8],
+}
+
+/// The summary of one table of a state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableChecksum {
+    pub name: String,
+    pub rows: u64,
+    /// CRC-32C of all keys and values.
+    pub crc32c: u32,
 }
 
 /// A failure of the state machine itself (I/O, corruption). A rejected command is a reply, not an error. The group
@@ -81,4 +90,18 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Durably replaces the state with another member's [`checkpoint`](Self::checkpoint) in `dir`. A crash must leave
     /// either the old or the new state. The implementation may move files out of `dir`, which is removed afterwards.
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError>;
+
+    /// Returns the directory for checkpoints in transit, on the filesystem of the state. By default they are kept
+    /// beside the log.
+    fn checkpoint_dir(&self) -> Option<PathBuf> {
+        None
+    }
+
+    /// Returns the checksums of the current state, without its position. Unlike all other methods, it runs on a thread
+    /// of its own, and applies continue as soon as it calls `pinned`: it must hold a stable view by then.
+    fn checksum(&self, _pinned: &mut dyn FnMut()) -> Result<Vec<TableChecksum>, StateMachineError> {
+        Err(StateMachineError::new(
+            "this state machine has no checksums",
+        ))
+    }
 }

@@ -3,12 +3,11 @@
 use std::fmt;
 
 use bytes::Bytes;
-use openraft::BasicNode;
 use openraft::impls::leader_id_std;
 use openraft::type_config::alias;
 use uuid::Uuid;
 
-use crate::LogPosition;
+use crate::{LogPosition, MemberInfo};
 
 /// A member's id. Using the full UUID avoids having to agree on numeric ids.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -27,36 +26,44 @@ impl From<u64> for MemberId {
     }
 }
 
-/// A proposed command.
+/// The content of a proposed entry.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct CommandData(pub(crate) Bytes);
+pub(crate) enum Proposal {
+    /// A command of the state machine.
+    Command(Bytes),
+    /// Makes each member compute the checksums of its state.
+    Checksum,
+}
 
-impl fmt::Debug for CommandData {
+impl fmt::Debug for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl fmt::Display for CommandData {
+impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.0.len())
+        match self {
+            Self::Command(data) => write!(f, "{} bytes", data.len()),
+            Self::Checksum => f.write_str("checksum"),
+        }
     }
 }
 
 openraft::declare_raft_types!(
     /// Standard Raft (one leader per term) over opaque commands.
     pub(crate) Types:
-        D = CommandData,
+        D = Proposal,
         R = Bytes,
         NodeId = MemberId,
-        Node = BasicNode,
+        Node = MemberInfo,
         LeaderId = leader_id_std::LeaderId<u64, MemberId>,
 );
 
 pub(crate) type LogId = alias::LogIdOf<Types>;
 pub(crate) type Vote = alias::VoteOf<Types>;
 pub(crate) type Entry = alias::EntryOf<Types>;
-pub(crate) type Membership = openraft::Membership<MemberId, BasicNode>;
+pub(crate) type Membership = openraft::Membership<MemberId, MemberInfo>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 

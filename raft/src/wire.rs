@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 pub(crate) use generated::*;
-use openraft::{BasicNode, EntryPayload};
+use openraft::EntryPayload;
 use uuid::Uuid;
 
-use crate::types::{self, CommandData, MemberId};
+use crate::MemberInfo;
+use crate::types::{self, MemberId, Proposal};
 
 /// A malformed message. The string names the invalid part.
 #[derive(Debug, thiserror::Error)]
@@ -56,17 +57,35 @@ pub(crate) fn read_vote(vote: Option<Vote>) -> Result<types::Vote, WireError> {
     })
 }
 
+pub(crate) fn write_node(id: MemberId, info: &MemberInfo) -> Node {
+    Node {
+        id: write_id(id.0),
+        address: info.address.clone(),
+        name: info.name.clone(),
+        client_address: info.client_address.clone(),
+        layout_version: info.layout_version,
+    }
+}
+
+/// Decodes a required node.
+pub(crate) fn read_node(node: Option<Node>) -> Result<(MemberId, MemberInfo), WireError> {
+    let node = node.ok_or(WireError("node"))?;
+    let info = MemberInfo {
+        name: node.name,
+        address: node.address,
+        client_address: node.client_address,
+        layout_version: node.layout_version,
+    };
+    Ok((MemberId(read_id(&node.id)?), info))
+}
+
 pub(crate) fn write_membership(m: &types::Membership) -> Membership {
     let voters = |ids: &BTreeSet<MemberId>| Voters {
         ids: ids.iter().map(|id| write_id(id.0)).collect(),
     };
-    let node = |(id, node): (&MemberId, &BasicNode)| Node {
-        id: write_id(id.0),
-        address: node.addr.clone(),
-    };
     Membership {
         configs: m.get_joint_config().iter().map(voters).collect(),
-        nodes: m.nodes().map(node).collect(),
+        nodes: m.nodes().map(|(id, info)| write_node(*id, info)).collect(),
     }
 }
 
@@ -82,8 +101,8 @@ pub(crate) fn read_membership(m: Membership) -> Result<types::Membership, WireEr
     }
     let mut nodes = BTreeMap::new();
     for node in m.nodes {
-        let addr = node.address;
-        nodes.insert(MemberId(read_id(&node.id)?), BasicNode { addr });
+        let (id, info) = read_node(Some(node))?;
+        nodes.insert(id, info);
     }
     types::Membership::new(configs, nodes).map_err(|_| WireError("membership"))
 }
@@ -110,7 +129,10 @@ pub(crate) fn read_stored(
 pub(crate) fn write_entry(entry: &types::Entry) -> Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => None,
-        EntryPayload::Normal(command) => Some(entry::Payload::Command(command.0.clone())),
+        EntryPayload::Normal(Proposal::Command(data)) => {
+            Some(entry::Payload::Command(data.clone()))
+        }
+        EntryPayload::Normal(Proposal::Checksum) => Some(entry::Payload::Checksum(true)),
         EntryPayload::Membership(m) => Some(entry::Payload::Membership(write_membership(m))),
     };
     Entry {
@@ -122,7 +144,8 @@ pub(crate) fn write_entry(entry: &types::Entry) -> Entry {
 pub(crate) fn read_entry(entry: Entry) -> Result<types::Entry, WireError> {
     let payload = match entry.payload {
         None => EntryPayload::Blank,
-        Some(entry::Payload::Command(data)) => EntryPayload::Normal(CommandData(data)),
+        Some(entry::Payload::Command(data)) => EntryPayload::Normal(Proposal::Command(data)),
+        Some(entry::Payload::Checksum(_)) => EntryPayload::Normal(Proposal::Checksum),
         Some(entry::Payload::Membership(m)) => EntryPayload::Membership(read_membership(m)?),
     };
     let log_id = read_log_id(entry.log_id.ok_or(WireError("entry"))?);

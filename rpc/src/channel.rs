@@ -16,6 +16,7 @@ use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::liveness::Liveness;
 use crate::stream::{PEEK_BYTES, Prefixed};
 use crate::trust::TrustError;
 use crate::{CONNECTION_WINDOW, MAX_FRAME, STREAM_WINDOW};
@@ -55,7 +56,7 @@ pub struct Channels {
     net: Arc<dyn Net>,
     identity: ClientIdentity,
     connect_timeout: Duration,
-    open: Mutex<HashMap<String, Channel>>,
+    open: Mutex<HashMap<String, (Channel, Arc<Liveness>)>>,
 }
 
 impl Channels {
@@ -76,12 +77,30 @@ impl Channels {
 
     /// Returns the channel to `host:port`. It connects on first use; calls fail with `Unavailable` if it cannot.
     pub fn get(&self, address: &str) -> Result<Channel, ChannelError> {
-        if let Some(channel) = self.open.lock().get(address) {
-            return Ok(channel.clone());
+        self.entry(address, |(channel, _)| channel.clone())
+    }
+
+    /// Returns the liveness of the server behind the channel to `address`.
+    pub fn liveness(&self, address: &str) -> Result<Arc<Liveness>, ChannelError> {
+        self.entry(address, |(_, liveness)| liveness.clone())
+    }
+
+    fn entry<T>(
+        &self,
+        address: &str,
+        pick: impl Fn(&(Channel, Arc<Liveness>)) -> T,
+    ) -> Result<T, ChannelError> {
+        if let Some(entry) = self.open.lock().get(address) {
+            return Ok(pick(entry));
         }
         let channel = self.create(address)?;
-        let mut open = self.open.lock();
-        Ok(open.entry(address.to_owned()).or_insert(channel).clone())
+        let created = (channel.clone(), Liveness::new(channel));
+        Ok(pick(
+            self.open
+                .lock()
+                .entry(address.to_owned())
+                .or_insert(created),
+        ))
     }
 
     /// Evicts the channel to `address`. In-flight calls continue.

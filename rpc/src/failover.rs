@@ -17,10 +17,14 @@ use parking_lot::Mutex;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
+use crate::channel::Channels;
 use crate::trust::{describe, is_refused};
 
 /// Metadata key in a not-leader status. The value is the leader's `host:port`, or empty.
 const LEADER_KEY: &str = "ozone-leader";
+
+/// A backoff is at most this fraction of the time that its call has waited, so it prolongs an outage only by as much.
+const BACKOFF_DIVISOR: u32 = 10;
 
 /// How to proceed after a failed attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -170,7 +174,11 @@ impl<E> FailoverError<E> {
 /// The servers of one service.
 #[derive(Debug)]
 pub struct Failover {
-    servers: Vec<String>,
+    configured: Vec<String>,
+    /// The configured servers, then the other members that the service has reported.
+    servers: Mutex<Arc<[String]>>,
+    /// For liveness probes.
+    channels: Option<Arc<Channels>>,
     /// The server to start with.
     leader: Mutex<String>,
     clock: Arc<dyn Clock>,
@@ -188,7 +196,9 @@ impl Failover {
     ) -> Self {
         let first = servers.first().cloned().unwrap_or_default();
         Self {
-            servers,
+            servers: Mutex::new(servers.clone().into()),
+            configured: servers,
+            channels: None,
             leader: Mutex::new(first),
             clock,
             rng,
@@ -196,8 +206,42 @@ impl Failover {
         }
     }
 
-    pub fn servers(&self) -> &[String] {
-        &self.servers
+    /// Abandons an attempt as soon as its server fails a liveness probe, provided that there is another server.
+    pub fn with_liveness(mut self, channels: Arc<Channels>) -> Self {
+        self.channels = Some(channels);
+        self
+    }
+
+    /// Returns the configured servers, then the other known members.
+    pub fn servers(&self) -> Arc<[String]> {
+        self.servers.lock().clone()
+    }
+
+    /// Records the service's current members, so that one configured address is enough to survive its failure.
+    pub fn learn<'a>(&self, members: impl Iterator<Item = &'a str>) {
+        let new = members.filter(|member| !self.configured.iter().any(|known| known == member));
+        *self.servers.lock() = self
+            .configured
+            .iter()
+            .cloned()
+            .chain(new.map(str::to_owned))
+            .collect();
+    }
+
+    /// Completes when `server` fails a liveness probe, at once if it has already. Race it against a request.
+    pub async fn unresponsive(&self, server: &str) {
+        let channels = self
+            .channels
+            .as_ref()
+            .filter(|_| self.servers.lock().len() > 1);
+        match channels.and_then(|channels| channels.liveness(server).ok()) {
+            Some(liveness) => {
+                liveness
+                    .wait_unresponsive(tokio::time::Instant::now())
+                    .await
+            }
+            None => std::future::pending().await,
+        }
     }
 
     /// Returns the server that the next call tries first.
@@ -217,6 +261,8 @@ impl Failover {
             let server = round.server.clone();
             let limit = self.policy.attempt.min(round.left());
             let outcome = tokio::select! {
+                biased;
+                () = self.unresponsive(&server) => None,
                 outcome = attempt(server.clone()) => Some(outcome),
                 () = self.clock.sleep(limit) => None,
             };
@@ -246,6 +292,8 @@ struct RetryState<'a, E> {
     last: Option<E>,
     start: Duration,
     server: String,
+    /// Index of the last server that was tried without a hint.
+    turn: Option<usize>,
     attempts: u32,
     /// Attempts since the last backoff.
     tried: usize,
@@ -261,6 +309,7 @@ impl<'a, E> RetryState<'a, E> {
             last: None,
             start: failover.clock.monotonic(),
             server: failover.leader(),
+            turn: None,
             attempts: 0,
             tried: 0,
             untrusted: BTreeSet::new(),
@@ -283,7 +332,7 @@ impl<'a, E> RetryState<'a, E> {
         if verdict == Verdict::Untrusted {
             self.untrusted.insert(self.server.clone());
         }
-        let servers = &self.failover.servers;
+        let servers = self.failover.servers();
         if servers.iter().all(|s| self.untrusted.contains(s))
             && let Some(error) = self.last.take()
         {
@@ -293,9 +342,9 @@ impl<'a, E> RetryState<'a, E> {
             Verdict::NotLeader(Some(hint)) if hint != self.server => Some(hint),
             _ => None,
         };
-        self.server = hint.unwrap_or_else(|| self.after_current());
+        self.server = hint.unwrap_or_else(|| self.next_in_turn(&servers));
         // A round allows one extra attempt, because the first server may redirect to any other.
-        let backoff = match self.tried > self.failover.servers.len() {
+        let backoff = match self.tried > servers.len() {
             true => self.next_backoff(),
             false => Duration::ZERO,
         };
@@ -303,7 +352,7 @@ impl<'a, E> RetryState<'a, E> {
             return Err(FailoverError::DeadlineExceeded {
                 attempts: self.attempts,
                 waited: self.waited(),
-                servers: self.failover.servers.clone(),
+                servers: servers.to_vec(),
                 last: self.last.take(),
             });
         }
@@ -313,17 +362,22 @@ impl<'a, E> RetryState<'a, E> {
         Ok(())
     }
 
-    fn after_current(&self) -> String {
-        let servers = &self.failover.servers;
-        let at = servers.iter().position(|server| *server == self.server);
-        let next = at.map_or(0, |at| (at + 1) % servers.len());
+    /// Hints do not affect the order, so a server that keeps naming a dead leader cannot hide the others.
+    fn next_in_turn(&mut self, servers: &[String]) -> String {
+        let current = servers.iter().position(|server| *server == self.server);
+        let mut next = self.turn.or(current).map_or(0, |at| at + 1) % servers.len().max(1);
+        if Some(next) == current {
+            next = (next + 1) % servers.len();
+        }
+        self.turn = Some(next);
         servers.get(next).cloned().unwrap_or_default()
     }
 
     /// Returns 50 to 100% of the current backoff, and doubles the backoff.
     fn next_backoff(&mut self) -> Duration {
         self.tried = 0;
-        let half = self.backoff / 2;
+        let limit = (self.waited() / BACKOFF_DIVISOR).max(self.failover.policy.initial_backoff);
+        let half = self.backoff.min(limit) / 2;
         let jitter = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX);
         let backoff = half + Duration::from_nanos(self.failover.rng.below(jitter));
         self.backoff = (self.backoff * 2).min(self.failover.policy.max_backoff);
@@ -333,131 +387,5 @@ impl<'a, E> RetryState<'a, E> {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
-mod tests {
-    use ozone_common::clock::{ManualClock, SystemClock};
-    use ozone_common::rng::SeededRng;
-
-    use super::*;
-
-    fn failover(clock: Arc<dyn Clock>) -> Failover {
-        let servers = ["a:1", "b:1", "c:1"].map(str::to_owned).to_vec();
-        let policy = FailoverPolicy {
-            deadline: Duration::from_secs(5),
-            attempt: Duration::from_secs(1),
-            initial_backoff: Duration::from_millis(1),
-            max_backoff: Duration::from_millis(4),
-        };
-        Failover::new(servers, clock, Arc::new(SeededRng::new(1)), policy)
-    }
-
-    #[tokio::test]
-    async fn leader_hints_are_followed_and_cached() {
-        let failover = failover(Arc::new(SystemClock::new()));
-        let called = Mutex::new(Vec::new());
-        let attempt = |server: String| {
-            called.lock().push(server.clone());
-            async move {
-                match server.as_str() {
-                    "c:1" => Ok(7),
-                    _ => Err(not_leader(Some("c:1"))),
-                }
-            }
-        };
-        assert_eq!(failover.call(attempt).await.unwrap(), 7);
-        assert_eq!(failover.call(attempt).await.unwrap(), 7);
-        assert_eq!(*called.lock(), ["a:1", "c:1", "c:1"]);
-    }
-
-    #[tokio::test]
-    async fn unreachable_servers_are_retried_in_turn() {
-        let failover = failover(Arc::new(SystemClock::new()));
-        let called = Mutex::new(Vec::new());
-        let reply = failover.call(|server: String| {
-            let mut called = called.lock();
-            called.push(server);
-            let tries = called.len();
-            async move {
-                match tries {
-                    1..=9 => Err(Status::unavailable("down")),
-                    _ => Ok(tries),
-                }
-            }
-        });
-        assert_eq!(reply.await.unwrap(), 10);
-        assert_eq!(called.lock()[..4], ["a:1", "b:1", "c:1", "a:1"]);
-    }
-
-    #[tokio::test]
-    async fn refusals_are_final() {
-        let failover = failover(Arc::new(SystemClock::new()));
-        let calls = Mutex::new(0);
-        let reply: Result<(), _> = failover
-            .call(|_| {
-                *calls.lock() += 1;
-                async { Err(Status::permission_denied("no")) }
-            })
-            .await;
-        assert!(matches!(reply, Err(FailoverError::Refused(_))));
-        assert_eq!(*calls.lock(), 1);
-    }
-
-    #[derive(Debug)]
-    struct Untrusted;
-
-    impl Classify for Untrusted {
-        fn verdict(&self) -> Verdict {
-            Verdict::Untrusted
-        }
-    }
-
-    #[tokio::test]
-    async fn untrusted_servers_are_tried_once_each() {
-        let failover = failover(Arc::new(SystemClock::new()));
-        let called = Mutex::new(Vec::new());
-        let reply: Result<(), _> = failover
-            .call(|server| {
-                called.lock().push(server);
-                async { Err(Untrusted) }
-            })
-            .await;
-        assert!(matches!(reply, Err(FailoverError::Refused(Untrusted))));
-        assert_eq!(*called.lock(), ["a:1", "b:1", "c:1"]);
-    }
-
-    #[tokio::test]
-    async fn stuck_attempts_time_out_until_the_deadline() {
-        let clock = Arc::new(ManualClock::new(0));
-        let failover = Arc::new(failover(clock.clone()));
-        let called = Arc::new(Mutex::new(Vec::new()));
-        let (seen, caller) = (called.clone(), failover.clone());
-        let call = tokio::spawn(async move {
-            caller
-                .call(|server: String| {
-                    seen.lock().push(server);
-                    std::future::pending::<Result<(), Status>>()
-                })
-                .await
-        });
-        while !call.is_finished() {
-            tokio::task::yield_now().await;
-            clock.advance(Duration::from_millis(100));
-        }
-        let error = call.await.unwrap().unwrap_err();
-        let text = error.to_string();
-        assert!(matches!(
-            error,
-            FailoverError::DeadlineExceeded { last: None, .. }
-        ));
-        assert!(text.contains("a:1, b:1, c:1"), "{text}");
-        assert!(called.lock().len() >= 4);
-    }
-
-    #[test]
-    fn statuses_are_classified() {
-        assert_eq!(Status::aborted("x").verdict(), Verdict::Retry);
-        assert_eq!(Status::not_found("x").verdict(), Verdict::Fatal);
-        assert_eq!(not_leader(None).verdict(), Verdict::NotLeader(None));
-        let broken = Status::from_error(Box::new(std::io::Error::other("reset")));
-        assert_eq!(broken.verdict(), Verdict::Retry);
-    }
-}
+#[path = "failover_test.rs"]
+mod tests;

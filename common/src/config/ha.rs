@@ -1,5 +1,7 @@
 //! The members of the replicated services, as Ozone's keys describe them.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
 use super::{Config, ConfigError, HostPort};
 
 /// One server of a replicated service.
@@ -25,7 +27,7 @@ impl ServiceNode {
 }
 
 /// The OMs: `ozone.om.service.ids`, `ozone.om.nodes.<service>`, `ozone.om.address.<service>.<node>`,
-/// or the single `ozone.om.address`.
+/// or the single `ozone.om.address`. Omits `ozone.om.decommissioned.nodes.<service>`.
 pub fn om_nodes(config: &Config) -> Result<Vec<ServiceNode>, ConfigError> {
     let service = service_id(
         config,
@@ -38,7 +40,11 @@ pub fn om_nodes(config: &Config) -> Result<Vec<ServiceNode>, ConfigError> {
         return Ok(vec![single(address, port)]);
     };
     let mut nodes = Vec::new();
-    for id in node_ids(config, "ozone.om.nodes", &service)? {
+    let gone = config.node_key("ozone.om.decommissioned.nodes", Some(&service), None);
+    let gone = config.get_list(&gone)?;
+    let mut ids = node_ids(config, "ozone.om.nodes", &service)?;
+    ids.retain(|id| !gone.contains(id));
+    for id in ids {
         let at = |key| config.node_key(key, Some(&service), Some(&id));
         let address = config.get_address(&at("ozone.om.address"))?;
         let ratis = address.with_port(config.get_port(&at("ozone.om.ratis.port"))?);
@@ -116,6 +122,58 @@ pub fn scm_addresses(config: &Config, key: &str) -> Result<Vec<String>, ConfigEr
             }
         })
         .collect()
+}
+
+/// Returns the index of this server among `nodes`: the only one, the one that `node_id_key` names, or else the one with
+/// a local address. Blocks on name resolution.
+pub fn own_node(
+    config: &Config,
+    nodes: &[ServiceNode],
+    node_id_key: &str,
+) -> Result<usize, ConfigError> {
+    let named = config.get_str(node_id_key)?;
+    let own = match nodes {
+        [only] if only.id.is_empty() || named.is_empty() => Some(0),
+        _ if named.is_empty() => only_local(nodes),
+        _ => nodes.iter().position(|node| node.id == named),
+    };
+    own.ok_or_else(|| {
+        let ids: Vec<_> = nodes.iter().map(|node| node.id.as_str()).collect();
+        let expected = format!("this server's node id, one of {}", ids.join(", "));
+        match named.is_empty() {
+            true => ConfigError::Missing {
+                keys: vec![node_id_key.to_owned()],
+                example: format!("set it to {expected}"),
+            },
+            false => {
+                ConfigError::bad_value(node_id_key, named, config.source(node_id_key), &expected)
+            }
+        }
+    })
+}
+
+/// Returns the index of the node with a local address, if there is exactly one.
+fn only_local(all: &[ServiceNode]) -> Option<usize> {
+    let is_local = |node: &ServiceNode| {
+        let resolved = node.ratis.resolve();
+        resolved.is_ok_and(|address| source_of_route(address).is_ok_and(|ip| ip == address.ip()))
+    };
+    let mut local = all.iter().enumerate().filter(|(_, node)| is_local(node));
+    match (local.next(), local.next()) {
+        (Some((index, _)), None) => Some(index),
+        _ => None,
+    }
+}
+
+/// Returns the source address of the route to `to`. Sends no packet.
+fn source_of_route(to: SocketAddr) -> std::io::Result<IpAddr> {
+    let any: IpAddr = match to.is_ipv4() {
+        true => Ipv4Addr::UNSPECIFIED.into(),
+        false => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(to)?;
+    Ok(socket.local_addr()?.ip())
 }
 
 fn single(address: HostPort, ratis_port: u16) -> ServiceNode {

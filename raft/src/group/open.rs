@@ -6,18 +6,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
-use openraft::{BasicNode, Config, SnapshotPolicy, StorageHelper};
+use openraft::{Config, SnapshotPolicy, StorageHelper};
+use ozone_common::disk::create_dir_durably;
 use tokio::sync::watch;
 
 use super::consistency::LogAndState;
 use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, status};
 use crate::apply::Adapter;
+use crate::checkpoint::CheckpointDir;
 use crate::error::io_error;
 use crate::log::{Flushers, LogOptions, LogStore};
 use crate::net::{Connections, Network};
-use crate::snapshot::SnapshotDir;
 use crate::types::{MemberId, Types};
-use crate::{GroupConfig, RaftError, RaftOptions, Result, StateMachine};
+use crate::{GroupConfig, MemberInfo, RaftError, RaftOptions, Result, StateMachine};
 
 /// Interval between election attempts of the preferred leader.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(50);
@@ -78,6 +79,7 @@ async fn open_storage(
         cache_bytes,
         ..
     } = config.options.clone();
+    let own_dir = machine.checkpoint_dir();
     let open = move || -> Result<_> {
         let options = LogOptions {
             disk: disk.clone(),
@@ -85,14 +87,16 @@ async fn open_storage(
             cache_bytes,
         };
         let log = LogStore::open(&dir.join(crate::log::DIR_NAME), options, &flushers)?;
-        let snapshot_dir = dir.join("snapshot");
-        let opened =
-            SnapshotDir::open(disk, snapshot_dir.clone()).map_err(io_error("clear", &snapshot_dir));
+        // Part of Ozone's layout, even if it stays empty.
+        let beside_log = dir.join("snapshot");
+        create_dir_durably(&*disk, &beside_log).map_err(io_error("create", &beside_log))?;
+        let path = own_dir.unwrap_or(beside_log);
+        let opened = CheckpointDir::open(disk, path.clone()).map_err(io_error("clear", &path));
         Ok((log, opened?))
     };
-    let (log, snapshot_dir) = blocking(&config.storage_dir, open).await?;
+    let (log, checkpoint_dir) = blocking(&config.storage_dir, open).await?;
     let name = config.group_id.to_string();
-    let adapter = Adapter::start(machine, snapshot_dir, &name[..8]).await?;
+    let adapter = Adapter::start(machine, checkpoint_dir, &name[..8]).await?;
     Ok(Storage { log, adapter })
 }
 
@@ -135,7 +139,6 @@ impl Group {
             group: config.group_id,
             me,
             connections: connections.clone(),
-            snapshot_dir: adapter.snapshot_dir().clone(),
         };
         let raft = Raft::build(me, core, network, log.clone(), adapter.clone())
             .await
@@ -179,7 +182,8 @@ impl Group {
             leadership,
             vote_holdoff,
             barriers: Barriers::default(),
-            tasks,
+            service: Default::default(),
+            tasks: tasks.into(),
         });
         if sole_voter {
             group.wait_until_leading().await?;
@@ -256,10 +260,10 @@ impl Bootstrap {
         self,
         config: &GroupConfig,
     ) -> Result<Option<tokio::task::AbortHandle>> {
-        let members: BTreeMap<MemberId, BasicNode> = config
+        let members: BTreeMap<MemberId, MemberInfo> = config
             .members
             .iter()
-            .map(|peer| (MemberId(peer.id), BasicNode::new(&peer.address)))
+            .map(|peer| (MemberId(peer.id), MemberInfo::from(peer)))
             .collect();
         if members.is_empty() {
             return Ok(None);
@@ -284,7 +288,7 @@ impl Bootstrap {
         Ok(Some(tokio::spawn(later).abort_handle()))
     }
 
-    async fn initialize(&self, members: BTreeMap<MemberId, BasicNode>) {
+    async fn initialize(&self, members: BTreeMap<MemberId, MemberInfo>) {
         // Fails harmlessly if another member initialized the group first.
         if let Err(cause) = self.raft.initialize(members).await {
             tracing::debug!(member = %self.me, %cause, "Raft group is already initialized");

@@ -54,7 +54,7 @@ fn peer(membership: &StoredMembership, id: MemberId) -> Option<Peer> {
     let node = membership.get_node(&id)?;
     Some(Peer {
         id: id.0,
-        address: node.addr.clone(),
+        address: node.address.clone(),
     })
 }
 
@@ -145,8 +145,17 @@ impl Group {
         fault(&self.raft.metrics().borrow_watched())
     }
 
-    /// Waits until the group fails on this member and returns the cause. Never returns after a normal shutdown.
+    /// Waits until the group fails on this member, or removes it, and returns the cause. Never returns after a normal
+    /// shutdown.
     pub async fn failed(&self) -> RaftError {
+        let mut removed = self.service.removed.subscribe();
+        tokio::select! {
+            stopped = self.stopped() => stopped,
+            _ = removed.wait_for(|removed| *removed) => RaftError::Removed,
+        }
+    }
+
+    async fn stopped(&self) -> RaftError {
         let mut metrics = self.raft.metrics();
         loop {
             if let Some(cause) = fault(&metrics.borrow_watched()) {

@@ -23,7 +23,7 @@ pub(super) fn save(disk: &dyn Disk, dir: &Path, at: &LogId, membership: &Members
             true => "member",
             false => "learner",
         };
-        let _ = writeln!(text, "{role}={id} {}", node.addr);
+        let _ = writeln!(text, "{role}={id} {}", node.address);
     }
     let path = dir.join(CONF_NAME);
     if let Err(cause) = replace_file(disk, &path, text.as_bytes()) {

@@ -16,7 +16,7 @@ use ozone_common::checksum::crc32c_parts;
 use ozone_common::rng::{OsRng, Rng};
 use prost::Message;
 
-use crate::types::{CommandData, Entry, log_id};
+use crate::types::{Entry, Proposal, log_id};
 use crate::wire;
 
 /// Size of the frame header in bytes.
@@ -28,6 +28,7 @@ pub(super) const ALIGN: usize = 8;
 const KIND_BLANK: u32 = 0;
 const KIND_COMMAND: u32 = 1;
 const KIND_MEMBERSHIP: u32 = 2;
+const KIND_CHECKSUM: u32 = 3;
 
 /// A random value that ties frames to their segment. It is never sent to clients or to other members.
 ///
@@ -92,7 +93,8 @@ pub(super) fn encode(entry: &Entry, salt: Salt, offset: u64, synced: u64, buf: &
     let membership;
     let (kind, body): (u32, &[u8]) = match &entry.payload {
         EntryPayload::Blank => (KIND_BLANK, &[]),
-        EntryPayload::Normal(command) => (KIND_COMMAND, &command.0),
+        EntryPayload::Normal(Proposal::Command(data)) => (KIND_COMMAND, data),
+        EntryPayload::Normal(Proposal::Checksum) => (KIND_CHECKSUM, &[]),
         EntryPayload::Membership(m) => {
             membership = wire::write_membership(m).encode_to_vec();
             (KIND_MEMBERSHIP, &membership)
@@ -146,7 +148,8 @@ pub(super) fn decode(buf: &Bytes, at: usize, frame: &Frame) -> Result<Entry, Str
     let body = buf.slice(start..start + frame.body);
     let payload = match frame.kind {
         KIND_BLANK => EntryPayload::Blank,
-        KIND_COMMAND => EntryPayload::Normal(CommandData(body)),
+        KIND_COMMAND => EntryPayload::Normal(Proposal::Command(body)),
+        KIND_CHECKSUM => EntryPayload::Normal(Proposal::Checksum),
         KIND_MEMBERSHIP => {
             let message = wire::Membership::decode(body).map_err(|e| e.to_string())?;
             EntryPayload::Membership(wire::read_membership(message).map_err(|e| e.to_string())?)

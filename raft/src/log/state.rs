@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use openraft::EntryPayload;
 
-use crate::types::{Entry, LogId, Vote};
+use crate::types::{Entry, LogId, Proposal, Vote};
 
 /// Estimated memory use of a cached entry in bytes, excluding its command.
 const ENTRY_OVERHEAD: usize = 128;
@@ -26,7 +26,7 @@ pub(super) struct State {
 fn cost(entry: &Entry) -> usize {
     ENTRY_OVERHEAD
         + match &entry.payload {
-            EntryPayload::Normal(command) => command.0.len(),
+            EntryPayload::Normal(Proposal::Command(command)) => command.len(),
             _ => 0,
         }
 }

@@ -18,7 +18,7 @@ use ozone_common::disk::{Disk, RealDisk};
 
 use super::{Flushers, LogOptions, LogStore};
 use crate::RaftError;
-use crate::types::{CommandData, Entry, Types, log_id};
+use crate::types::{Entry, Proposal, Types, log_id};
 
 /// A log in a temporary directory.
 struct Fixture {
@@ -80,7 +80,7 @@ fn entry(term: u64, index: u64, size: usize) -> Entry {
         .collect();
     Entry {
         log_id: log_id(term, index),
-        payload: EntryPayload::Normal(CommandData(Bytes::from(data))),
+        payload: EntryPayload::Normal(Proposal::Command(Bytes::from(data))),
     }
 }
 

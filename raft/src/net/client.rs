@@ -16,20 +16,18 @@ use openraft::raft::{
     StreamAppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{BasicNode, OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 use uuid::Uuid;
 
-use super::transfer::send_files;
 use crate::apply::Snapshot;
-use crate::config::Peer;
+use crate::config::{MemberInfo, Peer};
 use crate::connect::Connect;
-use crate::snapshot::SnapshotDir;
 use crate::types::{LogId, MemberId, Types, Vote};
 use crate::wire::{self, WireError, append_reply::Outcome, raft_service_client::RaftServiceClient};
 
-type Client = RaftServiceClient<Channel>;
+pub(crate) type Client = RaftServiceClient<Channel>;
 type RpcError = RPCError<Types>;
 
 /// Maximum message size in bytes; well above the largest entry.
@@ -70,7 +68,11 @@ impl Connections {
     }
 
     pub(crate) fn client(&self, peer: &Peer) -> std::io::Result<Client> {
-        let peer = self.locate(peer);
+        self.client_at(self.locate(peer))
+    }
+
+    /// Like [`client`](Self::client), for the address in `peer`.
+    pub(crate) fn client_at(&self, peer: Peer) -> std::io::Result<Client> {
         let mut channels = self.channels.lock();
         let channel = match channels.get(&peer.address) {
             Some(channel) => channel.clone(),
@@ -89,13 +91,12 @@ pub(crate) struct Network {
     pub(crate) group: Uuid,
     pub(crate) me: MemberId,
     pub(crate) connections: Arc<Connections>,
-    pub(crate) snapshot_dir: SnapshotDir,
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = PeerClient;
 
-    async fn new_client(&mut self, target: MemberId, node: &BasicNode) -> PeerClient {
+    async fn new_client(&mut self, target: MemberId, node: &MemberInfo) -> PeerClient {
         PeerClient {
             group: wire::write_id(self.group),
             to: wire::write_id(target.0),
@@ -103,10 +104,9 @@ impl RaftNetworkFactory<Types> for Network {
             target,
             peer: Peer {
                 id: target.0,
-                address: node.addr.clone(),
+                address: node.address.clone(),
             },
             connections: self.connections.clone(),
-            snapshot_dir: self.snapshot_dir.clone(),
         }
     }
 }
@@ -119,7 +119,6 @@ pub(crate) struct PeerClient {
     target: MemberId,
     peer: Peer,
     connections: Arc<Connections>,
-    snapshot_dir: SnapshotDir,
 }
 
 fn unreachable(cause: &(impl std::error::Error + 'static)) -> RpcError {
@@ -131,6 +130,18 @@ impl PeerClient {
         self.connections
             .client(&self.peer)
             .map_err(|e| unreachable(&e))
+    }
+
+    /// Returns this member's latest known address.
+    fn own_address(&self, snapshot: &Snapshot) -> String {
+        let stored = snapshot.meta.last_membership.get_node(&self.me);
+        let address = stored.map(|info| info.address.clone()).unwrap_or_default();
+        self.connections
+            .locate(&Peer {
+                id: self.me.0,
+                address,
+            })
+            .address
     }
 
     /// Runs an RPC with a timeout.
@@ -234,7 +245,7 @@ fn read_vote_reply(reply: wire::VoteReply) -> Result<VoteResponse<Types>, WireEr
 }
 
 impl RaftNetworkV2<Types> for PeerClient {
-    type SnapshotData = Option<crate::snapshot::SnapshotFiles>;
+    type SnapshotData = Option<crate::checkpoint::Checkpoint>;
 
     async fn append_entries(
         &mut self,
@@ -291,25 +302,19 @@ impl RaftNetworkV2<Types> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let header = wire::SnapshotHeader {
+        // The member fetches a newer state than `snapshot`, and then skips the entries in between.
+        let request = wire::SnapshotRequest {
             group: self.group.clone(),
             to: self.to.clone(),
             vote: Some(wire::write_vote(&vote)),
-            last: snapshot.meta.last_log_id.as_ref().map(wire::write_log_id),
-            membership: Some(wire::write_stored(&snapshot.meta.last_membership)),
-            ..wire::SnapshotHeader::default()
-        };
-        let Some(files) = snapshot.snapshot else {
-            let cause = std::io::Error::other("the snapshot has no files");
-            return Err(unreachable(&cause).into());
+            leader_address: self.own_address(&snapshot),
         };
         let mut client = self.client().map_err(StreamingError::from)?;
-        let sending = send_files(&mut client, header, self.snapshot_dir.disk.clone(), files);
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = sending => {
+            sent = client.install_snapshot(request) => {
                 let sent = sent.map_err(|status| StreamingError::from(unreachable(&status)))?;
-                let vote = wire::read_vote(sent.vote)
+                let vote = wire::read_vote(sent.into_inner().vote)
                     .map_err(|e| StreamingError::from(unreachable(&e)))?;
                 Ok(SnapshotResponse::new(vote))
             }

@@ -11,11 +11,9 @@ use openraft::raft::{
 use tonic::{Request, Response, Status, Streaming};
 
 use super::client::MAX_MESSAGE;
-use super::receive;
 use crate::Group;
-use crate::apply::Snapshot;
 use crate::host::Registry;
-use crate::types::{MemberId, SnapshotMeta, Types};
+use crate::types::{MemberId, Types};
 use crate::wire::{self, WireError, append_reply::Outcome, transfer_reply::Refusal};
 
 /// The service of a host, to be added to a tonic router.
@@ -149,30 +147,64 @@ impl wire::raft_service_server::RaftService for RaftService {
 
     async fn install_snapshot(
         &self,
-        request: Request<Streaming<wire::SnapshotPart>>,
+        request: Request<wire::SnapshotRequest>,
     ) -> Result<Response<wire::SnapshotReply>, Status> {
-        let mut parts = request.into_inner();
-        let header = receive::header(&mut parts).await?;
-        let group = self.group(&header.group, &header.to)?;
-        let vote = wire::read_vote(header.vote.clone())?;
-        let meta = SnapshotMeta {
-            last_log_id: header.last.map(wire::read_log_id),
-            last_membership: wire::read_stored(header.membership.clone())?,
-        };
-        tracing::info!(group = %group.id(), files = header.files, bytes = header.bytes, "receiving a Raft snapshot");
-        let files = receive::files(&header, parts, group.snapshot_dir()).await?;
-        let snapshot = Snapshot {
-            meta,
-            snapshot: Some(files),
-        };
-        let reply = group
-            .raft()
-            .install_full_snapshot(vote, snapshot)
-            .await
-            .map_err(stopped)?;
+        let message = request.into_inner();
+        let group = self.group(&message.group, &message.to)?;
+        let vote = group
+            .install_from_leader(wire::read_vote(message.vote)?, &message.leader_address)
+            .await;
+        let vote = vote.inspect_err(|status| {
+            tracing::warn!(cause = status.message(), "cannot install a checkpoint")
+        })?;
         Ok(Response::new(wire::SnapshotReply {
-            vote: Some(wire::write_vote(&reply.vote)),
+            vote: Some(wire::write_vote(&vote)),
         }))
+    }
+
+    type FetchCheckpointStream = BoxStream<'static, Result<wire::CheckpointPart, Status>>;
+
+    async fn fetch_checkpoint(
+        &self,
+        request: Request<Streaming<wire::FetchRequest>>,
+    ) -> Result<Response<Self::FetchCheckpointStream>, Status> {
+        let mut requests = request.into_inner();
+        let first = requests.message().await?.ok_or(WireError("request"))?;
+        let group = self.group(&first.group, &first.to)?;
+        Ok(Response::new(group.serve_checkpoint(requests).await?))
+    }
+
+    async fn announce(
+        &self,
+        request: Request<wire::AnnounceRequest>,
+    ) -> Result<Response<wire::AnnounceReply>, Status> {
+        let message = request.into_inner();
+        let group = self.group(&message.group, self.registry.node_id.as_bytes())?;
+        let (id, info) = wire::read_node(message.sender)?;
+        Ok(Response::new(group.on_announcement(
+            id,
+            info,
+            message.joining,
+        )?))
+    }
+
+    async fn get_checksum(
+        &self,
+        request: Request<wire::ChecksumRequest>,
+    ) -> Result<Response<wire::ChecksumReply>, Status> {
+        let message = request.into_inner();
+        let group = self.group(&message.group, &message.to)?;
+        Ok(Response::new(group.local_checksum(message.index).await))
+    }
+
+    async fn resync(
+        &self,
+        request: Request<wire::ResyncRequest>,
+    ) -> Result<Response<wire::ResyncReply>, Status> {
+        let message = request.into_inner();
+        let group = self.group(&message.group, &message.to)?;
+        group.mark_diverged(wire::read_id(&message.source)?);
+        Ok(Response::new(wire::ResyncReply {}))
     }
 
     async fn transfer_leader(

@@ -11,7 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ozone_common::disk::{Disk, FaultyDisk, PowerCut, RealDisk};
 use ozone_raft::{
-    Group, GroupConfig, HostConfig, Peer, RaftError, RaftHost, RaftOptions, StateMachine,
+    Group, GroupConfig, HostConfig, Peer, RaftError, RaftHost, RaftOptions, ServiceConfig,
+    StateMachine,
 };
 use rand::Rng;
 use tokio::net::TcpListener;
@@ -197,6 +198,20 @@ impl Member {
         let seed = rand::rng().random();
         println!("member {} killed, seed {seed}", self.peer.id);
         self.disk.crash(PowerCut::Random(seed)).unwrap();
+    }
+
+    /// Gives a stopped member an empty disk, and so a new id.
+    pub(crate) fn replace_disk(&mut self) {
+        assert!(self.running.is_none());
+        self.peer.id = Uuid::new_v4();
+        self.dir.set_file_name(self.peer.id.to_string());
+    }
+
+    /// Opens a group without members, and runs it as a service.
+    pub(crate) async fn serve(&mut self, group: Uuid, config: ServiceConfig, options: RaftOptions) {
+        let opened = self.open_group(group, Vec::new(), options).await.unwrap();
+        let running = self.running.as_ref().expect("running");
+        running.spawn(async move { opened.maintain(config) }).await;
     }
 
     pub(crate) async fn stop(&mut self) {

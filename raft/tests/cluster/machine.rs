@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use ozone_raft::{ApplyBatch, StateMachine, StateMachineError};
+use ozone_raft::{ApplyBatch, StateMachine, StateMachineError, TableChecksum};
 
 #[derive(Default, Clone)]
 struct State {
@@ -68,6 +68,15 @@ impl MapMachine {
         self.state.lock().unwrap().values.len()
     }
 
+    /// Changes the state behind the log's back.
+    pub(crate) fn corrupt(&self, key: &str) {
+        self.state
+            .lock()
+            .unwrap()
+            .values
+            .insert(key.to_owned(), "corrupt".to_owned());
+    }
+
     /// Makes all further saves fail.
     pub(crate) fn kill(&self) {
         self.dead.store(true, Ordering::SeqCst);
@@ -111,6 +120,17 @@ impl StateMachine for MapMachine {
         let inner = dir.join("part");
         fs::create_dir(&inner)?;
         self.save(&inner.join("map"))
+    }
+
+    fn checksum(&self, pinned: &mut dyn FnMut()) -> Result<Vec<TableChecksum>, StateMachineError> {
+        let values = self.state.lock().unwrap().values.clone();
+        pinned();
+        let crc32c = ozone_common::checksum::crc32c(format!("{values:?}").as_bytes());
+        Ok(vec![TableChecksum {
+            name: "map".to_owned(),
+            rows: values.len() as u64,
+            crc32c,
+        }])
     }
 
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError> {

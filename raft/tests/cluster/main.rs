@@ -5,6 +5,7 @@
 mod harness;
 mod machine;
 mod missing_data;
+mod service;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -232,47 +233,6 @@ async fn leadership_is_handed_over_on_demand() {
         Some(())
     })
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn members_are_replaced_online() {
-    let group = group_id(1);
-    let mut cluster = Cluster::new(4, options()).await;
-    let peers = cluster.peers();
-    for at in 0..3 {
-        let options = cluster.options.clone();
-        cluster.members[at]
-            .open_group(group, peers[..3].to_vec(), options)
-            .await
-            .unwrap();
-    }
-    cluster.put(group, "k", "1").await;
-    let options = cluster.options.clone();
-    cluster.members[3]
-        .open_group(group, Vec::new(), options)
-        .await
-        .unwrap();
-    let leader = cluster.leader(group).await;
-    let leaving = (leader + 1) % 3;
-    let wanted: Vec<Peer> = (0..4)
-        .filter(|at| *at != leaving)
-        .map(|at| peers[at].clone())
-        .collect();
-    eventually("the change of members", async || {
-        let leading = cluster.members[cluster.leader(group).await].group(group);
-        leading.change_members(wanted.clone()).await.ok()
-    })
-    .await;
-    cluster.wait_for(3, group, "k", "1").await;
-    eventually("exactly the new members", async || {
-        let mut members = cluster.members[leader].group(group).status().members;
-        members.sort_by_key(|peer| peer.id);
-        (members == wanted).then_some(())
-    })
-    .await;
-    cluster.members[leaving].kill().await;
-    cluster.put(group, "k", "2").await;
-    cluster.wait_for(3, group, "k", "2").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -34,7 +34,7 @@ async fn torn_log(payload: fn(Salt, u64) -> Vec<u8>) -> Fixture {
     let command = payload(salt, offset(3) + FRAME_HEADER as u64);
     let torn = Entry {
         log_id: log_id(1, 3),
-        payload: EntryPayload::Normal(CommandData(command.into())),
+        payload: EntryPayload::Normal(Proposal::Command(command.into())),
     };
     append(&mut fixture.open().unwrap(), vec![torn])
         .await

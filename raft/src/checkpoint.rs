@@ -1,0 +1,138 @@
+//! Checkpoints: hard-linked copies of a state machine, for members that are too far behind for the log or differ.
+//!
+//! The reader selects the files that it lacks. An SST file is identified by its fingerprint, not by its name, so it is
+//! sent once however many bucket snapshots share it, and not at all if the reader has it.
+
+mod receive;
+mod send;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ozone_common::disk::{Disk, OpenMode, create_dir_durably};
+use sha2::{Digest, Sha256};
+use tonic::Status;
+use uuid::Uuid;
+
+pub(crate) use self::receive::{Fetched, fetch};
+pub(crate) use self::send::serve;
+use crate::wire::CheckpointFile;
+
+/// The subdirectory with the complete SST files of an unfinished transfer, by fingerprint. It survives restarts.
+const RECEIVED: &str = "received";
+/// How much of an SST file's end its fingerprint covers. The end holds the table properties, in which RocksDB records
+/// the session that wrote the file and the file's number: a globally unique pair.
+const FINGERPRINT_BYTES: u64 = 32 << 10;
+
+/// The directory of one checkpoint. Dropping the last handle removes it.
+#[derive(Debug, Clone)]
+pub(crate) struct Checkpoint(Arc<Owned>);
+
+#[derive(Debug)]
+struct Owned {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+}
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        let (disk, dir) = (self.disk.clone(), std::mem::take(&mut self.dir));
+        let remove = move || {
+            if let Err(cause) = disk.remove_dir_all(&dir) {
+                tracing::warn!(dir = %dir.display(), %cause, "cannot remove a checkpoint");
+            }
+        };
+        match tokio::runtime::Handle::try_current() {
+            Ok(runtime) => drop(runtime.spawn_blocking(remove)),
+            Err(_) => remove(),
+        }
+    }
+}
+
+impl Checkpoint {
+    pub(crate) fn dir(&self) -> &Path {
+        &self.0.dir
+    }
+
+    /// Lists all files. Blocks.
+    fn files(&self) -> io::Result<Vec<CheckpointFile>> {
+        let (mut files, mut dirs) = (Vec::new(), vec![String::new()]);
+        while let Some(prefix) = dirs.pop() {
+            for entry in self.0.disk.list(&self.dir().join(&prefix))? {
+                let (name, length) = (format!("{prefix}{}", entry.name), entry.info.len);
+                if entry.info.is_dir {
+                    dirs.push(format!("{name}/"));
+                    continue;
+                }
+                let fingerprint = match entry.path.extension().is_some_and(|end| end == "sst") {
+                    true => fingerprint(&*self.0.disk, &entry.path, length)?,
+                    false => Bytes::new(),
+                };
+                files.push(CheckpointFile {
+                    name,
+                    length,
+                    fingerprint,
+                });
+            }
+        }
+        Ok(files)
+    }
+}
+
+fn fingerprint(disk: &dyn Disk, path: &Path, length: u64) -> io::Result<Bytes> {
+    let size = length.min(FINGERPRINT_BYTES);
+    let mut end = vec![0; size as usize];
+    disk.open(path, OpenMode::Read)?
+        .read_exact_at(&mut end, length - size)?;
+    let digest = Sha256::new()
+        .chain_update(length.to_be_bytes())
+        .chain_update(end)
+        .finalize();
+    Ok(Bytes::copy_from_slice(&digest[..size_of::<Uuid>()]))
+}
+
+/// Holds checkpoints while they are sent or received.
+#[derive(Debug, Clone)]
+pub(crate) struct CheckpointDir {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+}
+
+impl CheckpointDir {
+    /// Creates `dir`, or removes the checkpoints of an earlier process from it.
+    pub(crate) fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> io::Result<Self> {
+        create_dir_durably(&*disk, &dir)?;
+        for entry in disk.list(&dir)? {
+            if entry.name.starts_with("in-") || entry.name.starts_with("out-") {
+                disk.remove_dir_all(&entry.path)?;
+            }
+        }
+        Ok(Self { disk, dir })
+    }
+
+    /// Creates an empty directory for one checkpoint. `direction` is `in` or `out`.
+    pub(crate) fn create(&self, direction: &str) -> io::Result<Checkpoint> {
+        let dir = self.dir.join(format!("{direction}-{}", Uuid::new_v4()));
+        self.disk.create_dir_all(&dir)?;
+        Ok(Checkpoint(Arc::new(Owned {
+            disk: self.disk.clone(),
+            dir,
+        })))
+    }
+
+    /// Removes the files that were kept for a repeated transfer.
+    pub(crate) async fn forget_received(&self) -> Result<(), Status> {
+        let (disk, dir) = (self.disk.clone(), self.dir.join(RECEIVED));
+        blocking(move || disk.remove_dir_all(&dir)).await
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Status> {
+    let done = tokio::task::spawn_blocking(work).await;
+    let done = done.map_err(io::Error::other).flatten();
+    done.map_err(|cause| Status::internal(format!("cannot access a checkpoint: {cause}")))
+}

@@ -1,0 +1,187 @@
+//! The members of a group, and the leader's changes to them.
+
+use std::collections::BTreeSet;
+
+use futures::future::BoxFuture;
+use openraft::ChangeMembers;
+use openraft::Instant;
+use openraft::async_runtime::WatchReceiver;
+use uuid::Uuid;
+
+use super::Group;
+use crate::types::{MemberId, StoredMembership};
+use crate::{MemberInfo, Peer, RaftError, Result};
+
+/// A member that lacks at most this many entries counts as caught up.
+const CAUGHT_UP_ENTRIES: u64 = 5_000;
+
+/// A member of a group, according to this member's log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    pub id: Uuid,
+    pub info: MemberInfo,
+    pub role: MemberRole,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemberRole {
+    Leader,
+    Follower,
+    /// Receives the state and the log, but does not vote yet.
+    Learner,
+}
+
+impl MemberRole {
+    /// Returns the role as Ozone prints it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Leader => "LEADER",
+            Self::Follower => "FOLLOWER",
+            Self::Learner => "LISTENER",
+        }
+    }
+}
+
+impl Member {
+    pub(super) fn peer(&self) -> Peer {
+        Peer {
+            id: self.id,
+            address: self.info.address.clone(),
+        }
+    }
+}
+
+/// Whether a server described by `new` takes the place of the member described by `old`.
+fn replaces(new: &MemberInfo, old: &MemberInfo) -> bool {
+    new.address == old.address || (!new.name.is_empty() && new.name == old.name)
+}
+
+impl Group {
+    pub(super) fn membership(&self) -> std::sync::Arc<StoredMembership> {
+        self.raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .clone()
+    }
+
+    /// Returns the voters and learners, sorted by name.
+    pub fn members(&self) -> Vec<Member> {
+        let (stored, leader) = (self.membership(), self.leader().map(|peer| peer.id));
+        let member = |(id, info): (&MemberId, &MemberInfo)| Member {
+            id: id.0,
+            info: info.clone(),
+            role: match stored.voter_ids().any(|voter| voter == *id) {
+                true if leader == Some(id.0) => MemberRole::Leader,
+                true => MemberRole::Follower,
+                false => MemberRole::Learner,
+            },
+        };
+        let mut members: Vec<_> = stored.nodes().map(member).collect();
+        members.sort_by(|a, b| a.info.name.cmp(&b.info.name));
+        members
+    }
+
+    /// Returns whether this leader has recently heard from a member, and the member has nearly the whole log.
+    pub fn is_available(&self, id: Uuid) -> bool {
+        let metrics = self.raft.metrics();
+        let (metrics, id) = (metrics.borrow_watched(), MemberId(id));
+        let matched = metrics.replication.as_ref().and_then(|all| *all.get(&id)?);
+        let heard = metrics.heartbeat.as_ref().and_then(|all| *all.get(&id)?);
+        let last = metrics.last_log_index.unwrap_or(0);
+        id == self.me
+            || (matched.is_some_and(|at| at.index() + CAUGHT_UP_ENTRIES >= last)
+                && heard.is_some_and(|at| at.elapsed() < self.options.election_max * 2))
+    }
+
+    /// Removes a member. Refuses to remove the leader, or to leave voters without an available quorum. Must be called
+    /// on the leader.
+    pub fn remove_member(&self, id: Uuid) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let _changing = self.service.changing_members.lock().await;
+            if !self.is_leader() {
+                return Err(RaftError::NotLeader {
+                    leader: self.leader(),
+                });
+            }
+            if id == self.me.0 {
+                return Err(RaftError::Members(
+                    "the leader cannot be removed: transfer the leadership first".into(),
+                ));
+            }
+            let mut voters: BTreeSet<_> = self.membership().voter_ids().collect();
+            match voters.remove(&MemberId(id)) {
+                true => self.set_voters(voters).await,
+                false => {
+                    self.change(ChangeMembers::RemoveNodes([MemberId(id)].into()))
+                        .await
+                }
+            }
+        })
+    }
+
+    /// Takes the next step towards a membership in which the server `id` is a voter described by `info`. A member with
+    /// its name or address is its predecessor, which lost its disk, and leaves when the new one can vote.
+    pub(super) async fn admit(&self, id: MemberId, info: MemberInfo) -> Result<()> {
+        let stored = self.membership();
+        let old = stored
+            .nodes()
+            .filter(|(other, old)| **other != id && replaces(&info, old));
+        let old: BTreeSet<_> = old.map(|(other, _)| *other).collect();
+        let voters: BTreeSet<_> = stored.voter_ids().collect();
+        let old_learners = &old - &voters;
+        if old.contains(&self.me) {
+            let message = format!(
+                "{} at {} has the name or address of the leader: correct its node id",
+                info.name, info.address
+            );
+            return Err(RaftError::Members(message));
+        }
+        if stored.get_node(&id) != Some(&info) {
+            tracing::info!(%id, ?info, "recording a member");
+            return self
+                .change(ChangeMembers::SetNodes([(id, info)].into()))
+                .await;
+        }
+        if !old_learners.is_empty() {
+            return self.change(ChangeMembers::RemoveNodes(old_learners)).await;
+        }
+        if voters.contains(&id) || !self.is_available(id.0) {
+            return Ok(());
+        }
+        tracing::info!(%id, name = info.name, "a learner has caught up and becomes a voter");
+        self.set_voters((&voters - &old).into_iter().chain([id]).collect())
+            .await
+    }
+
+    /// Completes a change of voters that an earlier leader has left in joint consensus.
+    pub(super) async fn leave_joint_consensus(&self) -> Result<()> {
+        match &self.membership().membership().get_joint_config()[..] {
+            [_, target] => {
+                self.change(ChangeMembers::ReplaceAllVoters(target.clone()))
+                    .await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn set_voters(&self, voters: BTreeSet<MemberId>) -> Result<()> {
+        let available = voters.iter().filter(|id| self.is_available(id.0)).count();
+        if available * 2 <= voters.len() {
+            let message = format!(
+                "only {available} of the {} voters would be available: start the others first",
+                voters.len()
+            );
+            return Err(RaftError::Members(message));
+        }
+        self.change(ChangeMembers::ReplaceAllVoters(voters)).await
+    }
+
+    async fn change(&self, change: ChangeMembers<MemberId, MemberInfo>) -> Result<()> {
+        let limit = self.options.propose_timeout;
+        match tokio::time::timeout(limit, self.raft.change_membership(change, false)).await {
+            Ok(changed) => changed.map(drop).map_err(|error| self.write_error(error)),
+            Err(_) => Err(RaftError::Timeout(limit)),
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Keeps a service's membership in line with the running servers.
+//!
+//! The configuration names addresses, but a Raft id belongs to a disk: a server that lost its disk no longer knows its
+//! votes, and returns under a new id. Each member therefore announces its id to all configured addresses. The leader
+//! admits newcomers, and records changed addresses and versions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::{join, join_all, join3};
+use tokio::sync::{Mutex, RwLock, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Status;
+use uuid::Uuid;
+
+use super::Group;
+use crate::types::MemberId;
+use crate::wire::{self, AnnounceReply, AnnounceRequest};
+use crate::{MemberInfo, Peer, ServiceConfig};
+
+/// Interval between the announcements of a member that is not yet a voter, and of one that is.
+const INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between log lines of a member that cannot join yet.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A group's state as a member of a service.
+#[derive(Default)]
+pub(super) struct ServiceState {
+    own: OnceLock<MemberInfo>,
+    /// Whether the leader has reported that this server is no longer a member.
+    pub(super) removed: watch::Sender<bool>,
+    /// While this replica differs from the majority: the member to copy.
+    pub(super) resync_source: watch::Sender<Option<Uuid>>,
+    pub(super) changing_members: Mutex<()>,
+    /// Shared by the proposals of a tenure.
+    pub(super) proposing: RwLock<()>,
+    pub(super) comparing: Mutex<()>,
+    pub(super) fetching: Mutex<()>,
+}
+
+impl Group {
+    /// Runs this group as a service until it is closed: founds or joins it, admits other servers, and compares the
+    /// replicas periodically.
+    pub fn maintain(self: &Arc<Self>, config: ServiceConfig) {
+        let first = self.service.own.set(config.own.clone());
+        debug_assert!(first.is_ok(), "a group is maintained once");
+        self.connections.relocate(Peer {
+            id: self.me.0,
+            address: config.own.address.clone(),
+        });
+        let group = self.clone();
+        let task = tokio::spawn(async move {
+            let comparing = group.compare_periodically(config.checksum_interval);
+            join3(
+                group.announce_periodically(&config),
+                comparing,
+                group.resync_when_diverged(),
+            )
+            .await;
+        });
+        self.tasks.lock().push(task.abort_handle());
+    }
+
+    async fn compare_periodically(&self, interval: Duration) {
+        loop {
+            sleep(interval).await;
+            if self.is_leader()
+                && self.members().len() > 1
+                && let Err(cause) = self.compare_replicas().await
+            {
+                tracing::warn!(%cause, "cannot compare the replicas");
+            }
+        }
+    }
+
+    async fn announce_periodically(&self, config: &ServiceConfig) {
+        let mut next_notice = Instant::now() + NOTICE_INTERVAL;
+        loop {
+            let stored = self.membership();
+            let is_empty = stored.log_id().is_none();
+            let is_voter = stored.voter_ids().any(|id| id == self.me);
+            // A member with a log that does not name it was removed, or is replaying older entries.
+            let joining = is_empty || (!is_voter && stored.get_node(&self.me).is_some());
+            let mut addresses: BTreeSet<_> = config.others.iter().cloned().collect();
+            addresses.extend(
+                self.leader()
+                    .filter(|peer| peer.id != self.me.0)
+                    .map(|peer| peer.address),
+            );
+            let replies = addresses
+                .iter()
+                .map(|address| self.announce(address, &config.own, joining));
+            let (replies, ()) = join(join_all(replies), self.maintain_as_leader(&config.own)).await;
+            if replies.iter().flatten().any(|reply| reply.removed) {
+                self.service.removed.send_replace(true);
+            }
+            if is_empty && config.may_found {
+                self.found(config, &replies).await;
+            }
+            if is_empty && Instant::now() >= next_notice {
+                next_notice = Instant::now() + NOTICE_INTERVAL;
+                let silent = addresses
+                    .iter()
+                    .zip(&replies)
+                    .filter(|(_, reply)| reply.is_none());
+                let silent: Vec<_> = silent.map(|(address, _)| address).collect();
+                tracing::warn!(
+                    ?silent,
+                    "waiting to join: an existing service needs a leader, and a new one needs all of its members"
+                );
+            }
+            let is_settled = is_voter && stored.get_node(&self.me) == Some(&config.own);
+            sleep(if is_settled { INTERVALS.1 } else { INTERVALS.0 }).await;
+        }
+    }
+
+    async fn announce(
+        &self,
+        address: &str,
+        own: &MemberInfo,
+        joining: bool,
+    ) -> Option<AnnounceReply> {
+        let request = AnnounceRequest {
+            group: wire::write_id(self.id),
+            sender: Some(wire::write_node(self.me, own)),
+            joining,
+        };
+        let peer = Peer {
+            id: Uuid::nil(),
+            address: address.to_owned(),
+        };
+        let mut client = self.connections.client_at(peer).ok()?;
+        let reply = timeout(ANNOUNCE_TIMEOUT, client.announce(request))
+            .await
+            .ok()?
+            .ok()?
+            .into_inner();
+        let (id, info) = wire::read_node(reply.receiver.clone()).ok()?;
+        self.connections.relocate(Peer {
+            id: id.0,
+            address: info.address,
+        });
+        Some(reply)
+    }
+
+    async fn maintain_as_leader(&self, own: &MemberInfo) {
+        let Some(_changing) = self
+            .service
+            .changing_members
+            .try_lock()
+            .ok()
+            .filter(|_| self.is_leader())
+        else {
+            return;
+        };
+        let steps = async {
+            self.leave_joint_consensus().await?;
+            self.admit(self.me, own.clone()).await
+        };
+        if let Err(cause) = steps.await {
+            tracing::debug!(%cause, "cannot update the membership");
+        }
+    }
+
+    /// Founds the group if all configured members are empty and this one has the lowest address. A majority would not
+    /// do: the silent member may hold the only copy of an existing service.
+    async fn found(&self, config: &ServiceConfig, replies: &[Option<AnnounceReply>]) {
+        let empty_member = |reply: &Option<AnnounceReply>| {
+            let reply = reply.as_ref().filter(|reply| !reply.initialized)?;
+            wire::read_node(reply.receiver.clone()).ok()
+        };
+        let Some(mut members) = replies
+            .iter()
+            .map(empty_member)
+            .collect::<Option<BTreeMap<_, _>>>()
+        else {
+            return;
+        };
+        if members
+            .values()
+            .any(|other| other.address <= config.own.address)
+        {
+            return;
+        }
+        members.insert(self.me, config.own.clone());
+        if let Err(cause) = self.raft.initialize(members).await {
+            tracing::debug!(%cause, "the Raft group is already initialized");
+        }
+    }
+
+    /// Answers `Announce`.
+    pub(crate) fn on_announcement(
+        self: &Arc<Self>,
+        id: MemberId,
+        info: MemberInfo,
+        joining: bool,
+    ) -> Result<AnnounceReply, Status> {
+        let own = self
+            .service
+            .own
+            .get()
+            .ok_or_else(|| Status::unavailable("the service is starting"))?;
+        let stored = self.membership();
+        let known = stored.get_node(&id);
+        self.connections.relocate(Peer {
+            id: id.0,
+            address: info.address.clone(),
+        });
+        let needs_change = joining || known.is_some_and(|known| *known != info);
+        if needs_change && self.is_leader() {
+            // In a task of its own, so that the end of the call cannot interrupt a change between its two entries.
+            let group = self.clone();
+            tokio::spawn(async move {
+                if let Ok(_changing) = group.service.changing_members.try_lock()
+                    && let Err(cause) = group.admit(id, info).await
+                {
+                    tracing::warn!(%cause, "cannot admit a server");
+                }
+            });
+        }
+        Ok(AnnounceReply {
+            receiver: Some(wire::write_node(self.me, own)),
+            initialized: stored.log_id().is_some(),
+            removed: !joining && known.is_none() && self.has_quorum(),
+        })
+    }
+}

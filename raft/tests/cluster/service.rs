@@ -1,0 +1,190 @@
+//! Services: founding, joining, replacing and removing members, tenures, and the comparison of replicas.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ozone_raft::{MemberInfo, MemberRole, RaftError, RaftOptions, ServiceConfig};
+use uuid::Uuid;
+
+use crate::harness::{Cluster, eventually, group_id};
+
+fn id() -> Uuid {
+    group_id(1)
+}
+
+/// Starts member `at` of a service whose configuration lists the first `size` members.
+async fn serve(cluster: &mut Cluster, at: usize, size: usize) {
+    let mut others: Vec<_> = cluster
+        .peers()
+        .into_iter()
+        .take(size)
+        .map(|peer| peer.address)
+        .collect();
+    let own = MemberInfo {
+        name: format!("n{at}"),
+        address: others.remove(at),
+        ..MemberInfo::default()
+    };
+    let config = ServiceConfig {
+        own,
+        others,
+        may_found: true,
+        checksum_interval: Duration::from_secs(3600),
+    };
+    if cluster.members[at].running.is_none() {
+        cluster.members[at].start_host().await;
+    }
+    cluster.members[at]
+        .serve(id(), config, cluster.options.clone())
+        .await;
+}
+
+/// Returns a service of three, whose log is purged early, and a fourth host without a group.
+async fn three() -> Cluster {
+    let options = RaftOptions {
+        segment_bytes: 64 << 10,
+        flush_after_entries: Some(20),
+        retain_entries: 10,
+        ..RaftOptions::service()
+    };
+    let mut cluster = Cluster::new(4, options).await;
+    for at in 0..3 {
+        serve(&mut cluster, at, 3).await;
+    }
+    for n in 0..60 {
+        cluster.put(id(), &format!("k{n}"), "1").await;
+    }
+    cluster
+}
+
+async fn wait_for_voters(cluster: &Cluster, voters: &[usize]) {
+    let wanted: Vec<_> = voters
+        .iter()
+        .map(|at| cluster.members[*at].peer.id)
+        .collect();
+    eventually("exactly these voters", async || {
+        let members = cluster.members[cluster.leader(id()).await]
+            .group(id())
+            .members();
+        let ids: Vec<_> = members.iter().map(|member| member.id).collect();
+        (ids == wanted
+            && members
+                .iter()
+                .all(|member| member.role != MemberRole::Learner))
+        .then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_lost_its_disk_replaces_its_old_id() {
+    let mut cluster = three().await;
+    // Includes the founder, which must not found a second group.
+    for at in 0..3 {
+        cluster.members[at].kill().await;
+        cluster.members[at].replace_disk();
+        serve(&mut cluster, at, 3).await;
+        wait_for_voters(&cluster, &[0, 1, 2]).await;
+        cluster.wait_for(at, id(), "k0", "1").await;
+        assert!(
+            cluster.members[at]
+                .machine(id())
+                .restores
+                .load(Ordering::SeqCst)
+                > 0
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_joins_and_a_removed_one_learns_of_its_removal() {
+    let mut cluster = three().await;
+    serve(&mut cluster, 3, 4).await;
+    wait_for_voters(&cluster, &[0, 1, 2, 3]).await;
+    let leaving = (cluster.leader(id()).await + 1) % 3;
+    cluster.members[leaving].stop().await;
+    eventually("the removal", async || {
+        let leader = cluster.members[cluster.leader(id()).await].group(id());
+        leader
+            .remove_member(cluster.members[leaving].peer.id)
+            .await
+            .ok()
+    })
+    .await;
+    serve(&mut cluster, leaving, 4).await;
+    let cause = cluster.members[leaving].group(id()).failed().await;
+    assert!(matches!(cause, RaftError::Removed), "{cause}");
+    let staying: Vec<_> = (0..4).filter(|at| *at != leaving).collect();
+    wait_for_voters(&cluster, &staying).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_that_would_lose_the_quorum_is_refused() {
+    let mut cluster = three().await;
+    let down = (cluster.leader(id()).await + 1) % 3;
+    cluster.members[down].kill().await;
+    let refusal = eventually("a refusal", async || {
+        let at = cluster.leader(id()).await;
+        let (leader, healthy) = (cluster.members[at].group(id()), 3 - at - down);
+        if leader.is_available(cluster.members[down].peer.id) {
+            return None;
+        }
+        match leader
+            .remove_member(cluster.members[healthy].peer.id)
+            .await
+            .unwrap_err()
+        {
+            RaftError::Members(text) => Some(text),
+            _ => None,
+        }
+    });
+    assert!(refusal.await.contains("only 1 of the 2 voters"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenure_ends_with_the_quorum() {
+    let mut cluster = three().await;
+    let at = cluster.leader(id()).await;
+    let tenure = cluster.members[at].group(id()).next_tenure().await.unwrap();
+    for other in (0..3).filter(|other| *other != at) {
+        cluster.members[other].kill().await;
+    }
+    tenure.ended().await;
+    serve(&mut cluster, (at + 1) % 3, 3).await;
+    cluster.put(id(), "k", "2").await;
+    let refusal = tenure.read_barrier().await;
+    assert!(
+        matches!(refusal, Err(RaftError::NotLeader { .. })),
+        "{refusal:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_differs_takes_a_new_copy() {
+    let cluster = three().await;
+    let compare = async || {
+        let leader = cluster.members[cluster.leader(id()).await].group(id());
+        let comparison = leader.compare_replicas().await.ok()?;
+        comparison
+            .replicas
+            .iter()
+            .all(|(_, tables)| tables.is_some())
+            .then_some(comparison)
+    };
+    // A follower, then the leader.
+    for offset in [1, 0] {
+        assert!(eventually("a comparison", compare).await.agrees());
+        let at = (cluster.leader(id()).await + offset) % 3;
+        cluster.members[at].machine(id()).corrupt("k7");
+        assert!(!eventually("a comparison", compare).await.agrees());
+        cluster.put(id(), "later", &offset.to_string()).await;
+        cluster.wait_for(at, id(), "k7", "1").await;
+        cluster
+            .wait_for(at, id(), "later", &offset.to_string())
+            .await;
+        eventually("the end of the copy", async || {
+            (!cluster.members[at].group(id()).is_diverged()).then_some(())
+        })
+        .await;
+    }
+}
