@@ -1,27 +1,92 @@
-//! `ozone admin om`: administration of the Ozone Manager.
+//! `ozone admin om`: administration of the Ozone Managers. Options and output follow Apache Ozone.
 
 use std::process::ExitCode;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
 use ozone_client::Client;
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Reply;
-use ozone_client::wire::om::{ChecksumRequest, ChecksumResponse, TableChecksum};
+use ozone_client::wire::om::{
+    ChecksumRequest, ChecksumResponse, RemoveOmRequest, ReplicaChecksum, ServiceListRequest,
+    TableChecksum, TransferLeadershipRequest,
+};
+use ozone_common::checksum::RunningCrc;
 use ozone_common::config::Config;
 use ozone_common::request;
 use serde_json::{Value, json};
 
-use crate::error::Result;
-use crate::output::print_json;
+use crate::error::{CliError, Result};
+use crate::output::{print_json, print_line};
 use crate::sh::exit;
 use crate::shell::connect;
 
 /// The subcommands of `ozone admin om`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum AdminOmCommand {
-    /// Prints checksums of all tables at the leader's applied index (administrators only)
-    Checksum,
+    /// Lists the OMs and their roles
+    #[command(alias = "getserviceroles")]
+    Roles {
+        #[command(flatten)]
+        service: OmService,
+        /// Prints JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Makes another OM the leader (administrators only)
+    Transfer {
+        #[command(flatten)]
+        service: OmService,
+        /// Node id of the new leader
+        #[arg(
+            short,
+            long,
+            alias = "newLeaderId",
+            alias = "new-leader-id",
+            required_unless_present = "random"
+        )]
+        node_id: Option<String>,
+        /// Chooses any follower
+        #[arg(short, long, conflicts_with = "node_id")]
+        random: bool,
+    },
+    /// Removes an OM from the service, and makes it exit (administrators only)
+    Decommission {
+        #[command(flatten)]
+        service: OmService,
+        /// Node id of the OM (also -nodeid)
+        #[arg(long)]
+        nodeid: String,
+        /// Refuses unless the OM is on this host (also -hostname)
+        #[arg(long, alias = "hostname")]
+        node_host_address: Option<String>,
+        /// Accepted as in Apache Ozone. The other OMs need no new configuration, so there is no check to skip
+        #[arg(long, hide = true)]
+        force: bool,
+    },
+    /// Compares the checksums of all OMs at one log index, and fails if they differ (administrators only)
+    Checksum {
+        #[command(flatten)]
+        service: OmService,
+    },
+}
+
+/// Selects one of the configured OM services.
+#[derive(Debug, Clone, Args)]
+pub struct OmService {
+    /// The OM service, if ozone.om.service.ids names several (also -id)
+    #[arg(long, alias = "om-service-id")]
+    service_id: Option<String>,
+}
+
+impl OmService {
+    async fn connect(&self, config: &Config) -> Result<Client> {
+        let chosen = self
+            .service_id
+            .iter()
+            .map(|id| ("ozone.om.internal.service.id", id.as_str()));
+        connect(&config.with(chosen)?).await
+    }
 }
 
 /// Runs the command. The exit codes are those of `ozone sh`.
@@ -30,14 +95,151 @@ pub fn run_admin_om(command: AdminOmCommand, config: &Config) -> LocalBoxFuture<
 }
 
 async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
-    let client = connect(config).await?;
     match command {
-        AdminOmCommand::Checksum => print_json(&to_json(&checksum(&client).await?)).await,
+        AdminOmCommand::Roles { service, json } => {
+            print_roles(&service.connect(config).await?, json).await
+        }
+        AdminOmCommand::Transfer {
+            service, node_id, ..
+        } => {
+            let client = service.connect(config).await?;
+            match &node_id {
+                Some(node) => transfer(&client, node).await?,
+                None => transfer_to_any(&client).await?,
+            }
+            let node = node_id.as_deref().unwrap_or("random node");
+            print_line(&format!("Transfer leadership successfully to {node}.")).await
+        }
+        AdminOmCommand::Decommission {
+            service,
+            nodeid,
+            node_host_address,
+            ..
+        } => {
+            decommission(&service.connect(config).await?, &nodeid, node_host_address).await?;
+            print_line(&format!("Successfully decommissioned OM {nodeid}")).await
+        }
+        AdminOmCommand::Checksum { service } => compare(&service.connect(config).await?).await,
     }
 }
 
-/// Polls until the scan is done. The OM delays each reply, so the loop needs no pause.
-async fn checksum(client: &Client) -> Result<ChecksumResponse> {
+/// One OM, as the leader sees it.
+struct Role {
+    node: String,
+    role: String,
+    host: String,
+}
+
+async fn roles(client: &Client) -> Result<Vec<Role>> {
+    let list = client.call_om(
+        Request::ServiceListRequest(ServiceListRequest {}),
+        |reply| match reply {
+            Reply::ServiceListResponse(list) => Some(list.service_info),
+            _ => None,
+        },
+    );
+    let roles = list.await?.into_iter().filter_map(|info| {
+        let role = info.om_role?;
+        Some(Role {
+            node: role.node_id,
+            role: role.server_role,
+            host: info.hostname,
+        })
+    });
+    Ok(roles.collect())
+}
+
+async fn print_roles(client: &Client, as_json: bool) -> Result<()> {
+    let roles = roles(client).await?;
+    if as_json {
+        let entry = |om: &Role| json!({ &om.node: { "serverRole": om.role, "hostname": om.host } });
+        return print_json(&roles.iter().map(entry).collect::<Vec<_>>()).await;
+    }
+    let lines = roles
+        .iter()
+        .map(|om| format!("{} : {} ({})", om.node, om.role, om.host));
+    print_line(&lines.collect::<Vec<_>>().join("\n")).await
+}
+
+async fn transfer(client: &Client, node: &str) -> Result<()> {
+    let request = Request::TransferLeadership(TransferLeadershipRequest {
+        new_leader_id: node.to_owned(),
+    });
+    Ok(client.call_om(request, |_| Some(())).await?)
+}
+
+/// Tries the followers in random order, because some may be down.
+async fn transfer_to_any(client: &Client) -> Result<()> {
+    let mut followers = roles(client).await?;
+    followers.retain(|om| om.role == "FOLLOWER");
+    followers.sort_by_cached_key(|_| client.config().rng.u64());
+    let mut outcome = Err(CliError::Argument(
+        "there is no other OM to take over: add one with `ozone om --bootstrap`".to_owned(),
+    ));
+    for follower in followers {
+        outcome = transfer(client, &follower.node).await;
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome
+}
+
+async fn decommission(client: &Client, node: &str, host: Option<String>) -> Result<()> {
+    let roles = roles(client).await?;
+    let Some(om) = roles.iter().find(|om| om.node == node) else {
+        let nodes: Vec<_> = roles.iter().map(|om| &*om.node).collect();
+        return Err(CliError::Argument(format!(
+            "no OM has the node id {node:?}: choose one of {}",
+            nodes.join(", ")
+        )));
+    };
+    if let Some(host) = host.filter(|host| *host != om.host) {
+        return Err(CliError::Argument(format!(
+            "{node} is on {}, not on {host}: check the node id",
+            om.host
+        )));
+    }
+    if om.role == "LEADER" {
+        transfer_to_any(client).await?;
+    }
+    let request = Request::RemoveOm(RemoveOmRequest {
+        node_id: node.to_owned(),
+    });
+    Ok(client.call_om(request, |_| Some(())).await?)
+}
+
+/// Prints the leader's tables, and one checksum for each OM: `null` if it is down or lags.
+async fn compare(client: &Client) -> Result<()> {
+    let ChecksumResponse {
+        applied_index,
+        replicas,
+        ..
+    } = checksums(client).await?;
+    let leader = replicas.iter().find(|replica| replica.leader);
+    let table = |table: &TableChecksum| {
+        (
+            table.name.clone(),
+            json!({ "rows": table.rows, "checksum": hex(table.crc32c) }),
+        )
+    };
+    let member = |replica: &ReplicaChecksum| (replica.node_id.clone(), json!(total(replica)));
+    print_json(&json!({
+        "appliedIndex": applied_index,
+        "checksum": leader.and_then(total),
+        "tables": Value::Object(leader.iter().flat_map(|leader| &leader.tables).map(table).collect()),
+        "members": Value::Object(replicas.iter().map(member).collect()),
+    }))
+    .await?;
+    let totals: Vec<_> = replicas.iter().filter_map(total).collect();
+    match totals.windows(2).all(|pair| pair[0] == pair[1]) {
+        true => Ok(()),
+        false => Err(CliError::ReplicasDiffer),
+    }
+}
+
+/// Polls until the scans are done. The OM delays each reply, so the loop needs no pause.
+async fn checksums(client: &Client) -> Result<ChecksumResponse> {
     let (scan_id, _) = client.config().rng.uuid().as_u64_pair();
     loop {
         let request = Request::Checksum(ChecksumRequest { scan_id });
@@ -52,15 +254,16 @@ async fn checksum(client: &Client) -> Result<ChecksumResponse> {
     }
 }
 
-fn to_json(reply: &ChecksumResponse) -> Value {
-    let hex = |crc: u32| format!("{crc:08x}");
-    let entry = |table: &TableChecksum| {
-        let summary = json!({ "rows": table.rows, "checksum": hex(table.crc32c) });
-        (table.name.clone(), summary)
-    };
-    json!({
-        "appliedIndex": reply.applied_index,
-        "checksum": hex(reply.crc32c),
-        "tables": Value::Object(reply.tables.iter().map(entry).collect()),
-    })
+fn hex(crc: u32) -> String {
+    format!("{crc:08x}")
+}
+
+/// Returns the checksum of a replica's table names and checksums.
+fn total(replica: &ReplicaChecksum) -> Option<String> {
+    let mut total = RunningCrc::default();
+    for table in &replica.tables {
+        total.update(table.name.as_bytes());
+        total.update(&table.crc32c.to_be_bytes());
+    }
+    (!replica.tables.is_empty()).then(|| hex(total.value()))
 }

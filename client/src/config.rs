@@ -35,6 +35,8 @@ pub struct ClientConfig {
     pub om: Vec<String>,
     /// The only OM, if it runs in this process. Calls to it bypass the network, and carry no certificate.
     pub local_om: Option<LocalOm>,
+    /// Whether lookups and listings go to all OMs in turn. A follower grants no lease.
+    pub follower_reads: bool,
     /// The default caller of requests.
     pub caller: Caller,
     /// A flush of up to this many bytes is stored as inline data in the OM.
@@ -83,6 +85,7 @@ impl ClientConfig {
         Self {
             om,
             local_om: None,
+            follower_reads: false,
             caller: Caller::of_process(),
             inline_limit: 16 << 10,
             block_size: 256 << 20,
@@ -111,6 +114,7 @@ impl ClientConfig {
     pub fn from_config(config: &Config) -> Result<Self> {
         let om = om_nodes(config)?;
         let mut client = Self::new(om.iter().map(|node| node.address.to_string()).collect());
+        client.follower_reads = config.get_bool("ozone.client.follower.read.enabled")?;
         client.block_size = config.get_size("ozone.scm.block.size")?;
         client.max_block_size = MAX_BLOCK_GROWTH.saturating_mul(client.block_size);
         client.chunk_size = as_usize(config.get_size("ozone.scm.chunk.size")?);

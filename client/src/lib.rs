@@ -155,7 +155,7 @@ pub(crate) async fn own_session(own: &OwnSession, namespace: &Namespace) -> Resu
     if let Some(session) = own.as_ref().filter(|session| session.check().is_ok()) {
         return Ok(session.clone());
     }
-    let session = Session::open_with(namespace, "client").await?;
+    let session = Session::open_without_leases(namespace).await?;
     *own = Some(session.clone());
     Ok(session)
 }

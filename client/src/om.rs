@@ -1,10 +1,11 @@
 //! Calls to the OM, with leader failover. A retry keeps its call id, so the OM's retry cache makes it idempotent.
 
-use std::error::Error as _;
+mod attempt;
+mod followers;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use std::{fmt, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -17,12 +18,14 @@ use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
 use ozone_proto::om::{CallContext, OmRequest, OmResponse, Status, UserInfo};
 use ozone_rpc::call::{Call, CallIds};
 use ozone_rpc::channel::Channels;
-use ozone_rpc::failover::{Classify, Failover, FailoverError, FailoverPolicy, Verdict};
+use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy};
 use ozone_rpc::trust::describe;
-use ozone_rpc::{CLUSTER_ID_HEADER, MAX_MESSAGE};
+use ozone_rpc::{CLUSTER_ID_HEADER, MAX_MESSAGE, MEMBERS_HEADER};
 use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 
+use self::attempt::AttemptError;
+use self::followers::Followers;
 use crate::config::{ClientConfig, LocalOm};
 use crate::{ClientError, Result};
 
@@ -51,6 +54,10 @@ struct Shared {
     channels: Arc<Channels>,
     local: Option<LocalOm>,
     failover: Failover,
+    /// Set if reads go to all OMs in turn.
+    followers: Option<Followers>,
+    /// The members that an OM has last reported.
+    members: Mutex<Option<AsciiMetadataValue>>,
     deadline: Duration,
     first_deadline: Duration,
     clock: Arc<dyn Clock>,
@@ -59,14 +66,6 @@ struct Shared {
     /// The cluster of the first OM that replied. OMs of other clusters refuse this client.
     cluster_id: OnceLock<AsciiMetadataValue>,
     last_transport_error: Mutex<String>,
-}
-
-/// The failure of one attempt at one server.
-#[derive(Debug)]
-enum AttemptError {
-    Transport(tonic::Status),
-    /// The server asks the client to retry later or at another server.
-    Deferred(Box<OmResponse>),
 }
 
 impl OmClient {
@@ -88,9 +87,12 @@ impl OmClient {
         let (clock, rng) = (config.clock.clone(), config.rng.clone());
         let shared = Shared {
             calls: CallIds::new(&*config.rng),
-            channels,
+            channels: channels.clone(),
+            followers: config.follower_reads.then(Followers::default),
+            members: Mutex::default(),
             local: config.local_om.clone(),
-            failover: Failover::new(config.om.clone(), clock.clone(), rng, policy),
+            failover: Failover::new(config.om.clone(), clock.clone(), rng, policy)
+                .with_liveness(channels),
             deadline: config.om_deadline,
             first_deadline: config.first_deadline,
             clock,
@@ -131,7 +133,10 @@ impl OmClient {
         Box::pin(async move {
             let call = self.shared.calls.begin();
             let request = self.request(&call, body);
-            self.send(&call, &request, &AtomicBool::new(false)).await
+            match self.shared.read_from_any(&request).await {
+                Some(response) => outcome(response),
+                None => self.send(&call, &request, &AtomicBool::new(false)).await,
+            }
         })
     }
 
@@ -196,14 +201,7 @@ impl OmClient {
                 return Err(ClientError::NoOm { servers, reason });
             }
         };
-        match response.status() {
-            Status::Ok => Ok(response.body),
-            Status::SessionExpired => Err(ClientError::SessionExpired),
-            status => Err(ClientError::om(
-                status,
-                response.message.unwrap_or_default(),
-            )),
-        }
+        outcome(response)
     }
 
     /// Like [`call`](Self::call), with an additional timeout.
@@ -230,6 +228,7 @@ impl OmClient {
             gids: caller.gids.clone(),
             groups: caller.groups.clone(),
             session: Some(self.session.load(Ordering::Acquire)).filter(|session| *session != 0),
+            follower_read: None,
         };
         let user = UserInfo {
             user_name: Some(caller.user.clone()),
@@ -264,6 +263,9 @@ impl Shared {
         if let Some(id) = response.metadata().get(CLUSTER_ID_HEADER) {
             self.cluster_id.get_or_init(|| id.clone());
         }
+        if let Some(members) = response.metadata().get(MEMBERS_HEADER) {
+            self.learn(members);
+        }
         let response = response.into_inner();
         self.reached.store(true, Ordering::Relaxed);
         match response.status() {
@@ -273,6 +275,16 @@ impl Shared {
             | Status::Timeout
             | Status::ScmInSafeMode => Err(AttemptError::Deferred(Box::new(response))),
             _ => Ok(response),
+        }
+    }
+
+    fn learn(&self, members: &AsciiMetadataValue) {
+        let mut known = self.members.lock();
+        if known.as_ref() != Some(members)
+            && let Ok(list) = members.to_str()
+        {
+            self.failover.learn(list.split(','));
+            *known = Some(members.clone());
         }
     }
 
@@ -345,61 +357,15 @@ impl Shared {
     }
 }
 
-impl AttemptError {
-    /// Whether the call certainly had no effect: the connection failed, or the server is not accepting such requests.
-    fn had_no_effect(&self) -> bool {
-        match self {
-            Self::Transport(status) => is_connect_error(status),
-            Self::Deferred(response) => matches!(
-                response.status(),
-                Status::NotLeader | Status::OmNotInitialized | Status::ScmInSafeMode
-            ),
-        }
-    }
-}
-
-/// Whether a call failed because there was no connection to send it on.
-fn is_connect_error(status: &tonic::Status) -> bool {
-    let mut cause = status.source();
-    while let Some(error) = cause {
-        let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
-        if matches!(
-            kind,
-            Some(
-                io::ErrorKind::ConnectionRefused
-                    | io::ErrorKind::HostUnreachable
-                    | io::ErrorKind::NetworkUnreachable
-            )
-        ) {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
-}
-
-impl Classify for AttemptError {
-    fn verdict(&self) -> Verdict {
-        match self {
-            Self::Transport(status) => status.verdict(),
-            Self::Deferred(response) if response.status() == Status::NotLeader => {
-                let leader = response.leader_om_node_id.clone();
-                Verdict::NotLeader(leader.filter(|leader| !leader.is_empty()))
-            }
-            Self::Deferred(_) => Verdict::Retry,
-        }
-    }
-}
-
-impl fmt::Display for AttemptError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Transport(status) => f.write_str(&describe(status)),
-            Self::Deferred(response) => {
-                let message = response.message.as_deref().unwrap_or_default();
-                write!(f, "{} {message}", response.status().as_str_name())
-            }
-        }
+/// Returns the reply in a final response, or its refusal.
+fn outcome(response: OmResponse) -> Result<Option<Response>> {
+    match response.status() {
+        Status::Ok => Ok(response.body),
+        Status::SessionExpired => Err(ClientError::SessionExpired),
+        status => Err(ClientError::om(
+            status,
+            response.message.unwrap_or_default(),
+        )),
     }
 }
 

@@ -48,27 +48,42 @@ pub struct Session {
 impl Session {
     /// Opens a session. `description` identifies it to operators, for example `mount /mnt on host7`.
     pub async fn open(client: &Client, description: &str) -> Result<Arc<Self>> {
-        Self::open_with(client.namespace(), description).await
+        let request = OpenSessionRequest {
+            description: description.to_owned(),
+            ..Default::default()
+        };
+        Self::start(client.namespace().om().clone(), request, None).await
     }
 
-    pub(crate) async fn open_with(namespace: &Namespace, description: &str) -> Result<Arc<Self>> {
-        Self::start(namespace.om().clone(), description, None).await
+    /// Opens a session that owns blocks and open keys, but caches nothing.
+    pub(crate) async fn open_without_leases(namespace: &Namespace) -> Result<Arc<Self>> {
+        let request = OpenSessionRequest {
+            description: "client".to_owned(),
+            without_leases: true,
+            ..Default::default()
+        };
+        Self::start(namespace.om().clone(), request, None).await
     }
 
     /// Opens the successor of this expired session. It inherits the open files and reserved object ids, if the OM has
     /// retained them, but no locks and no blocks.
     pub async fn resume(&self, description: &str) -> Result<Arc<Self>> {
-        let session = Self::start(self.om.clone(), description, Some(self)).await?;
+        let request = OpenSessionRequest {
+            description: description.to_owned(),
+            resume: self.id,
+            without_leases: false,
+        };
+        let session = Self::start(self.om.clone(), request, Some(self)).await?;
         session.probe().await;
         Ok(session)
     }
 
-    async fn start(om: OmClient, description: &str, expired: Option<&Self>) -> Result<Arc<Self>> {
+    async fn start(
+        om: OmClient,
+        request: OpenSessionRequest,
+        expired: Option<&Self>,
+    ) -> Result<Arc<Self>> {
         let sent = Instant::now();
-        let request = OpenSessionRequest {
-            description: description.to_owned(),
-            resume: expired.map_or(0, Self::id),
-        };
         let response = match om.call(Request::OpenSession(request)).await? {
             Some(Response::OpenSession(response)) if response.session != 0 => response,
             _ => {

@@ -105,6 +105,8 @@ table! {
         "OM requests that have completed.";
     OM_TRIAL_APPLIES = Counter("om_trial_applies_total", "commands", []):
         "Trial applies, which find the leases to revoke before a change in a shared bucket.";
+    OM_FOLLOWER_READS = Counter("om_follower_reads_total", "requests", []):
+        "Reads that this OM has served as a follower.";
     RAFT_CHECKPOINT_SENT_BYTES = Counter("raft_checkpoint_sent_bytes_total", "bytes", []):
         "File content that this process has sent to members that are new, lag or differ.";
     RAFT_REPLICA_DIFFERENCES = Counter("raft_replica_differences_total", "comparisons", []):

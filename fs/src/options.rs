@@ -49,6 +49,9 @@ pub struct MountOptions {
     /// `verify=always`: verifies checksums on every read. With `verify=once` (default), a fully verified file on a
     /// local datanode is read by passthrough.
     pub verify_always: bool,
+    /// `read=follower`: lookups and listings go to all OMs in turn, and only the leader's replies are cached. With
+    /// `read=leader`, they go to the leader. `None` leaves the choice to `ozone.client.follower.read.enabled`.
+    pub follower_reads: Option<bool>,
     /// The executable that runs the [guard](crate::guard). Without a guard, killing this process can leave a hung
     /// mount.
     pub guard: Option<PathBuf>,
@@ -75,6 +78,7 @@ impl Default for MountOptions {
             cached_inodes: 160_000,
             read_ahead: 4 << 20,
             verify_always: false,
+            follower_reads: None,
             guard: None,
         }
     }
@@ -128,6 +132,8 @@ impl MountOptions {
             ("read_ahead_mb", Some(value)) => self.read_ahead = mebibytes(option, value)?,
             ("verify", Some("always")) => self.verify_always = true,
             ("verify", Some("once")) => self.verify_always = false,
+            ("read", Some("follower")) => self.follower_reads = Some(true),
+            ("read", Some("leader")) => self.follower_reads = Some(false),
             (name, _) if is_ignored(name) => {}
             _ => {
                 return Err(MountError::Option {
@@ -146,7 +152,7 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// The mount options, as listed in errors and help texts.
 pub const SUPPORTED_OPTIONS: &str = "ro, rw, sync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
                      hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
-                     cached_inodes=N, verify=always or verify=once";
+                     cached_inodes=N, read=leader, read=follower, verify=always or verify=once";
 
 /// Whether the option is meant for another tool, or is always in effect.
 fn is_ignored(name: &str) -> bool {

@@ -6,9 +6,9 @@ use ozone_common::config::Config;
 use ozone_proto::om::{OmRequest, Status};
 
 use crate::error::{OmError, Result};
-use crate::leader::Leader;
 use crate::namespace;
 use crate::operation::Access;
+use crate::replica::Replica;
 
 /// Config key that lists the cluster administrators.
 const ADMINS_KEY: &str = "ozone.administrators";
@@ -73,7 +73,7 @@ fn user_of(request: &OmRequest) -> &str {
 pub(crate) async fn authorize(
     request: &OmRequest,
     access: Access<'_>,
-    leader: &Leader,
+    replica: &Replica,
 ) -> Result<()> {
     let user = user_of(request);
     match access {
@@ -87,10 +87,10 @@ pub(crate) async fn authorize(
             volume,
             bucket,
             action,
-        } => check_bucket_owner(user, (volume, bucket), action, leader).await,
-        Access::SecretOwner(owner) => leader.admins.check_secret(user, Some(owner)),
-        Access::S3Admin => leader.admins.check_secret(user, None),
-        Access::Admin if leader.admins.is_admin(user) => Ok(()),
+        } => check_bucket_owner(user, (volume, bucket), action, replica).await,
+        Access::SecretOwner(owner) => replica.admins.check_secret(user, Some(owner)),
+        Access::S3Admin => replica.admins.check_secret(user, None),
+        Access::Admin if replica.admins.is_admin(user) => Ok(()),
         Access::Admin => {
             let message = format!("user '{user}' is not an administrator: see {ADMINS_KEY}");
             Err(OmError::refused(Status::PermissionDenied, message))
@@ -111,13 +111,13 @@ async fn check_bucket_owner(
     user: &str,
     (volume, bucket): (&str, &str),
     action: &str,
-    leader: &Leader,
+    replica: &Replica,
 ) -> Result<()> {
-    if leader.admins.is_admin(user) {
+    if replica.admins.is_admin(user) {
         return Ok(());
     }
     let names = (volume.to_owned(), bucket.to_owned());
-    let row = leader
+    let row = replica
         .read(move |rows| namespace::bucket(rows, &names.0, &names.1))
         .await?;
     if row.owner == user {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::blocks::Blocks;
 use crate::error::{OmError, Result};
 use crate::layout::SCM_PROPERTY;
-use crate::leader::Leader;
+use crate::replica::Replica;
 
 /// How long startup waits for SCM. The OM can serve namespace reads without it.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -113,7 +113,7 @@ pub(crate) async fn check_at_startup(blocks: &Blocks) -> Result<()> {
 }
 
 /// Repeats the cluster check until SCM replies.
-pub(crate) struct ClusterWatch(pub(crate) Arc<Leader>);
+pub(crate) struct ClusterWatch(pub(crate) Arc<Replica>);
 
 #[async_trait]
 impl Worker for ClusterWatch {

@@ -1,59 +1,149 @@
-//! The Raft group of the OMs: opening it on its directory, and waiting until this OM leads.
+//! The Raft group of the OMs: its configured members, and opening it on its directory.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
+use ozone_common::config::{Config, ServiceNode, om_nodes, own_node};
 use ozone_common::disk::Disk;
-use ozone_raft::{Group, GroupConfig, Peer, RaftError, RaftHost, RaftOptions};
+use ozone_raft::{
+    Group, GroupConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions, ServiceConfig,
+};
 
 use crate::error::{OmError, Result};
-use crate::layout::{self, Layout};
-use crate::leader::Leader;
-use crate::server::{blocking, start};
+use crate::layout::{self, LAYOUT_VERSION, Layout};
+use crate::server::{OmOptions, blocking, start};
+use crate::settings::number;
 use crate::state_machine::OmState;
 
-/// Timeout for a single OM to elect itself.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The node id of an OM without a service id, as in Ozone.
+const DEFAULT_NODE_ID: &str = "om1";
+
+/// The configured OMs.
+pub(crate) struct Nodes {
+    pub(crate) own: ServiceNode,
+    others: Vec<ServiceNode>,
+    may_found: bool,
+}
+
+impl Nodes {
+    /// Identifies this OM among the configured ones. Without `may_found`, there must be others to join.
+    pub(crate) async fn find(config: &Config, may_found: bool) -> Result<Self> {
+        let config = config.clone();
+        let (own, others) = blocking(move || split_nodes(&config)).await?;
+        if others.is_empty() && !may_found {
+            return Err(start(
+                "--bootstrap joins other OMs, but none is configured: list them in ozone.om.nodes.<service>",
+            ));
+        }
+        Ok(Self {
+            own,
+            others,
+            may_found,
+        })
+    }
+
+    pub(crate) fn is_single(&self) -> bool {
+        self.others.is_empty()
+    }
+}
+
+/// Returns this OM and the others. Blocks on name resolution.
+pub(crate) fn split_nodes(config: &Config) -> Result<(ServiceNode, Vec<ServiceNode>)> {
+    let mut nodes = om_nodes(config).map_err(start)?;
+    let own = own_node(config, &nodes, "ozone.om.node.id").map_err(start)?;
+    Ok((nodes.remove(own), nodes))
+}
 
 /// The parameters of [`open`].
 pub(crate) struct GroupOptions<'a> {
+    pub(crate) options: &'a OmOptions,
     pub(crate) layout: &'a Layout,
     pub(crate) cluster_id: &'a str,
-    pub(crate) address: SocketAddr,
-    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) nodes: &'a Nodes,
+    /// The Raft listener and the client listener. A configured port may be 0.
+    pub(crate) bound: (SocketAddr, SocketAddr),
 }
 
-/// Opens the group of the cluster, with this OM as its only member.
+impl GroupOptions<'_> {
+    fn service(&self) -> Result<ServiceConfig> {
+        let Nodes {
+            own,
+            others,
+            may_found,
+        } = self.nodes;
+        let interval = self
+            .options
+            .config
+            .get_duration("ozone.om.checksum.interval");
+        Ok(ServiceConfig {
+            own: MemberInfo {
+                name: if own.id.is_empty() {
+                    DEFAULT_NODE_ID
+                } else {
+                    &own.id
+                }
+                .to_owned(),
+                address: own.ratis.with_port(self.bound.0.port()).to_string(),
+                client_address: own.address.with_port(self.bound.1.port()).to_string(),
+                layout_version: LAYOUT_VERSION,
+            },
+            others: others.iter().map(|node| node.ratis.to_string()).collect(),
+            may_found: *may_found,
+            checksum_interval: interval.map_err(start)?,
+        })
+    }
+
+    fn raft(&self) -> Result<RaftOptions> {
+        let gap: u64 = number(&self.options.config, "ozone.om.ratis.log.purge.gap")?;
+        // Also for a single OM: others may join it, and a read lease is safe only if all use the same timeouts.
+        let timing = RaftOptions::service();
+        Ok(RaftOptions {
+            disk: self.options.disk.clone(),
+            flush_after_entries: Some(gap),
+            retain_entries: gap.min(timing.retain_entries),
+            ..timing
+        })
+    }
+}
+
+/// Opens the group of the cluster. A single OM is its only member; with several, it founds or joins it later.
 pub(crate) async fn open(
-    group_options: GroupOptions<'_>,
+    options: GroupOptions<'_>,
     host: &Arc<RaftHost>,
     state: Arc<OmState>,
 ) -> Result<Arc<Group>> {
-    let GroupOptions {
-        layout,
-        cluster_id,
-        address,
-        disk,
-    } = group_options;
+    let service = options.service()?;
+    let own = Peer {
+        id: host.node_id(),
+        address: service.own.address.clone(),
+    };
     let config = GroupConfig {
-        group_id: layout::group_id(cluster_id),
-        storage_dir: layout.raft.clone(),
-        members: vec![Peer {
-            id: host.node_id(),
-            address: address.to_string(),
-        }],
-        options: RaftOptions {
-            disk: disk.clone(),
-            ..RaftOptions::default()
-        },
+        group_id: layout::group_id(options.cluster_id),
+        storage_dir: options.layout.raft.clone(),
+        members: options
+            .nodes
+            .is_single()
+            .then_some(own)
+            .into_iter()
+            .collect(),
+        options: options.raft()?,
     };
     let error = match host.open_group(config, state).await {
-        Ok(group) => return Ok(group),
+        Ok(group) => {
+            group.maintain(service);
+            return Ok(group);
+        }
         Err(error) => error,
     };
-    let (layout, cluster_id) = (layout.clone(), cluster_id.to_owned());
-    blocking(move || Err(explain(&layout, &*disk, (&cluster_id, error)))).await
+    let (layout, cluster_id) = (options.layout.clone(), options.cluster_id.to_owned());
+    let (disk, is_single) = (options.options.disk.clone(), options.nodes.is_single());
+    let error = blocking(move || Ok(explain(&layout, &*disk, (&cluster_id, error)))).await?;
+    Err(match is_single {
+        true => error,
+        false => start(format!(
+            "{error}; to copy the data of the other OMs instead, empty this OM's directories and run `ozone om --bootstrap`"
+        )),
+    })
 }
 
 /// Converts the error, and adds the config key of the directory at fault.
@@ -70,21 +160,4 @@ fn explain(layout: &Layout, disk: &dyn Disk, (cluster_id, error): (&str, RaftErr
         }
         other => start(other),
     }
-}
-
-/// Waits until this OM leads and can serve. No earlier leader has granted leases after `started`.
-pub(crate) async fn become_leader(leader: &Leader, started: Duration) -> Result<()> {
-    let group = &leader.group;
-    group
-        .wait_for_leader(ELECTION_TIMEOUT)
-        .await
-        .map_err(start)?;
-    // Apply all committed commands first, so that the session table is complete.
-    while let Err(error) = group.read_barrier().await {
-        match error {
-            RaftError::Timeout(_) => tracing::info!("replaying the Raft log"),
-            other => return Err(start(other)),
-        }
-    }
-    leader.take_over(started).await
 }

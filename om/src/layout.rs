@@ -14,9 +14,13 @@ use crate::error::{OmError, Result};
 /// Layout of the data that this software reads and writes. Layout 2 added bucket ids to keys (docs/adr/0009).
 pub const LAYOUT_VERSION: u32 = 2;
 
+/// The oldest layout that this software can open.
+pub const FIRST_LAYOUT: u32 = 2;
 /// The property of the VERSION file that holds the id of the SCM.
 pub const SCM_PROPERTY: &str = "scmUuid";
 
+/// The directory under `ozone.om.db.dirs` for checkpoints that are sent or received.
+pub(crate) const CHECKPOINTS: &str = "db.checkpoints";
 /// The first file that a Raft log creates, relative to the group's directory.
 const LOG_META: &str = "current/raft-meta";
 
@@ -94,7 +98,7 @@ impl Layout {
             true => Err(OmError::Start(format!(
                 "{} (ozone.om.db.dirs) has no VERSION file, but {} belongs to an OM log of this cluster: \
                  mount the disk of ozone.om.db.dirs, or restore its previous value; from a backup, restore data \
-                 and log together",
+                 and log together; if other OMs are running, empty both directories and run `ozone om --bootstrap`",
                 self.data.display(),
                 log.display()
             ))),
@@ -114,7 +118,7 @@ impl Layout {
             Ok(Some(file)) if file.node_type == NodeType::Om => file.layout_version,
             _ => return Ok(()),
         };
-        if found >= LAYOUT_VERSION {
+        if found >= FIRST_LAYOUT {
             return Ok(());
         }
         Err(OmError::Start(format!(
@@ -158,7 +162,7 @@ impl Layout {
         }
         for created in [
             &self.data,
-            &self.data.join("db.checkpoints"),
+            &self.data.join(CHECKPOINTS),
             &self.data.join("om.db").join("snapshots"),
             &self.raft,
         ] {

@@ -1,44 +1,38 @@
 //! The leader's soft state, and its access to the database and the Raft log.
 
 use std::collections::HashMap;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_common::clock::Clock;
-use ozone_common::rng::Rng;
 use ozone_proto::hdds::ReplicationFactor;
 use ozone_proto::namespace::{
     Change, DirRef, InodeRef, OpenHolders, Replication, SessionRow, StatFsRequest, StatFsResponse,
 };
 use ozone_proto::om::{KeyArgs, LeaderContext, OmRequest, OmResponse};
-use ozone_raft::Group;
+use ozone_raft::Tenure;
 use prost::Message;
 
-use crate::admins::Admins;
-use crate::blocks::Blocks;
+use crate::comparisons::Comparisons;
 use crate::delegations::Delegations;
-use crate::disk_space::DiskSpace;
 use crate::error::{OmError, Result};
-use crate::full_scans::FullScans;
 use crate::leases::{Leases, Notice};
 use crate::locks::Locks;
+use crate::members::CommonLayout;
 use crate::open_files::OpenFiles;
+use crate::operation::WriteOperation;
 use crate::pending_unlinks::{PendingUnlink, PendingUnlinks};
+use crate::replica::Replica;
 use crate::revoke::Applied;
 use crate::rows::{self, Rows};
-use crate::snapshots::{self, diff::jobs::Jobs};
-use crate::state_machine::OmState;
-use crate::store::{Store, View};
 use crate::targets::RequestTargets;
 use crate::{key_path, namespace, tables};
 
-/// The state and services that operations use outside of apply.
+/// The OM during one tenure as the leader. All fields are soft state, which ends with the tenure.
 pub struct Leader {
-    pub state: Arc<OmState>,
-    pub group: Arc<Group>,
-    /// The client of SCM, which also signs block tokens.
-    pub blocks: Blocks,
+    replica: Arc<Replica>,
+    pub tenure: Tenure,
     /// Files whose writes a mount may buffer.
     pub delegations: Delegations,
     /// The open files of each session.
@@ -49,46 +43,48 @@ pub struct Leader {
     pub leases: Leases,
     /// Requests that wait for file locks.
     pub locks: Locks,
-    /// Used if neither the bucket nor the key sets a replication.
-    pub default_replication: Replication,
-    /// Whether the OM's disks are nearly full.
-    pub disk_space: Arc<DiskSpace>,
-    pub snapshots: snapshots::Settings,
-    /// Snapshot diff jobs.
-    pub diffs: Jobs,
-    /// Scans of the whole database.
-    pub full_scans: FullScans,
-    pub clock: Arc<dyn Clock>,
-    pub rng: Arc<dyn Rng>,
-    pub admins: Admins,
+    pub(crate) comparisons: Comparisons,
+    pub(crate) common_layout: CommonLayout,
+}
+
+/// A leader is also a replica.
+impl Deref for Leader {
+    type Target = Replica;
+
+    fn deref(&self) -> &Replica {
+        &self.replica
+    }
 }
 
 impl Leader {
-    /// Reads the database on a blocking thread.
-    pub async fn read<T, F>(&self, query: F) -> Result<T>
-    where
-        F: FnOnce(&Store) -> Result<T> + Send + 'static,
-        T: Send + 'static,
-    {
-        let store = self.state.store()?;
-        ozone_kv::blocking(move || query(&store))
-            .await
-            .map_err(|e| OmError::Storage(e.to_string()))?
-    }
-
-    /// Like [`read`](Self::read), for a few rows that are usually cached. Tries from memory on the current thread
-    /// first, because a thread switch costs more than such a read.
-    pub async fn read_cached<T, F>(&self, query: F) -> Result<T>
-    where
-        F: Fn(&View<'_>) -> Result<T> + Send + 'static,
-        T: Send + 'static,
-    {
-        let store = self.state.store()?;
-        let result = query(&store.view_in_memory());
-        match result {
-            Err(OmError::NotInMemory) => self.read(move |store| query(&store.view())).await,
-            result => result,
-        }
+    /// Begins a tenure. No earlier leader has granted a lease after `since`. Every session must announce its open files
+    /// again.
+    pub async fn take_over(replica: Arc<Replica>, tenure: Tenure, since: Duration) -> Result<Self> {
+        let sessions = replica.read(|rows| {
+            let rows = rows.scan(tables::SESSION, &[], None, usize::MAX)?;
+            rows.iter()
+                .map(|(_, value)| rows::decode(tables::SESSION, value))
+                .collect()
+        });
+        let sessions: Vec<SessionRow> = sessions.await?;
+        let leader = Self {
+            tenure,
+            delegations: Delegations::default(),
+            open_files: OpenFiles::default(),
+            pending_unlinks: PendingUnlinks::default(),
+            leases: Leases::new(replica.clock.clone()),
+            locks: Locks::default(),
+            comparisons: Comparisons::default(),
+            common_layout: CommonLayout::default(),
+            replica,
+        };
+        let caching = sessions.iter().filter(|session| !session.without_leases);
+        let caching: Vec<u64> = caching.map(|session| session.id).collect();
+        leader.leases.take_over(&caching, since);
+        leader.delegations.reset(leader.clock.wall_ns());
+        let sessions = sessions.into_iter().map(|row| (row.id, row.client_id));
+        leader.open_files.reset(sessions, leader.now());
+        Ok(leader)
     }
 
     /// Proposes the request. Returns its reply once no other session caches the old state.
@@ -123,9 +119,12 @@ impl Leader {
     /// Proposes the request without revoking leases. Returns the encoded reply, which still contains the invalidations
     /// for [`send_invalidations`](Self::send_invalidations).
     pub async fn propose_raw(&self, mut request: OmRequest) -> Result<Bytes> {
+        if let Some(body) = &request.body {
+            self.common_layout.check(self, body.since_layout())?;
+        }
         self.decide(&mut request);
         let command = request.encode_to_vec().into();
-        Ok(self.group.propose_without_timeout(command).await?)
+        Ok(self.tenure.propose(command).await?)
     }
 
     /// Adds the leader's time and defaults.
@@ -134,6 +133,7 @@ impl Leader {
         request.leader_context = Some(LeaderContext {
             time_ns: Some(self.clock.wall_ns()),
             replication: Some(self.default_replication),
+            layout_version: Some(self.common_layout.get(self)),
             ..decided
         });
     }
@@ -164,11 +164,6 @@ impl Leader {
         if let Err(error) = self.release_unneeded_orphans(&gone).await {
             tracing::warn!(%error, "cannot release unlinked files: they keep their space until their sessions end");
         }
-    }
-
-    /// Returns the monotonic time.
-    pub fn now(&self) -> Duration {
-        self.clock.monotonic()
     }
 
     /// Returns the object id of an entry, if it exists.
@@ -257,25 +252,6 @@ impl Leader {
         held.sort_unstable();
         held.dedup();
         held
-    }
-
-    /// Resets the soft state for a new term. The previous leader granted no lease after `since`. Every session must
-    /// announce its open files again.
-    pub async fn take_over(&self, since: Duration) -> Result<()> {
-        let sessions: Vec<SessionRow> = self
-            .read(|rows| {
-                let rows = rows.scan(tables::SESSION, &[], None, usize::MAX)?;
-                rows.iter()
-                    .map(|(_, value)| rows::decode(tables::SESSION, value))
-                    .collect()
-            })
-            .await?;
-        let ids: Vec<u64> = sessions.iter().map(|session| session.id).collect();
-        self.leases.take_over(&ids, since);
-        let sessions = sessions.into_iter().map(|row| (row.id, row.client_id));
-        self.delegations.reset(self.clock.wall_ns());
-        self.open_files.reset(sessions, self.now());
-        Ok(())
     }
 }
 

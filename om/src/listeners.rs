@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ozone_common::config::{HostPort, om_nodes};
+use ozone_common::config::{HostPort, ServiceNode};
 use ozone_common::http::{Health, HttpServer, health_check};
+use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerServiceServer;
 use ozone_raft::{Group, LogPosition, RaftHost};
 use ozone_rpc::server::{Listener, ServerHandle};
 use ozone_security::guard::Guard;
@@ -15,6 +16,8 @@ use tonic::service::interceptor::InterceptedService;
 
 use crate::error::{OmError, Result};
 use crate::server::{OmOptions, blocking};
+use crate::service::PeerService;
+use crate::tenures::Serving;
 
 fn start(error: impl std::fmt::Display) -> OmError {
     OmError::Start(error.to_string())
@@ -41,24 +44,31 @@ pub(crate) async fn listen(
     bound.map_err(|error| OmError::Start(error.hint(key)))
 }
 
-/// Serves Raft requests from the other OMs.
+/// Serves the requests of the other OMs.
 pub(crate) async fn serve_raft(
     context: (&OmOptions, &Transport),
-    host: &Arc<RaftHost>,
+    own: &ServiceNode,
+    (host, serving): (&Arc<RaftHost>, &Serving),
     guard: Guard,
 ) -> Result<ServerHandle> {
-    let nodes = om_nodes(&context.0.config).map_err(start)?;
-    let own = nodes.into_iter().next();
-    let own = own.ok_or_else(|| OmError::Start("no OM is configured".into()))?;
-    let listener = listen(context, "ozone.om.ratis.port", own.ratis).await?;
-    let service = InterceptedService::new(host.service(), guard);
-    Ok(listener.serve(Routes::new(service)))
+    let listener = listen(context, "ozone.om.ratis.port", own.ratis.clone()).await?;
+    let raft = InterceptedService::new(host.service(), guard.clone());
+    let peers =
+        OzoneManagerPeerServiceServer::with_interceptor(PeerService(serving.clone()), guard);
+    Ok(listener.serve(Routes::new(raft).add_service(peers)))
 }
 
 /// Serves metrics and the health check.
-pub(crate) async fn serve_http(options: &OmOptions, group: &Arc<Group>) -> Result<HttpServer> {
+pub(crate) async fn serve_http(
+    options: &OmOptions,
+    own: &ServiceNode,
+    group: &Arc<Group>,
+) -> Result<HttpServer> {
     let key = "ozone.om.http-address";
-    let address = options.config.get_address(key).map_err(start)?;
+    let address = options
+        .config
+        .get_address(&own.key(&options.config, key))
+        .map_err(start)?;
     let secure = tls_enabled(&options.config).map_err(start)?;
     let address = (resolve(key, address).await?, secure);
     let group = group.clone();
@@ -73,12 +83,15 @@ pub(crate) async fn serve_http(options: &OmOptions, group: &Arc<Group>) -> Resul
 fn health(group: &Group) -> Health {
     let (leader, status) = (group.leader(), group.status());
     let index = |position: Option<LogPosition>| position.map(|position| position.index);
+    let leads = group.has_quorum();
+    let follows = leader.is_some() && !group.is_leader();
     Health {
-        healthy: leader.is_some(),
+        healthy: (leads || follows) && !group.is_diverged(),
         details: serde_json::json!({
-            "role": if group.is_leader() { "LEADER" } else { "FOLLOWER" },
+            "role": if leads { "LEADER" } else { "FOLLOWER" },
             "leader": leader.map(|peer| peer.address),
             "fault": group.fault(),
+            "diverged": group.is_diverged(),
             "term": group.term(),
             "lastLog": status.last_log,
             "committed": index(status.committed),

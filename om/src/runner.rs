@@ -1,78 +1,55 @@
 //! The request pipeline that all verbs share: leader check, authorization, recall of delegations, retry cache, prepare,
-//! Raft log and leases. Also records the trace span, the metrics and the audit log.
+//! Raft log and leases.
 
+mod observe;
+mod read_index;
 mod sessions;
 
 use std::sync::Arc;
-use std::time::Instant;
 
-use ozone_common::metric;
-use ozone_common::request::proceed;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status, Type};
+use ozone_raft::RaftError;
 
+pub(crate) use self::observe::observed;
 use crate::delegations::Grantor;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::{Leader, decode, session_of};
 use crate::leases::{AccessGuard, ReadStamp};
 use crate::operation::{
-    Access, Kind, LeaderOperation, Operation, Prepare, ReadOperation, RowBound, Target,
-    WriteOperation,
+    Access, Kind, LeaderOperation, Operation, Prepare, ReadOperation, WriteOperation,
 };
 use crate::revoke::Applied;
 use crate::state_machine::{build_response, client_of};
-use crate::store::Store;
 use crate::targets::RequestTargets;
-use crate::{admins, limits, ops, services, snapshots, targets};
+use crate::{admins, limits, ops, snapshots, targets};
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
 const MAX_LOOKUP_ATTEMPTS: u32 = 4;
-/// Limits of one audit line: the number of targets, and the characters of each.
-const AUDIT_TARGETS: usize = 4;
-const AUDIT_CHARS: usize = 1024;
 
-/// Executes requests.
+/// Executes requests during one tenure.
 pub struct Runner {
     pub leader: Arc<Leader>,
-    /// The client addresses of the OMs, for leader hints.
-    pub services: services::Services,
 }
 
 impl Runner {
-    /// Executes one request. Errors are returned in the response.
+    /// Executes one request. Errors are returned in the response. The end of the tenure abandons the request: its
+    /// client repeats it at the next leader.
     pub async fn run(&self, request: OmRequest) -> OmResponse {
-        let kind = Type::try_from(request.cmd_type).unwrap_or(Type::UnknownCommand);
-        let started = Instant::now();
         let work = async {
-            let response = self.execute(&request).await;
-            let response = response.unwrap_or_else(|error| build_response(&request, Err(error)));
-            audit(kind, &request, &response);
-            response
+            tokio::select! {
+                biased;
+                () = self.leader.tenure.ended() => Err(RaftError::LeaderChanged { leader: None }.into()),
+                response = self.execute(&request) => response,
+            }
         };
-        let id = request.trace_id.as_deref();
-        let response = proceed(kind.as_str_name(), id, work).await;
-        metrics::counter!(metric::OM_REQUESTS, "op" => kind.as_str_name(), "status" => status_name(&response)).increment(1);
-        metrics::histogram!(metric::OM_REQUEST_SECONDS, "op" => kind.as_str_name())
-            .record(started.elapsed().as_secs_f64());
-        response
+        observed(&request, work).await
     }
 
     async fn execute(&self, request: &OmRequest) -> Result<OmResponse> {
-        let Some(body) = &request.body else {
-            return Err(refuse::invalid(format!(
-                "request type {} is not supported by this version",
-                request.cmd_type
-            )));
-        };
+        let body = client_body(request)?;
         let (kind, access) = (ops::kind(body), body.access());
-        // Followers refuse these too: a redirect to the leader would not help.
-        if access == Access::Internal {
-            return Err(admins::internal_only());
-        }
-        if !self.leader.group.is_leader() {
-            return Err(self.not_leader());
-        }
         let targets = RequestTargets::of(body);
         self.check_sessions(request, &targets)?;
         admins::authorize(request, access, &self.leader).await?;
@@ -82,7 +59,8 @@ impl Runner {
         if kind == Kind::Read
             && let Some(snapshot) = snapshots::reads::target_of(body, &targets)
         {
-            let reply = Box::pin(self.read_snapshot(body, snapshot)).await?;
+            self.leader.tenure.read_barrier().await?;
+            let reply = Box::pin(self.leader.read_snapshot(body, snapshot)).await?;
             return Ok(build_response(request, Ok(reply)));
         }
         let guard = self.enter(body, targets, session_of(request)).await?;
@@ -190,12 +168,6 @@ impl Runner {
         leases.grant_reply(session, read_stamp, leasable, is_unshared);
     }
 
-    fn not_leader(&self) -> OmError {
-        OmError::NotLeader {
-            leader: self.services.address_of(self.leader.group.leader()),
-        }
-    }
-
     async fn write(&self, request: &OmRequest, guard: &AccessGuard<'_>) -> Result<OmResponse> {
         let session = guard.session();
         if let Some(response) = self.leader.state.cached_reply(request)? {
@@ -220,14 +192,7 @@ impl Runner {
         let Applied {
             mut response,
             revoked,
-        } = match Box::pin(applied).await {
-            Err(OmError::Raft(ozone_raft::RaftError::NotLeader { leader })) => {
-                return Err(OmError::NotLeader {
-                    leader: self.services.address_of(leader),
-                });
-            }
-            other => other?,
-        };
+        } = Box::pin(applied).await?;
         drop(preparation);
         self.register_opens(&request, &response);
         if let Some(body) = &request.body {
@@ -251,41 +216,30 @@ impl Runner {
 
     async fn serve(&self, body: &Body) -> Result<Reply> {
         match body.needs_read_barrier(&self.leader) {
-            true => self.leader.group.read_barrier().await?,
-            false => self.leader.group.confirm_leader().await?,
+            true => self.leader.tenure.read_barrier().await?,
+            false => self.leader.tenure.read_index().await.map(drop)?,
         }
         body.serve(self).await
     }
 
     async fn read(&self, body: &Body) -> Result<Reply> {
         let leader = &self.leader;
-        leader.group.read_barrier().await?;
+        leader.tenure.read_barrier().await?;
         let mut prepared = body.clone();
         prepared.prepare_read(leader).await?;
-        let mut reply = match body.row_bound() {
-            RowBound::Few => {
-                leader
-                    .read_cached(move |rows| ops::read(&prepared, rows))
-                    .await?
-            }
-            _ => {
-                let read = move |store: &Store| ops::read(&prepared, &store.view());
-                leader.read(read).await?
-            }
-        };
-        body.complete(&mut reply, leader).await?;
-        Ok(reply)
+        leader.read_live(body, prepared).await
     }
+}
 
-    async fn read_snapshot(
-        &self,
-        body: &Body,
-        snapshot: snapshots::reads::SnapshotTarget,
-    ) -> Result<Reply> {
-        self.leader.group.read_barrier().await?;
-        let mut reply = snapshots::reads::serve(body, snapshot, &self.leader).await?;
-        body.complete(&mut reply, &self.leader).await?;
-        Ok(reply)
+/// Returns the body of a client's request. Followers refuse an unknown or internal one too: the leader would not help.
+pub(crate) fn client_body(request: &OmRequest) -> Result<&Body> {
+    match &request.body {
+        None => Err(refuse::invalid(format!(
+            "request type {} is not supported by this version",
+            request.cmd_type
+        ))),
+        Some(body) if body.access() == Access::Internal => Err(admins::internal_only()),
+        Some(body) => Ok(body),
     }
 }
 
@@ -296,29 +250,5 @@ pub fn internal_request(kind: Type, body: Body) -> OmRequest {
         client_id: "om".into(),
         body: Some(body),
         ..Default::default()
-    }
-}
-
-fn status_name(response: &OmResponse) -> &'static str {
-    Status::try_from(response.status).map_or("UNKNOWN", |s| s.as_str_name())
-}
-
-/// Writes as many lines as the request's targets need, so that a batch omits no name.
-fn audit(kind: Type, request: &OmRequest, response: &OmResponse) {
-    if !tracing::enabled!(target: "audit", tracing::Level::DEBUG) {
-        return;
-    }
-    let user = request.user_info.as_ref().map_or("", |u| u.user_name());
-    let mut all: Vec<String> = Vec::new();
-    if let Some(body) = &request.body {
-        body.targets(&mut |target| {
-            if !matches!(target, Target::Session(0)) {
-                all.push(target.to_string().chars().take(AUDIT_CHARS).collect());
-            }
-        });
-    }
-    let none = all.is_empty().then_some(&all[..]);
-    for targets in all.chunks(AUDIT_TARGETS).chain(none) {
-        tracing::debug!(target: "audit", user, op = kind.as_str_name(), ?targets, ret = status_name(response), "");
     }
 }

@@ -1,6 +1,5 @@
 //! Certificate enrolment of the OM.
 
-use ozone_common::config::om_nodes;
 use ozone_common::version_file::VersionFile;
 use ozone_security::enrol::Enrolment;
 use ozone_security::identity::Role;
@@ -9,6 +8,7 @@ use ozone_security::signer::{CertificateSpec, Signer};
 use uuid::Uuid;
 
 use crate::error::{OmError, Result};
+use crate::group::split_nodes;
 use crate::layout::Layout;
 use crate::server::OmOptions;
 
@@ -22,11 +22,8 @@ fn start(error: impl std::fmt::Display) -> OmError {
 /// Builds the enrolment for the OM with this id. Blocks on name resolution.
 pub fn enrolment(options: &OmOptions, layout: &Layout, id: Uuid) -> Result<Enrolment> {
     let settings = SecuritySettings::from_config(&options.config).map_err(start)?;
-    let own = om_nodes(&options.config).map_err(start)?;
-    let listeners: Vec<_> = own
-        .into_iter()
-        .flat_map(|node| [node.address, node.ratis])
-        .collect();
+    let (own, _) = split_nodes(&options.config)?;
+    let listeners = [own.address, own.ratis];
     let (disk, version) = (options.disk.clone(), layout.current());
     Ok(Enrolment {
         wanted: CertificateSpec {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ozone_common::clock::Clock;
-use ozone_common::config::{Config, HostPort, scm_addresses};
+use ozone_common::config::{Config, scm_addresses};
 use ozone_common::disk::Disk;
 use ozone_common::http::HttpServer;
 use ozone_common::net::Net;
@@ -23,40 +23,32 @@ use ozone_rpc::server::ServerHandle;
 use ozone_security::enrol::Enrolment;
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
+use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use uuid::Uuid;
 
 use crate::admins::Admins;
-use crate::background::{
-    EmptyTrash, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions, SessionWatch,
-    UploadCleanup,
-};
-use crate::block_writer::BlockWriter;
 use crate::blocks::{Blocks, BlocksOptions};
-use crate::bootstrap;
 use crate::callers::Callers;
 use crate::cluster::{self, Cluster, ClusterWatch};
-use crate::delegations::Delegations;
 use crate::disk_space::DiskSpaceMonitor;
 use crate::error::{OmError, Result};
-use crate::group::{self, GroupOptions};
-use crate::inline_packing::worker::InlinePacker;
+use crate::follower::Follower;
+use crate::group::{self, GroupOptions, Nodes};
 use crate::layout::{ClusterIdentity, Layout};
-use crate::leader::Leader;
-use crate::leases::Leases;
 use crate::listeners::{listen, serve_http, serve_raft};
-use crate::open_files::OpenFiles;
-use crate::pending_unlinks::PendingUnlinks;
-use crate::runner::Runner;
+use crate::replica::Replica;
 use crate::saved_metrics::SavedMetrics;
 use crate::security::enrolment;
 use crate::service::OmService;
-use crate::services::Services;
 pub use crate::settings::check_config;
 use crate::settings::{default_replication, namespace_cache, number, snapshot_settings};
 use crate::snapshots::diff::jobs::Jobs;
 use crate::snapshots::diff::store::ReportStore;
 use crate::state_machine::OmState;
+use crate::tenures::{Serving, Tenures};
 use crate::tokens::{KeyRefresh, Tokens};
 
 /// Config keys of the OM's directories.
@@ -81,7 +73,9 @@ pub struct OmOptions {
 /// A running OM.
 pub struct OmServer {
     service: Arc<OmService>,
-    runner: Arc<Runner>,
+    /// `None` once its result was taken.
+    tenures: Mutex<Option<JoinHandle<Result<()>>>>,
+    stop_tenures: CancellationToken,
     host: Arc<RaftHost>,
     workers: Workers,
     client: ServerHandle,
@@ -194,11 +188,21 @@ fn make_tokens(options: &OmOptions) -> Result<Arc<Tokens>> {
 }
 
 impl OmServer {
-    /// Starts an OM on directories that were initialised.
+    /// Starts an OM on directories that were initialised. If all configured OMs are empty, they found the service.
+    /// Otherwise an empty OM joins it. A single OM is the leader when this returns.
     pub fn start(options: OmOptions) -> BoxFuture<'static, Result<Self>> {
+        Self::start_as(options, true)
+    }
+
+    /// Like [`start`](Self::start), but an empty OM only joins an existing service.
+    pub fn bootstrap(options: OmOptions) -> BoxFuture<'static, Result<Self>> {
+        Self::start_as(options, false)
+    }
+
+    fn start_as(options: OmOptions, may_found: bool) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let mut host = None;
-            let started = Self::start_on(options, &mut host).await;
+            let started = Self::start_on(options, may_found, &mut host).await;
             if let (Err(_), Some(host)) = (&started, host) {
                 // Dropping the host would abort its group in the middle of its work.
                 host.shutdown().await;
@@ -210,13 +214,15 @@ impl OmServer {
     /// Starts the OM. Stores the Raft host in `started_host`, so that the caller can shut it down after a failure.
     async fn start_on(
         options: OmOptions,
+        may_found: bool,
         started_host: &mut Option<Arc<RaftHost>>,
     ) -> Result<Self> {
         let started = options.clock.monotonic();
         check_config(&options.config)?;
+        let nodes = Nodes::find(&options.config, may_found).await?;
         let layout = Layout::from_config(&options.config)?;
         let (version, state, reports) = open_state(&options, &layout).await?;
-        let (state, disk) = (Arc::new(state), options.disk.clone());
+        let state = Arc::new(state);
         let enrolment = make_enrolment(&options, &layout, version.uuid).await?;
         let scm_security = enrolment.settings.scm.clone();
         let (transport, keeper) = enrolment.start().await.map_err(start)?;
@@ -224,74 +230,73 @@ impl OmServer {
             node_id: version.uuid,
             connect: ChannelConnect::new(options.net.clone(), transport.client.clone()),
         });
-        let host = host.map_err(start)?;
-        *started_host = Some(host.clone());
+        let host = started_host.insert(host.map_err(start)?).clone();
         let channels = Arc::new(Channels::new(options.net.clone(), transport.client.clone()));
         let tokens = make_tokens(&options)?;
-        let cluster = Cluster::new(&layout.current(), &version, scm(&options.config)?);
-        let cluster = Arc::new(cluster);
+        let cluster = Arc::new(Cluster::new(
+            &layout.current(),
+            &version,
+            scm(&options.config)?,
+        ));
         let blocks = blocks(&options, &channels, (tokens.clone(), Some(cluster.clone())))?;
         cluster::check_at_startup(&blocks).await?;
         let guard = |roles| Guard::new(&version.cluster_id, roles);
-        let context = (&options, &transport);
-        let raft = serve_raft(context, &host, guard(&[Role::Om])).await?;
+        let (context, serving) = ((&options, &transport), Serving::default());
+        let raft = serve_raft(context, &nodes.own, (&host, &serving), guard(&[Role::Om])).await?;
+        let listener = listen(context, "ozone.om.address", nodes.own.address.clone()).await?;
         let group_options = GroupOptions {
+            options: &options,
             layout: &layout,
             cluster_id: &version.cluster_id,
-            address: raft.address(),
-            disk,
+            nodes: &nodes,
+            bound: (raft.address(), listener.address()),
         };
         let group = group::open(group_options, &host, state.clone()).await?;
-
-        let refresh = KeyRefresh {
-            channels: channels.clone(),
-            scm: scm_security,
-            tokens,
-        };
-        let leader = Arc::new(Leader {
+        let is_alone = nodes.is_single() && group.members().len() == 1;
+        let replica = Arc::new(Replica {
             state,
-            group: group.clone(),
+            group,
             blocks,
-            delegations: Delegations::default(),
-            open_files: OpenFiles::default(),
-            pending_unlinks: PendingUnlinks::default(),
-            leases: Leases::new(options.clock.clone()),
             default_replication: default_replication(&options.config)?,
-            locks: crate::locks::Locks::default(),
             disk_space: Arc::default(),
             snapshots: snapshot_settings(&options.config)?,
             diffs: Jobs::new(reports),
-            full_scans: Default::default(),
             clock: options.clock.clone(),
             rng: options.rng.clone(),
             admins: Admins::from_config(&options.config),
         });
-        let address = options
-            .config
-            .get_address("ozone.om.address")
-            .map_err(start)?;
-        let listener = listen(context, "ozone.om.address", address.clone()).await?;
-        let client_address = HostPort::new(address.host.clone(), listener.address().port());
-        let services = Services {
-            nodes: [(version.uuid, ("om".to_owned(), client_address))].into(),
-        };
-        let runner = Arc::new(Runner {
-            leader: leader.clone(),
-            services,
-        });
-        let http = serve_http(&options, &group).await?;
-
-        group::become_leader(&leader, started).await?;
-        // The workers start after the sessions are loaded, so that they reclaim no open file.
-        let workers = background(&options, &layout, &runner, channels)?;
+        let http = serve_http(&options, &nodes.own, &replica.group).await?;
+        let (workers, metrics) = start_workers(&options, &layout, &replica)?;
         workers.spawn(keeper);
-        workers.spawn(refresh);
-        workers.spawn(ClusterWatch(leader.clone()));
-        let metrics = saved_metrics(&options, &layout, &leader)?;
-        workers.spawn(metrics.clone());
-        bootstrap::assign_root_owner(&leader).await?;
+        workers.spawn(KeyRefresh {
+            channels: channels.clone(),
+            scm: scm_security,
+            tokens,
+        });
+        let stop_tenures = CancellationToken::new();
+        let tenures = Tenures {
+            replica: replica.clone(),
+            serving: serving.clone(),
+            config: options.config.clone(),
+            channels: channels.clone(),
+            alone_since: is_alone.then_some(started),
+            stop: stop_tenures.clone(),
+        };
+        let mut tenures = tokio::spawn(tenures.run());
+        if is_alone {
+            tokio::select! {
+                () = serving.wait() => {}
+                failed = &mut tenures => {
+                    workers.shutdown().await;
+                    return Err(tenure_error(failed));
+                }
+            }
+        }
         let service = Arc::new(OmService {
-            runner: runner.clone(),
+            follower: Follower::start(replica.clone(), channels),
+            replica,
+            serving,
+            members: Default::default(),
             guard: guard(&[Role::Client]),
             callers: Callers::new(options.clock.clone()),
             cluster_id: version.cluster_id.parse().map_err(start)?,
@@ -299,13 +304,13 @@ impl OmServer {
         let routes = OzoneManagerServiceServer::from_arc(service.clone())
             .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
             .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
-        let client = listener.serve(Routes::new(routes));
         Ok(Self {
             service,
-            runner,
+            tenures: Mutex::new(Some(tenures)),
+            stop_tenures,
             host,
             workers,
-            client,
+            client: listener.serve(Routes::new(routes)),
             raft,
             http,
             cluster,
@@ -313,11 +318,24 @@ impl OmServer {
         })
     }
 
-    /// Waits for an error that requires a shutdown: SCM belongs to another cluster, or the Raft log cannot be written.
+    /// Waits for an error that requires a shutdown: SCM belongs to another cluster, the Raft log cannot be written, or
+    /// this OM was decommissioned.
     pub async fn fatal_error(&self) -> OmError {
+        let tenures = async {
+            let mut task = self.tenures.lock().await;
+            let Some(running) = task.as_mut() else {
+                return std::future::pending().await;
+            };
+            let failed = running.await;
+            *task = None;
+            tenure_error(failed)
+        };
+        let group = &self.service.replica.group;
         tokio::select! {
+            biased;
             foreign = self.cluster.wait_for_mismatch() => foreign,
-            failed = self.runner.leader.group.failed() => OmError::from(failed),
+            failed = group.failed() => OmError::from(failed),
+            failed = tenures => group.fault().map_or(failed, |cause| ozone_raft::RaftError::Fatal(cause).into()),
         }
     }
 
@@ -334,18 +352,26 @@ impl OmServer {
         }
     }
 
-    /// Completes the requests in flight, then stops and flushes the database.
+    /// Hands over the leadership, completes the requests in flight, then stops and flushes the database.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            self.service.replica.group.step_down().await;
+            self.stop_tenures.cancel();
+            if let Some(tenures) = self.tenures.into_inner()
+                && let Ok(Err(error)) = tenures.await
+            {
+                tracing::warn!(%error, "the OM had stopped leading");
+            }
             self.workers.shutdown().await;
             self.client.shutdown(SHUTDOWN_GRACE).await;
+            self.service.serving.clear();
             self.host.shutdown().await;
             self.raft.shutdown(SHUTDOWN_GRACE).await;
             self.http.shutdown().await;
             if let Err(error) = self.metrics.save().await {
                 tracing::warn!(%error, "cannot save the key count to omMetrics");
             }
-            let state = self.runner.leader.state.clone();
+            let state = self.service.replica.state.clone();
             let flushed = ozone_kv::blocking(move || state.store().and_then(|s| s.flush())).await;
             if let Ok(Err(error)) = flushed {
                 tracing::error!(%error, "last flush failed: the log will be replayed at the next start");
@@ -354,58 +380,32 @@ impl OmServer {
     }
 }
 
-fn saved_metrics(options: &OmOptions, layout: &Layout, leader: &Leader) -> Result<SavedMetrics> {
-    let key = "ozone.om.save.metrics.interval";
-    let interval = options.config.get_duration(key).map_err(start)?;
-    let context = (options.disk.clone(), layout.data.as_path());
-    Ok(SavedMetrics::new(leader.state.clone(), context, interval))
+fn tenure_error(ended: Result<Result<()>, tokio::task::JoinError>) -> OmError {
+    match ended {
+        Ok(Err(error)) => error,
+        Ok(Ok(())) => ozone_raft::RaftError::ShuttingDown.into(),
+        Err(panic) => start(panic),
+    }
 }
 
-/// Starts the background workers.
-fn background(
+/// Starts the workers that run on every member.
+fn start_workers(
     options: &OmOptions,
     layout: &Layout,
-    runner: &Arc<Runner>,
-    channels: Arc<Channels>,
-) -> Result<Workers> {
+    replica: &Arc<Replica>,
+) -> Result<(Workers, SavedMetrics)> {
+    let interval = options
+        .config
+        .get_duration("ozone.om.save.metrics.interval");
+    let context = (options.disk.clone(), layout.data.as_path());
+    let metrics = SavedMetrics::new(replica.state.clone(), context, interval.map_err(start)?);
     let workers = Workers::new(options.clock.clone());
-    let duration = |key| options.config.get_duration(key).map_err(start);
-    let interval = duration("ozone.block.deleting.service.interval")?;
-    workers.spawn(SessionWatch {
-        runner: runner.clone(),
-        last_check: None,
-    });
-    workers.spawn(RetainedSessions {
-        runner: runner.clone(),
-        retention: duration("ozone.om.session.retention")?,
-    });
+    workers.spawn(metrics.clone());
+    workers.spawn(ClusterWatch(replica.clone()));
     workers.spawn(DiskSpaceMonitor {
-        disk_space: runner.leader.disk_space.clone(),
+        disk_space: replica.disk_space.clone(),
         disk: options.disk.clone(),
         dirs: vec![layout.data.clone(), layout.raft.clone()],
     });
-    workers.spawn(InlinePacker::new(runner.clone(), BlockWriter { channels }));
-    workers.spawn(Reclaim {
-        runner: runner.clone(),
-        interval,
-        grace: duration("ozone.om.freed.block.grace")?,
-    });
-    workers.spawn(ReclaimSnapshots {
-        runner: runner.clone(),
-        interval: duration("ozone.snapshot.deleting.service.interval")?,
-    });
-    workers.spawn(OpenKeyCleanup {
-        runner: runner.clone(),
-        interval: duration("ozone.om.open.key.cleanup.service.interval")?,
-        age: duration("ozone.om.open.key.expire.threshold")?,
-    });
-    workers.spawn(UploadCleanup {
-        runner: runner.clone(),
-        interval: duration("ozone.om.open.mpu.cleanup.service.interval")?,
-        age: duration("ozone.om.open.mpu.expire.threshold")?,
-    });
-    if let Some(emptier) = EmptyTrash::from_config(&options.config, runner)? {
-        workers.spawn(emptier);
-    }
-    Ok(workers)
+    Ok((workers, metrics))
 }

@@ -1,23 +1,31 @@
-//! `OzoneManagerService/submitRequest`: the entry point of all client requests.
+//! The gRPC services: `submitRequest`, the entry point of all client requests, and `readIndex` for other OMs.
 
 use std::sync::Arc;
 
 use ozone_proto::om::om_request::Body;
+use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerService;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
-use ozone_proto::om::{OmRequest, OmResponse};
-use ozone_rpc::CLUSTER_ID_HEADER;
+use ozone_proto::om::{OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
+use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER};
 use ozone_security::guard::Guard;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 
 use crate::callers::Callers;
+use crate::follower::Follower;
+use crate::members::ClientAddresses;
 use crate::operation::Operation;
-use crate::runner::Runner;
+use crate::replica::Replica;
+use crate::runner::observed;
 use crate::state_machine::build_response;
+use crate::tenures::Serving;
 
 /// The gRPC service for clients.
 pub struct OmService {
-    pub runner: Arc<Runner>,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) serving: Serving,
+    pub(crate) follower: Follower,
+    pub(crate) members: ClientAddresses,
     /// Checks the role and cluster in the peer's certificate.
     pub guard: Guard,
     /// Verifies the user that a request claims.
@@ -38,6 +46,9 @@ impl OzoneManagerService for OmService {
         let mut response = self.serve(request).await?;
         let metadata = response.metadata_mut();
         metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
+        if let Some(members) = self.members.get(&self.replica) {
+            metadata.insert(MEMBERS_HEADER, members);
+        }
         Ok(response)
     }
 }
@@ -56,21 +67,44 @@ impl OmService {
     async fn serve(&self, request: Request<OmRequest>) -> Result<Response<OmResponse>, Status> {
         let caller = self.guard.admit(&request)?;
         let mut request = request.into_inner();
-        let admins = &self.runner.leader.admins;
+        let admins = &self.replica.admins;
         let checked = self
             .callers
             .authenticate(caller.as_ref(), admins, &mut request);
         if let Err(error) = checked.await {
             return Ok(Response::new(build_response(&request, Err(error))));
         }
+        let Some(runner) = self.serving.runner_soon(&self.replica).await else {
+            let response = Box::pin(observed(&request, self.follower.execute(&request)));
+            return Ok(Response::new(response.await));
+        };
         if request.body.as_ref().is_some_and(Body::is_cancellable) {
-            return Ok(Response::new(Box::pin(self.runner.run(request)).await));
+            return Ok(Response::new(Box::pin(runner.run(request)).await));
         }
-        let runner = self.runner.clone();
         // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
         let response = tokio::spawn(async move { runner.run(request).await }).await;
         response
             .map(Response::new)
             .map_err(|e| Status::internal(format!("the request handler failed: {e}")))
+    }
+}
+
+/// The gRPC service for other OMs.
+pub(crate) struct PeerService(pub(crate) Serving);
+
+#[tonic::async_trait]
+impl OzoneManagerPeerService for PeerService {
+    async fn read_index(
+        &self,
+        request: Request<ReadIndexRequest>,
+    ) -> Result<Response<ReadIndexResponse>, Status> {
+        let runner = self
+            .0
+            .runner()
+            .ok_or_else(|| ozone_rpc::failover::not_leader(None))?;
+        let response = runner.read_index(request.get_ref()).await;
+        response
+            .map(Response::new)
+            .map_err(|error| Status::unavailable(error.message()))
     }
 }

@@ -13,12 +13,13 @@ use ozone_proto::namespace::{Change, SnapshotRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
-use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError};
+use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 
 use crate::apply::{Apply, BatchOverlay, Caller, CommandContext, TRIAL_INDEX, first_unused_id};
 use crate::error::{OmError, Result, refuse};
+use crate::layout::{CHECKPOINTS, LAYOUT_VERSION};
 use crate::leader::session_of;
 use crate::operation::{SnapshotStep, WriteOperation};
 use crate::ops;
@@ -110,6 +111,13 @@ impl OmState {
     fn apply_one(&self, command: &Command, rows: &mut BatchOverlay) -> Result<Bytes> {
         let request = OmRequest::decode(command.data.clone())
             .map_err(|e| OmError::Storage(format!("undecodable command {}: {e}", command.index)))?;
+        let layout = request.leader_context.unwrap_or_default().layout_version();
+        if layout > LAYOUT_VERSION {
+            return Err(OmError::Storage(format!(
+                "command {} needs layout {layout}, but this release supports {LAYOUT_VERSION}: start a newer release",
+                command.index
+            )));
+        }
         match self.cached_reply(&request) {
             Ok(None) => {}
             Ok(Some(response)) => return Ok(response),
@@ -344,6 +352,17 @@ impl StateMachine for OmState {
             .and_then(|s| s.checkpoint(&dir.join(store::NAME)))
             .and_then(|()| self.checkpoints.copy_to(&dir.join(store::NAME)))
             .map_err(fault)
+    }
+
+    fn checkpoint_dir(&self) -> Option<PathBuf> {
+        Some(self.dir.join(CHECKPOINTS))
+    }
+
+    fn checksum(&self, pinned: &mut dyn FnMut()) -> Result<Vec<TableChecksum>, StateMachineError> {
+        let store = self.store().map_err(fault)?;
+        let view = store.view();
+        pinned();
+        crate::checksums::of_tables(&view).map_err(fault)
     }
 
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError> {

@@ -33,6 +33,12 @@ pub(crate) struct OmArgs {
     /// Creates the storage directories, then exits. SCM must be running, because it provides the cluster id.
     #[arg(long)]
     init: bool,
+    /// Runs an OM that joins a running service: a new one, or one that lost its disk. Includes --init.
+    #[arg(long, conflicts_with = "init")]
+    bootstrap: bool,
+    /// Accepted as in Apache Ozone. The running OMs need no new configuration, so there is no check to skip.
+    #[arg(long, requires = "bootstrap", hide = true)]
+    force: bool,
 }
 
 /// Returns OM options with the real clock, network and disk.
@@ -106,7 +112,14 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<(), String> {
             "OM initialization succeeded. Current cluster id: {cluster}"
         ));
     }
-    let server = OmServer::start(options).await.map_err(text)?;
+    let server = match args.bootstrap {
+        true => {
+            init_om(&options).await?;
+            OmServer::bootstrap(options)
+        }
+        false => OmServer::start(options),
+    };
+    let server = server.await.map_err(text)?;
     let result = tokio::select! {
         result = signals::stop() => result,
         error = server.fatal_error() => Err(text(error)),

@@ -115,7 +115,7 @@ fn main() -> ExitCode {
     if mount_helper::is_invoked(&line) {
         return mount_helper::run(line);
     }
-    let args = Args::parse_from(escape_fs_args(line));
+    let args = Args::parse_from(admin::expand_options(escape_fs_args(line)));
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

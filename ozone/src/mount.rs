@@ -58,6 +58,7 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<(), String> {
         options.apply(list).map_err(|e| e.to_string())?;
     }
     client.om_deadline = options.om_deadline();
+    client.follower_reads = options.follower_reads.unwrap_or(client.follower_reads);
     let client = connect(client).await?;
     // Install the handlers first: a signal may arrive as soon as the mount is visible.
     let mut signals = signals::StopSignals::watch()?;

@@ -28,6 +28,25 @@ macro_rules! verbs {
 include!(concat!(env!("OUT_DIR"), "/om_verbs.rs"));
 
 impl Body {
+    /// Returns whether a follower can serve this request: a read that uses none of the leader's soft state.
+    pub fn is_follower_read(&self) -> bool {
+        matches!(
+            self,
+            Self::GetKeyInfoRequest(_)
+                | Self::InfoBucketRequest(_)
+                | Self::InfoVolumeRequest(_)
+                | Self::ListBucketsRequest(_)
+                | Self::ListKeysRequest(_)
+                | Self::ListObjects(_)
+                | Self::ListVolumeRequest(_)
+                | Self::Lookup(_)
+                | Self::LookupKeyRequest(_)
+                | Self::LookupS3Secret(_)
+                | Self::ReadDir(_)
+                | Self::ReadKey(_)
+        )
+    }
+
     /// Returns an empty body of the same verb as the encoded `OMRequest`, without decoding any field.
     /// Returns `None` if the bytes are malformed or contain no known body.
     pub fn peek_verb(mut request: &[u8]) -> Option<Self> {

@@ -146,21 +146,6 @@ impl Group {
         })
     }
 
-    /// Confirms that this member was the leader at the time of the call. Unlike a [barrier](Self::read_barrier), it
-    /// does not wait for entries to be applied.
-    pub fn confirm_leader(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            let limit = WAIT_LIMIT;
-            let read = tokio::time::timeout(limit, self.read_log_id()).await;
-            match read.unwrap_or(Err(RaftError::Timeout(limit)))? {
-                Some(_) => Ok(()),
-                None => Err(RaftError::NotLeader {
-                    leader: self.leader(),
-                }),
-            }
-        })
-    }
-
     /// Waits until this member has applied the entry at `index`.
     pub async fn wait_applied(&self, index: u64) -> Result<()> {
         let applied = tokio::time::timeout(WAIT_LIMIT, self.adapter.wait_applied(index));

@@ -21,6 +21,8 @@ pub mod trust;
 pub const MAX_MESSAGE: usize = 64 << 20;
 /// gRPC metadata with a cluster id. An OM's reply names its cluster, and the client repeats that in later requests.
 pub const CLUSTER_ID_HEADER: &str = "ozone-cluster-id";
+/// gRPC metadata in an OM's reply, if there are several OMs: their client addresses, separated by commas.
+pub const MEMBERS_HEADER: &str = "ozone-members";
 /// Flow-control window of one call, in bytes. Unread data beyond it causes backpressure.
 pub const STREAM_WINDOW: u32 = 8 << 20;
 /// Flow-control window of a connection, in bytes.

@@ -41,7 +41,7 @@ impl<'a, R: Message + Default + 'static> ExpiredRows<'a, R> {
 
     /// Returns the keys of the next expired rows; `None` at the end, on shutdown, or if this OM no longer leads.
     pub(super) async fn next(&mut self, gate: &CancellationToken) -> Result<Option<Vec<Vec<u8>>>> {
-        while self.leader.group.is_leader() && !gate.is_cancelled() {
+        while !gate.is_cancelled() {
             let Some(after) = self.after.take() else {
                 break;
             };

@@ -64,9 +64,7 @@ impl Worker for SessionWatch {
         if before.is_some_and(|before| now.saturating_sub(before) > PAUSE_THRESHOLD) {
             leader.open_files.keep_all_alive(now);
         }
-        if leader.group.is_leader() {
-            self.runner.expire_sessions().await?;
-        }
+        self.runner.expire_sessions().await?;
         Ok(Next::After(SESSION_CHECK_INTERVAL))
     }
 }
@@ -87,10 +85,8 @@ impl Worker for Reclaim {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        if self.runner.leader.group.is_leader() {
-            self.end_sessions().await?;
-        }
-        while self.runner.leader.group.is_leader() && !gate.is_cancelled() {
+        self.end_sessions().await?;
+        while !gate.is_cancelled() {
             let purged = self.purge().await?;
             let sent = self.send_blocks().await?;
             if !purged && !sent {

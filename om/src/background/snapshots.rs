@@ -34,10 +34,8 @@ impl Worker for ReclaimSnapshots {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        if self.runner.leader.group.is_leader() {
-            for [bucket_id, index] in self.deleted().await? {
-                while !gate.is_cancelled() && !self.reclaim(bucket_id, index).await? {}
-            }
+        for [bucket_id, index] in self.deleted().await? {
+            while !gate.is_cancelled() && !self.reclaim(bucket_id, index).await? {}
         }
         Ok(Next::After(self.interval))
     }

@@ -22,8 +22,6 @@ use crate::{namespace, tables};
 
 /// Buckets per scan.
 const BUCKET_PAGE: usize = 100;
-/// Interval at which a follower checks whether it has become the leader.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Empties the trash.
 pub struct EmptyTrash {
@@ -192,12 +190,8 @@ impl Worker for EmptyTrash {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        if !self.runner.leader.group.is_leader() {
-            return Ok(Next::After(LEADER_CHECK_INTERVAL.min(self.interval)));
-        }
         let mut after = Some(Vec::new());
         while let Some(from) = after.take()
-            && self.runner.leader.group.is_leader()
             && !gate.is_cancelled()
         {
             let (steps, last) = self.steps(from).await?;

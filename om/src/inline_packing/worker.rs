@@ -101,10 +101,6 @@ impl Worker for InlinePacker {
         &mut self,
         _gate: &tokio_util::sync::CancellationToken,
     ) -> Result<Next, WorkError> {
-        if !self.runner.leader.group.is_leader() {
-            self.pass = Pass::default();
-            return Ok(Next::After(SCAN_INTERVAL));
-        }
         Ok(self.round().await?)
     }
 }
@@ -207,6 +203,7 @@ impl InlinePacker {
 
     async fn open_session(&self) -> Result<u64> {
         let request = OpenSessionRequest {
+            without_leases: true,
             resume: 0,
             description: "om: inline packing".to_owned(),
         };

@@ -25,6 +25,7 @@ macro_rules! registry {
             use $crate::apply::{BatchOverlay, CommandContext};
             use $crate::delegations::Grantor;
             use $crate::leader::Leader;
+            use $crate::replica::Replica;
             use $crate::leases::Leasable;
             use $crate::operation::*;
             use $crate::retry_cache::RetryCache;
@@ -97,6 +98,13 @@ macro_rules! registry {
                 match self {
                     $(Body::$verb(op) => op.space(),)*
                     _ => Space::Frees,
+                }
+            }
+
+            fn since_layout(&self) -> u32 {
+                match self {
+                    $(Body::$verb(op) => op.since_layout(),)*
+                    _ => $crate::layout::FIRST_LAYOUT,
                 }
             }
 
@@ -226,9 +234,9 @@ macro_rules! registry {
                 }
             }
 
-            async fn complete(&self, reply: &mut Reply, leader: &Leader) -> Result<()> {
+            async fn complete(&self, reply: &mut Reply, replica: &Replica) -> Result<()> {
                 match (self, reply) {
-                    $((Body::$verb(op), Reply::$reply(reply)) => op.complete(reply, leader).await,)*
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.complete(reply, replica).await,)*
                     _ => Ok(()),
                 }
             }

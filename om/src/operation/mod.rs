@@ -17,9 +17,11 @@ use crate::apply::{Apply, BatchOverlay, CommandContext};
 use crate::delegations::Grantor;
 use crate::error::{Result, refuse};
 use crate::incremental::Steps;
+use crate::layout::FIRST_LAYOUT;
 use crate::leader::Leader;
 use crate::leases::Leasable;
 use crate::pending_unlinks::PendingUnlink;
+use crate::replica::Replica;
 use crate::retry_cache::RetryCache;
 use crate::rights::Owner;
 use crate::rows::Rows;
@@ -65,6 +67,12 @@ pub(crate) trait WriteOperation: Operation {
 
     /// Applies the command on every replica. Must be deterministic. A refusal discards all writes of the command.
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply>;
+
+    /// Returns the first layout whose software can apply this request. A new verb, or a field that changes the result of
+    /// `apply`, needs a new [`LAYOUT_VERSION`](crate::layout::LAYOUT_VERSION).
+    fn since_layout(&self) -> u32 {
+        FIRST_LAYOUT
+    }
 
     /// Replaces or refuses the owners and modes that an ordinary caller may not assign.
     fn restrict(&mut self, _owner: &Owner<'_>) -> Result<()> {
@@ -150,7 +158,7 @@ pub(crate) trait ReadOperation: Operation {
     }
 
     /// Adds data that the tables do not contain: block locations and tokens.
-    async fn complete(&self, _reply: &mut Self::Reply, _leader: &Leader) -> Result<()> {
+    async fn complete(&self, _reply: &mut Self::Reply, _replica: &Replica) -> Result<()> {
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use crate::error::Result;
 use crate::leader::Leader;
 use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
 use crate::reads::inode;
+use crate::replica::Replica;
 use crate::rows::Rows;
 
 impl Operation for GetExtentsRequest {
@@ -34,9 +35,9 @@ impl ReadOperation for GetExtentsRequest {
         inode::get_extents(self, rows)
     }
 
-    async fn complete(&self, reply: &mut Self::Reply, leader: &Leader) -> Result<()> {
+    async fn complete(&self, reply: &mut Self::Reply, replica: &Replica) -> Result<()> {
         let fresh = self.fresh_locations;
-        reply.locations = leader.blocks.locate(&reply.extents, fresh).await?;
+        reply.locations = replica.blocks.locate(&reply.extents, fresh).await?;
         Ok(())
     }
 }

@@ -94,7 +94,7 @@ impl LeaderOperation for RenewLeasesRequest {
         let response = leader.leases.renew(self, may_delegate).await;
         leader.drop_unopened(self.session, orphans).await?;
         // A deposed leader must not extend leases.
-        leader.group.confirm_leader().await?;
+        leader.tenure.read_index().await?;
         Ok(response)
     }
 }

@@ -6,11 +6,11 @@ use ozone_proto::om::{
 };
 
 use crate::error::Result;
-use crate::leader::Leader;
 use crate::operation::{
     Access, ContentAccess, Operation, ReadOperation, RowBound, Visitor, visit_key,
 };
 use crate::reads::keys;
+use crate::replica::Replica;
 use crate::rows::Rows;
 use crate::snapshots;
 
@@ -53,11 +53,11 @@ impl ReadOperation for GetKeyInfoRequest {
         })
     }
 
-    async fn complete(&self, reply: &mut Self::Reply, leader: &Leader) -> Result<()> {
+    async fn complete(&self, reply: &mut Self::Reply, replica: &Replica) -> Result<()> {
         if self.key_args.head_op() {
             return Ok(());
         }
-        locate_blocks(reply.key_info.as_mut(), leader).await
+        locate_blocks(reply.key_info.as_mut(), replica).await
     }
 }
 
@@ -96,8 +96,8 @@ impl ReadOperation for LookupKeyRequest {
         })
     }
 
-    async fn complete(&self, reply: &mut Self::Reply, leader: &Leader) -> Result<()> {
-        locate_blocks(reply.key_info.as_mut(), leader).await
+    async fn complete(&self, reply: &mut Self::Reply, replica: &Replica) -> Result<()> {
+        locate_blocks(reply.key_info.as_mut(), replica).await
     }
 }
 
@@ -134,18 +134,18 @@ impl ReadOperation for ReadKeyRequest {
         snapshots::reads::read(self, bucket, rows)
     }
 
-    async fn complete(&self, reply: &mut Self::Reply, leader: &Leader) -> Result<()> {
+    async fn complete(&self, reply: &mut Self::Reply, replica: &Replica) -> Result<()> {
         if let Some(map) = &mut reply.map {
-            map.locations = leader.blocks.locate(&map.extents, false).await?;
+            map.locations = replica.blocks.locate(&map.extents, false).await?;
         }
         Ok(())
     }
 }
 
-async fn locate_blocks(key: Option<&mut KeyInfo>, leader: &Leader) -> Result<()> {
+async fn locate_blocks(key: Option<&mut KeyInfo>, replica: &Replica) -> Result<()> {
     let Some(key) = key else { return Ok(()) };
     for list in &mut key.key_location_list {
-        leader.blocks.complete(&mut list.key_locations).await?;
+        replica.blocks.complete(&mut list.key_locations).await?;
     }
     Ok(())
 }

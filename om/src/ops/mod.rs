@@ -27,6 +27,7 @@ pub mod key_tags;
 pub mod link;
 pub mod lock;
 mod lookup;
+mod members;
 pub mod multipart;
 mod multipart_list;
 mod multipart_write;
@@ -38,7 +39,6 @@ pub mod purge;
 mod read_dir;
 pub mod rename;
 pub mod s3_secret;
-mod service_list;
 pub mod session;
 pub mod set_attr;
 pub mod snapshot_create;
@@ -138,12 +138,14 @@ registry! {
         ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,
         QueryLock => QueryLock,
         Release => Release,
+        RemoveOm => RemoveOm,
         RenewLeases => RenewLeases,
         ReturnDelegation => ReturnDelegation,
         ServiceListRequest => ServiceListResponse,
         SnapshotDiffRequest => SnapshotDiffResponse,
         StatFs => StatFs,
         SubmitSnapshotDiffRequest => SubmitSnapshotDiffResponse,
+        TransferLeadership => TransferLeadership,
     }
 }
 

@@ -206,6 +206,7 @@ pub fn open(
             client_id: client.to_vec().into(),
             description: request.description.clone(),
             created_ms: apply.time_ms(),
+            without_leases: request.without_leases,
             ..Default::default()
         },
     };

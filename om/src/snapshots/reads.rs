@@ -10,9 +10,9 @@ use ozone_proto::om::{
 };
 
 use crate::error::{OmError, Result};
-use crate::leader::Leader;
 use crate::operation::{Operation, ReadOperation, Target};
 use crate::reads;
+use crate::replica::Replica;
 use crate::rows::Rows;
 use crate::snapshots;
 use crate::targets::RequestTargets;
@@ -69,9 +69,13 @@ pub(crate) fn read_only() -> OmError {
 }
 
 /// Serves a read from a snapshot, without block locations.
-pub(crate) async fn serve(body: &Body, snapshot: SnapshotTarget, leader: &Leader) -> Result<Reply> {
-    let (mut original, state) = (body.clone(), leader.state.clone());
-    leader
+pub(crate) async fn serve(
+    body: &Body,
+    snapshot: SnapshotTarget,
+    replica: &Replica,
+) -> Result<Reply> {
+    let (mut original, state) = (body.clone(), replica.state.clone());
+    replica
         .read(move |store| {
             let row = match snapshot {
                 SnapshotTarget::List => return original.read_snapshot_dir(&store.view()),

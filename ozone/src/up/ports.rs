@@ -31,6 +31,10 @@ const DATANODE: &[&str] = &[
     "hdds.container.ratis.server.port",
     "hdds.datanode.http-address",
 ];
+/// The service ids of several OMs and of several SCMs. Their node ids are `om1`, `om2`, and so on.
+pub(super) const SERVICES: [(&str, &str); 2] = [("om", "omservice"), ("scm", "scmservice")];
+/// Distance between the default ports of two OMs, or of two SCMs.
+const MEMBER_STEP: u16 = 1000;
 /// First port of the first datanode. Each further datanode adds 10.
 const DATANODE_BASE: u16 = 19_860;
 /// Range for automatic ports. It lies below the ephemeral range, so that no outgoing connection takes the port of a
@@ -69,37 +73,76 @@ pub(super) fn record(dir: &Path, ports: &Ports) -> Result<(), String> {
     replace_file(&RealDisk, &file, text.as_bytes()).map_err(|e| format!("{}: {e}", file.display()))
 }
 
-/// Returns the number of datanodes that have recorded ports.
-pub(super) fn datanodes(recorded: &Ports) -> u16 {
-    let nodes: BTreeSet<_> = recorded
+/// The numbers of servers in a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Counts {
+    pub(super) oms: u16,
+    pub(super) scms: u16,
+    pub(super) datanodes: u16,
+}
+
+/// Returns the numbers of servers that have recorded ports.
+pub(super) fn counts(recorded: &Ports) -> Counts {
+    let count = |number: usize| u16::try_from(number).unwrap_or(u16::MAX);
+    let nodes = recorded
         .keys()
-        .filter_map(|key| Some(key.split_once('/')?.0))
-        .collect();
-    u16::try_from(nodes.len()).unwrap_or(u16::MAX)
+        .filter_map(|key| Some(key.split_once('/')?.0));
+    let with_prefix = |prefix| {
+        count(
+            recorded
+                .keys()
+                .filter(|key| key.starts_with(prefix))
+                .count(),
+        )
+    };
+    Counts {
+        oms: with_prefix("ozone.om.ratis.port"),
+        scms: with_prefix("ozone.scm.ratis.port"),
+        datanodes: count(nodes.collect::<BTreeSet<_>>().len()),
+    }
 }
 
 /// Returns the recorded ports, completed with defaults.
-pub(super) fn fixed(recorded: &Ports, datanodes: u16) -> Ports {
+pub(super) fn fixed(recorded: &Ports, counts: Counts) -> Ports {
     let mut ports = recorded.clone();
-    for (key, port) in defaults(datanodes) {
+    for (key, port) in defaults(counts) {
         ports.entry(key).or_insert(port);
     }
     ports
 }
 
 /// Returns each listener's key with its default port.
-fn defaults(datanodes: u16) -> impl Iterator<Item = (String, u16)> {
+fn defaults(counts: Counts) -> impl Iterator<Item = (String, u16)> {
     let servers = SERVERS.iter().map(|(key, port)| ((*key).to_owned(), *port));
     let of_datanode = |node: u16| {
         let first = DATANODE_BASE + node * 10;
         let keys = DATANODE.iter().zip(first..);
         keys.map(move |(key, port)| (format!("{node}/{key}"), port))
     };
-    servers.chain((0..datanodes).flat_map(of_datanode))
+    // The first OM and the first SCM use the keys without a node id.
+    let members = SERVICES
+        .into_iter()
+        .zip([counts.oms, counts.scms])
+        .flat_map(|((kind, service), count)| {
+            let keys = SERVERS
+                .iter()
+                .filter(move |(key, _)| key.split('.').nth(1) == Some(kind));
+            keys.flat_map(move |(key, port)| {
+                (1..count).map(move |at| {
+                    (
+                        format!("{key}.{service}.{kind}{}", at + 1),
+                        port + at * MEMBER_STEP,
+                    )
+                })
+            })
+        });
+    servers
+        .chain(members)
+        .chain((0..counts.datanodes).flat_map(of_datanode))
 }
 
 /// Picks free ports, preferring the recorded ones. They stay reserved until the returned range is dropped. Blocks.
-pub(super) fn free(recorded: &Ports, datanodes: u16) -> Result<(Ports, PortRange), String> {
+pub(super) fn free(recorded: &Ports, counts: Counts) -> Result<(Ports, PortRange), String> {
     let range = PortRange::reserve(recorded)?;
     // Held until all are chosen, so that none is picked twice.
     let mut held = Vec::new();
@@ -110,7 +153,7 @@ pub(super) fn free(recorded: &Ports, datanodes: u16) -> Result<(Ports, PortRange
         held.extend(listener);
         kept
     });
-    for (key, _) in defaults(datanodes) {
+    for (key, _) in defaults(counts) {
         if let Entry::Vacant(entry) = ports.entry(key) {
             entry.insert(range.pick(&mut held)?);
         }
@@ -215,7 +258,7 @@ pub(super) fn of_datanode(ports: &Ports, node: u16) -> Vec<(String, String)> {
 }
 
 fn value(key: &str, port: u16) -> String {
-    if key.ends_with("address") {
+    if key.contains("address") {
         format!("127.0.0.1:{port}")
     } else {
         port.to_string()
@@ -229,6 +272,14 @@ mod tests {
 
     use super::*;
 
+    fn with(datanodes: u16) -> Counts {
+        Counts {
+            oms: 3,
+            scms: 1,
+            datanodes,
+        }
+    }
+
     /// Serializes the tests that pick ports, because all start from the same pid-derived range.
     static PORTS_LOCK: Mutex<()> = Mutex::new(());
 
@@ -237,24 +288,24 @@ mod tests {
         let _lock = PORTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let dir = tempfile::tempdir().unwrap();
         assert!(recorded(dir.path()).unwrap().is_empty());
-        let (first, range) = free(&Ports::new(), 2).unwrap();
+        let (first, range) = free(&Ports::new(), with(2)).unwrap();
         record(dir.path(), &first).unwrap();
         let known = recorded(dir.path()).unwrap();
-        assert_eq!((&known, datanodes(&known)), (&first, 2));
-        assert_eq!(fixed(&known, 2), first);
+        assert_eq!((&known, counts(&known)), (&first, with(2)));
+        assert_eq!(fixed(&known, with(2)), first);
         drop(range);
-        assert_eq!(free(&known, 2).unwrap().0, first);
+        assert_eq!(free(&known, with(2)).unwrap().0, first);
     }
 
     #[test]
     fn concurrent_clusters_get_disjoint_ports() {
         let _lock = PORTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
-        let (first, _port_range) = free(&Ports::new(), 3).unwrap();
+        let (first, _port_range) = free(&Ports::new(), with(3)).unwrap();
         let own = |ports: &Ports| ports.values().copied().collect::<BTreeSet<_>>();
-        let (second, _other) = free(&Ports::new(), 3).unwrap();
+        let (second, _other) = free(&Ports::new(), with(3)).unwrap();
         assert!(own(&first).is_disjoint(&own(&second)));
         // This also holds for a cluster that has recorded the same ports.
-        let (third, _another) = free(&first, 3).unwrap();
+        let (third, _another) = free(&first, with(3)).unwrap();
         assert!(own(&first).is_disjoint(&own(&third)));
         assert!(own(&second).is_disjoint(&own(&third)));
     }
@@ -281,7 +332,7 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         let known = Ports::from([("ozone.om.address".to_owned(), port)]);
-        assert_eq!(fixed(&known, 1)["ozone.om.address"], port);
-        assert_ne!(free(&known, 1).unwrap().0["ozone.om.address"], port);
+        assert_eq!(fixed(&known, with(1))["ozone.om.address"], port);
+        assert_ne!(free(&known, with(1)).unwrap().0["ozone.om.address"], port);
     }
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use futures::future::{join_all, select_all};
 use ozone_client::{Client, ClientConfig, LocalOm};
 use ozone_common::caller::Caller;
 use ozone_common::config::Config;
@@ -15,92 +16,124 @@ use ozone_scm::{CertificateFor, ScmOptions, ScmServer};
 use ozone_security::settings::{CLIENT_FILE, JOIN_FILE, tls_enabled};
 
 use super::Cluster;
-use super::ports::{self, Ports};
+use super::ports::{self, Counts, Ports};
 use crate::daemon::{blocking, om_options};
 
 /// Validity period of the join certificate.
 const JOIN_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// SCM and the datanodes, which start before the OM.
-struct StorageLayer {
-    scm: ScmServer,
-    datanodes: Vec<DatanodeServer>,
+/// The running servers, in the order of their start.
+#[derive(Default)]
+pub(super) struct Servers {
+    pub(super) scms: Vec<ScmServer>,
+    pub(super) datanodes: Vec<DatanodeServer>,
+    pub(super) oms: Vec<OmServer>,
 }
 
-impl StorageLayer {
-    async fn stop(self) {
+impl Servers {
+    /// Waits for a fatal error of an OM or an SCM.
+    pub(super) async fn fatal_error(&self) -> String {
+        tokio::select! {
+            (om, ..) = select_all(self.oms.iter().map(|om| Box::pin(om.fatal_error()))) => format!("the OM has stopped: {om}"),
+            (scm, ..) = select_all(self.scms.iter().map(|scm| Box::pin(scm.fatal_error()))) => format!("SCM has stopped: {scm}"),
+        }
+    }
+
+    pub(super) async fn stop(self) {
+        join_all(self.oms.into_iter().map(OmServer::shutdown)).await;
         for datanode in self.datanodes {
             datanode.shutdown().await;
         }
-        self.scm.shutdown().await;
+        join_all(self.scms.into_iter().map(ScmServer::shutdown)).await;
+    }
+
+    /// Starts all servers, and returns their shared configuration.
+    async fn start(
+        &mut self,
+        dir: &Path,
+        config: &Config,
+        (ports, counts): (&Ports, Counts),
+    ) -> Result<Config, String> {
+        self.scms.push(start_scm(dir, config).await?);
+        let config = with_certificates(dir, config).await?;
+        for node in 0..counts.datanodes {
+            self.datanodes
+                .push(start_datanode(dir, &config, ports, node).await?);
+        }
+        for node in 0..counts.oms {
+            self.oms.push(start_om(dir, &config, node).await?);
+        }
+        Ok(config)
     }
 }
 
-/// Starts all servers and returns once the OM responds. On failure, shuts down the servers that have started.
+/// Starts all servers and returns once an OM responds. On failure, shuts down the servers that have started.
 pub(super) async fn start(
     dir: &Path,
     config: &Config,
-    nodes: (&Ports, u16),
+    nodes: (&Ports, Counts),
 ) -> Result<Cluster, String> {
     check_om_layout(dir, config).await?;
-    let mut storage = StorageLayer {
-        scm: start_scm(dir, config).await?,
-        datanodes: Vec::new(),
+    let mut servers = Servers::default();
+    let started = async {
+        let config = servers.start(dir, config, nodes).await?;
+        Ok((start_gateway(&config, &servers.oms).await?, config))
     };
-    let (om, config) = match start_datanodes_and_om(dir, config, nodes, &mut storage).await {
-        Ok(started) => started,
+    match started.await {
+        Ok(((client, s3), config)) => Ok(Cluster {
+            om_address: client.config().om[0].clone(),
+            servers,
+            client,
+            s3,
+            config,
+        }),
         Err(error) => {
-            storage.stop().await;
-            return Err(error);
+            servers.stop().await;
+            Err(error)
         }
-    };
-    let om_address = om.addresses().client.to_string();
-    let (client, s3) = match start_gateway(&config, &om).await {
-        Ok(started) => started,
-        Err(error) => {
-            om.shutdown().await;
-            storage.stop().await;
-            return Err(error);
-        }
-    };
-    let StorageLayer { scm, datanodes } = storage;
-    Ok(Cluster {
-        scm,
-        om,
-        datanodes,
-        client,
-        s3,
-        om_address,
-        config,
-    })
+    }
 }
 
 /// Connects the client of this process and starts the S3 gateway on it.
-async fn start_gateway(config: &Config, om: &OmServer) -> Result<(Client, S3Server), String> {
+async fn start_gateway(config: &Config, oms: &[OmServer]) -> Result<(Client, S3Server), String> {
     let mut client = ClientConfig::from_config(config).map_err(|e| e.to_string())?;
-    client.om = vec![om.addresses().client.to_string()];
+    client.om = oms
+        .iter()
+        .map(|om| om.addresses().client.to_string())
+        .collect();
     // With TLS, the client's rights follow from the certificate of its connection.
-    if !tls_enabled(config).map_err(|e| e.to_string())? {
-        client.local_om = Some(LocalOm(om.service()));
+    if let [only] = oms
+        && !tls_enabled(config).map_err(|e| e.to_string())?
+    {
+        client.local_om = Some(LocalOm(only.service()));
     }
     let client = Client::connect(client).await.map_err(|e| e.to_string())?;
     let s3 = S3Server::start(config, &*TcpNet::shared(), client.clone()).await;
     Ok((client, s3.map_err(|e| e.to_string())?))
 }
 
-/// Starts the datanodes and the OM. Returns the OM and the shared configuration.
-async fn start_datanodes_and_om(
+/// Returns the configuration of the OM or SCM with this zero-based index: its node id, and its directories under `om`,
+/// `om-2`, and so on.
+fn member_config(
     dir: &Path,
     config: &Config,
-    (ports, count): (&Ports, u16),
-    storage: &mut StorageLayer,
-) -> Result<(OmServer, Config), String> {
-    let config = with_certificates(dir, config).await?;
-    for node in 0..count {
-        let datanode = start_datanode(dir, &config, ports, node).await?;
-        storage.datanodes.push(datanode);
-    }
-    Ok((start_om(dir, &config).await?, config))
+    (kind, node): (&str, u16),
+    keys: &[(&str, &str)],
+) -> Result<Config, String> {
+    let name = match node {
+        0 => kind.to_owned(),
+        _ => format!("{kind}-{}", node + 1),
+    };
+    let id = (
+        format!("ozone.{kind}.node.id"),
+        format!("{kind}{}", node + 1),
+    );
+    let id = config
+        .is_set(&format!("ozone.{kind}.service.ids"))
+        .then_some(id);
+    with_dirs(config, &dir.join(name), keys)?
+        .with(id)
+        .map_err(|e| e.to_string())
 }
 
 fn with_dirs(config: &Config, base: &Path, keys: &[(&str, &str)]) -> Result<Config, String> {
@@ -187,25 +220,25 @@ async fn start_datanode(
     Ok(server)
 }
 
-fn om_config(dir: &Path, config: &Config) -> Result<Config, String> {
+fn om_config(dir: &Path, config: &Config, node: u16) -> Result<Config, String> {
     let keys = [
         ("ozone.om.db.dirs", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
         ("ozone.om.ratis.storage.dir", "ratis"),
     ];
-    with_dirs(config, &dir.join("om"), &keys)
+    member_config(dir, config, ("om", node), &keys)
 }
 
 /// The OM starts last, but an older layout must be refused before SCM and the datanodes modify their data.
 async fn check_om_layout(dir: &Path, config: &Config) -> Result<(), String> {
-    let options = om_options(om_config(dir, config)?);
+    let options = om_options(om_config(dir, config, 0)?);
     blocking(move || Layout::from_config(&options.config)?.check_not_older(&*options.disk))
         .await?
         .map_err(|e| e.to_string())
 }
 
-async fn start_om(dir: &Path, config: &Config) -> Result<OmServer, String> {
-    let options = om_options(om_config(dir, config)?);
+async fn start_om(dir: &Path, config: &Config, node: u16) -> Result<OmServer, String> {
+    let options = om_options(om_config(dir, config, node)?);
     ozone_om::server::init(&options)
         .await
         .map_err(|e| e.to_string())?;

@@ -41,12 +41,26 @@ fn servers(cluster: &Cluster) -> Vec<String> {
     let line = |name: &str, client: &dyn std::fmt::Display, http: &dyn std::fmt::Display| {
         format!("  {name:<11} {client}   http://{http}/health")
     };
-    let scm = cluster.scm.addresses();
-    let mut lines = vec![
-        line("OM", &cluster.om_address, &cluster.om.addresses().http),
-        line("SCM", &scm.client, &scm.http),
-    ];
-    for (n, datanode) in cluster.datanodes.iter().enumerate() {
+    let numbered = |kind: &str, at: usize| match at {
+        0 => kind.to_owned(),
+        _ => format!("{kind} {}", at + 1),
+    };
+    let oms = cluster
+        .servers
+        .oms
+        .iter()
+        .map(|om| om.addresses())
+        .enumerate();
+    let scms = cluster
+        .servers
+        .scms
+        .iter()
+        .map(|scm| scm.addresses())
+        .enumerate();
+    let oms = oms.map(|(at, om)| line(&numbered("OM", at), &om.client, &om.http));
+    let scms = scms.map(|(at, scm)| line(&numbered("SCM", at), &scm.client, &scm.http));
+    let mut lines: Vec<_> = oms.chain(scms).collect();
+    for (n, datanode) in cluster.servers.datanodes.iter().enumerate() {
         let at = datanode.addresses();
         lines.push(line(&format!("datanode {}", n + 1), &at.client, &at.http));
     }

@@ -37,7 +37,7 @@ fn the_checksum_changes_with_a_write_and_survives_a_crash() {
 
     cluster.kill9(Daemon::Om);
     cluster.start_one(Daemon::Om);
-    assert_eq!(checksum(&cluster), after);
+    assert_eq!(checksum(&cluster)["tables"], after["tables"]);
 }
 
 #[test]

@@ -1,0 +1,74 @@
+//! The failure of one attempt at one OM, and its meaning for retries.
+
+use std::error::Error as _;
+use std::{fmt, io};
+
+use ozone_proto::om::{OmResponse, Status};
+use ozone_rpc::failover::{Classify, Verdict};
+use ozone_rpc::trust::describe;
+
+/// The failure of one attempt at one server.
+#[derive(Debug)]
+pub(super) enum AttemptError {
+    Transport(tonic::Status),
+    /// The server asks the client to retry later or at another server.
+    Deferred(Box<OmResponse>),
+}
+
+impl AttemptError {
+    /// Whether the call certainly had no effect: the connection failed, or the server is not accepting such requests.
+    pub(super) fn had_no_effect(&self) -> bool {
+        match self {
+            Self::Transport(status) => is_connect_error(status),
+            Self::Deferred(response) => matches!(
+                response.status(),
+                Status::NotLeader | Status::OmNotInitialized | Status::ScmInSafeMode
+            ),
+        }
+    }
+}
+
+/// Whether a call failed because there was no connection to send it on.
+fn is_connect_error(status: &tonic::Status) -> bool {
+    let mut cause = status.source();
+    while let Some(error) = cause {
+        let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
+        if matches!(
+            kind,
+            Some(
+                io::ErrorKind::ConnectionRefused
+                    | io::ErrorKind::HostUnreachable
+                    | io::ErrorKind::NetworkUnreachable
+            )
+        ) {
+            return true;
+        }
+        cause = error.source();
+    }
+    false
+}
+
+impl Classify for AttemptError {
+    fn verdict(&self) -> Verdict {
+        match self {
+            Self::Transport(status) => status.verdict(),
+            Self::Deferred(response) if response.status() == Status::NotLeader => {
+                let leader = response.leader_om_node_id.clone();
+                Verdict::NotLeader(leader.filter(|leader| !leader.is_empty()))
+            }
+            Self::Deferred(_) => Verdict::Retry,
+        }
+    }
+}
+
+impl fmt::Display for AttemptError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Transport(status) => f.write_str(&describe(status)),
+            Self::Deferred(response) => {
+                let message = response.message.as_deref().unwrap_or_default();
+                write!(f, "{} {message}", response.status().as_str_name())
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The parts of an OM that every member has, whether it leads or not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::clock::Clock;
+use ozone_common::rng::Rng;
+use ozone_proto::namespace::Replication;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
+use ozone_raft::Group;
+
+use crate::admins::Admins;
+use crate::blocks::Blocks;
+use crate::disk_space::DiskSpace;
+use crate::error::{OmError, Result};
+use crate::operation::{Operation, ReadOperation, RowBound};
+use crate::ops;
+use crate::snapshots::{self, diff::jobs::Jobs, reads::SnapshotTarget};
+use crate::state_machine::OmState;
+use crate::store::{Store, View};
+
+/// The database, the Raft group and the services of an OM.
+pub struct Replica {
+    pub state: Arc<OmState>,
+    pub group: Arc<Group>,
+    /// The client of SCM, which also signs block tokens.
+    pub blocks: Blocks,
+    /// Used if neither the bucket nor the key sets a replication.
+    pub default_replication: Replication,
+    /// Whether the OM's disks are nearly full.
+    pub disk_space: Arc<DiskSpace>,
+    pub snapshots: snapshots::Settings,
+    /// Snapshot diff jobs.
+    pub diffs: Jobs,
+    pub clock: Arc<dyn Clock>,
+    pub rng: Arc<dyn Rng>,
+    pub admins: Admins,
+}
+
+impl Replica {
+    /// Returns the monotonic time.
+    pub fn now(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    /// Reads the database on a blocking thread.
+    pub async fn read<T, F>(&self, query: F) -> Result<T>
+    where
+        F: FnOnce(&Store) -> Result<T> + Send + 'static,
+        T: Send + 'static,
+    {
+        let store = self.state.store()?;
+        ozone_kv::blocking(move || query(&store))
+            .await
+            .map_err(|e| OmError::Storage(e.to_string()))?
+    }
+
+    /// Like [`read`](Self::read), for a few rows that are usually cached. Tries from memory on the current thread
+    /// first, because a thread switch costs more than such a read.
+    pub async fn read_cached<T, F>(&self, query: F) -> Result<T>
+    where
+        F: Fn(&View<'_>) -> Result<T> + Send + 'static,
+        T: Send + 'static,
+    {
+        let store = self.state.store()?;
+        let result = query(&store.view_in_memory());
+        match result {
+            Err(OmError::NotInMemory) => self.read(move |store| query(&store.view())).await,
+            result => result,
+        }
+    }
+
+    /// Serves a read from the live tables. The caller has passed a read barrier.
+    pub(crate) async fn read_live(&self, body: &Body, prepared: Body) -> Result<Reply> {
+        let mut reply = match body.row_bound() {
+            RowBound::Few => {
+                self.read_cached(move |rows| ops::read(&prepared, rows))
+                    .await?
+            }
+            _ => {
+                self.read(move |store| ops::read(&prepared, &store.view()))
+                    .await?
+            }
+        };
+        body.complete(&mut reply, self).await?;
+        Ok(reply)
+    }
+
+    /// Serves a read from a snapshot. The caller has passed a read barrier.
+    pub(crate) async fn read_snapshot(
+        &self,
+        body: &Body,
+        snapshot: SnapshotTarget,
+    ) -> Result<Reply> {
+        let mut reply = snapshots::reads::serve(body, snapshot, self).await?;
+        body.complete(&mut reply, self).await?;
+        Ok(reply)
+    }
+
+    /// Returns the refusal that sends a client to the leader.
+    pub(crate) fn not_leader(&self) -> OmError {
+        let leader = self.group.leader().filter(|_| !self.group.is_leader());
+        let mut members = self.group.members().into_iter();
+        let leader =
+            members.find(|member| leader.as_ref().is_some_and(|leader| leader.id == member.id));
+        OmError::NotLeader {
+            leader: leader.map(|member| member.info.client_address),
+        }
+    }
+}

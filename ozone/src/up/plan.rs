@@ -1,0 +1,211 @@
+//! The decisions of `ozone up` before any server starts: the numbers of servers, their ports and their configuration.
+
+use std::fs::File;
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use nix::errno::Errno;
+use nix::fcntl::{Flock, FlockArg};
+use ozone_common::config::Config;
+
+use super::ports::{self, Counts, Ports};
+use super::{ReplicationFactor, UpArgs, start};
+
+/// Default number of datanodes in a new cluster.
+const DEFAULT_DATANODES: u16 = 3;
+
+/// The settings and reservations that are fixed before any server starts.
+pub(super) struct Plan {
+    pub(super) dir: PathBuf,
+    /// Held as long as the cluster runs.
+    _lock: Flock<File>,
+    pub(super) counts: Counts,
+    pub(super) ports: Ports,
+    /// The reserved port range, with `--auto-ports`.
+    _port_range: Option<ports::PortRange>,
+    /// Ports of the last successful start. Empty for a new cluster.
+    pub(super) recorded: Ports,
+}
+
+/// Locks and inspects the directory, and chooses the ports. Blocks.
+pub(super) fn plan(args: &UpArgs) -> Result<Plan, String> {
+    let lock = lock(&args.dir)?;
+    let dir = std::path::absolute(&args.dir).map_err(|e| format!("{}: {e}", args.dir.display()))?;
+    let recorded = ports::recorded(&dir)?;
+    let existing = ports::counts(&recorded);
+    let counts = Counts {
+        oms: count(&dir, ("oms", args.oms), existing.oms)?.unwrap_or(1),
+        scms: count(&dir, ("scms", args.scms), existing.scms)?.unwrap_or(1),
+        datanodes: count(&dir, ("datanodes", args.datanodes), existing.datanodes)?
+            .unwrap_or(DEFAULT_DATANODES),
+    };
+    check_server_dirs(&dir, existing.datanodes)?;
+    let (ports, range) = match args.auto_ports {
+        true => ports::free(&recorded, counts).map(|(ports, range)| (ports, Some(range)))?,
+        false => (ports::fixed(&recorded, counts), None),
+    };
+    Ok(Plan {
+        _lock: lock,
+        counts,
+        ports,
+        _port_range: range,
+        recorded,
+        dir,
+    })
+}
+
+/// Returns the number of servers of one kind to run, or `None` for the default. Rejects fewer than exist, because data
+/// would become unreachable.
+fn count(
+    dir: &Path,
+    (option, requested): (&str, Option<u16>),
+    existing: u16,
+) -> Result<Option<u16>, String> {
+    match requested {
+        None => Ok((existing > 0).then_some(existing)),
+        Some(requested) if requested < existing => Err(format!(
+            "{} has {existing} {option}, so --{option} {requested} could make data \
+             unreachable: use --{option} {existing} or omit the option",
+            dir.display()
+        )),
+        Some(_) => Ok(requested),
+    }
+}
+
+/// Fails if a server directory of an existing cluster is missing or empty. Its disk may just be unmounted, so it must
+/// not be formatted again. Blocks.
+fn check_server_dirs(dir: &Path, datanodes: u16) -> Result<(), String> {
+    let is_missing = |name: &String| match std::fs::read_dir(dir.join(name)) {
+        // A fresh filesystem that has only `lost+found` counts as empty.
+        Ok(entries) => {
+            let names = entries.flatten().map(|entry| entry.file_name());
+            names.filter(|name| name != "lost+found").count() == 0
+        }
+        // The server reports other errors when it starts.
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    };
+    let servers = ["scm", "om"].map(str::to_owned).into_iter();
+    let missing = servers.filter(|_| datanodes > 0).find(is_missing);
+    if let Some(name) = missing {
+        return Err(format!(
+            "{} is missing or empty, but should hold the cluster's metadata: mount its disk or restore a backup",
+            dir.join(name).display()
+        ));
+    }
+    let Some(name) = (0..datanodes).map(start::datanode_dir).find(is_missing) else {
+        return Ok(());
+    };
+    let path = dir.join(name);
+    let path = path.display();
+    Err(format!(
+        "{path} is missing or empty, but should hold a datanode's blocks: mount its disk or restore it; if it \
+         is permanently lost, run `mkdir -p {path}/data` to start an empty datanode"
+    ))
+}
+
+/// Locks the directory against other `ozone up` processes. Blocks.
+fn lock(dir: &Path) -> Result<Flock<File>, String> {
+    let path = dir.join("up.lock");
+    let file = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&path)
+        .map_err(|e| format!("{}: {e}", path.display()))?;
+    let mut lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| {
+        if errno != Errno::EWOULDBLOCK {
+            return format!("{}: cannot be locked: {}", path.display(), errno.desc());
+        }
+        let holder = std::fs::read_to_string(&path).unwrap_or_default();
+        let dir = dir.display();
+        format!(
+            "{dir} is in use by another `ozone up` (process {}): stop it or use another --dir",
+            holder.trim()
+        )
+    })?;
+    let written = lock
+        .set_len(0)
+        .and_then(|()| writeln!(lock, "{}", std::process::id()));
+    match written {
+        // The pid is only informational.
+        Err(full) if full.kind() == ErrorKind::StorageFull => Ok(lock),
+        Err(e) => Err(format!("{}: {e}", path.display())),
+        Ok(()) => Ok(lock),
+    }
+}
+
+pub(super) fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Result<Config, String> {
+    if args.replication == Some(ReplicationFactor::Three) && plan.counts.datanodes < 3 {
+        return Err("--replication THREE needs --datanodes 3 or more".to_owned());
+    }
+    let replication = args.replication.unwrap_or(match plan.counts.datanodes {
+        ..3 => ReplicationFactor::One,
+        _ => ReplicationFactor::Three,
+    });
+    let factor = match replication {
+        ReplicationFactor::One => "ONE",
+        ReplicationFactor::Three => "THREE",
+    };
+    let mut pairs = ports::shared(&plan.ports);
+    let set = [
+        ("ozone.server.default.replication", factor.to_owned()),
+        (
+            "hdds.scm.safemode.min.datanode",
+            plan.counts.datanodes.to_string(),
+        ),
+        ("hdds.heartbeat.interval", "1s".to_owned()),
+        ("ozone.scm.stale.node.interval", "5s".to_owned()),
+        ("ozone.scm.dead.node.interval", "15s".to_owned()),
+        ("ozone.block.deleting.service.interval", "10s".to_owned()),
+    ];
+    pairs.extend(set.map(|(key, value)| (key.to_owned(), value)));
+    for ((kind, service), count) in ports::SERVICES
+        .into_iter()
+        .zip([plan.counts.oms, plan.counts.scms])
+    {
+        if count > 1 {
+            let nodes: Vec<_> = (1..=count).map(|n| format!("{kind}{n}")).collect();
+            pairs.push((format!("ozone.{kind}.service.ids"), service.to_owned()));
+            pairs.push((format!("ozone.{kind}.nodes.{service}"), nodes.join(",")));
+        }
+    }
+    // The user's settings take precedence.
+    pairs.retain(|(key, _)| !config.is_set(key));
+    config.with(pairs).map_err(|e| e.to_string())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_server_directories_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let check = |datanodes| check_server_dirs(dir.path(), datanodes);
+        assert_eq!(check(0), Ok(()));
+        for name in ["scm", "om", "datanode-1", "datanode-2"] {
+            let path = dir.path().join(name);
+            let refused = check(2).unwrap_err();
+            assert!(refused.contains(&path.display().to_string()), "{refused}");
+            // Like the mount point of an unmounted disk.
+            std::fs::create_dir(&path).unwrap();
+            assert_eq!(check(2).unwrap_err(), refused);
+            std::fs::create_dir(path.join("data")).unwrap();
+        }
+        assert_eq!(check(2), Ok(()));
+    }
+
+    #[test]
+    fn reducing_the_datanode_count_is_rejected() {
+        let count =
+            |requested, existing| count(Path::new("/c"), ("datanodes", requested), existing);
+        assert_eq!(count(None, 0), Ok(None));
+        assert_eq!(count(None, 1), Ok(Some(1)));
+        assert_eq!(count(Some(4), 3), Ok(Some(4)));
+        let refused = count(Some(1), 3).unwrap_err();
+        for words in ["/c", "3 datanodes", "--datanodes 1", "--datanodes 3"] {
+            assert!(refused.contains(words), "{refused}");
+        }
+    }
+}
