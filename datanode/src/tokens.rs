@@ -63,7 +63,7 @@ impl Tokens {
         }
     }
 
-    /// Replaces the trusted keys. An empty list means no change.
+    /// Replaces the trusted keys, unless they are newer. An empty list means no change.
     pub(crate) fn update_keys(&self, keys: &[ozone_proto::scm::SecretKey]) {
         if keys.is_empty() {
             return;
@@ -76,7 +76,7 @@ impl Tokens {
                 bytes: key.key.to_vec(),
             })
         });
-        self.keys.replace(SecretKeys::new(known));
+        self.keys.update(SecretKeys::new(known));
     }
 
     /// Signs a peer token for `block` with `own_id` as its owner. Returns `None` until SCM has sent a key.

@@ -20,8 +20,9 @@ use ozone_proto::hdds::{BlockId, ContainerBlockId, ExcludeListProto, Pipeline};
 use ozone_proto::namespace::{BlockLocation, Extent, Replication, StatFsResponse, extent::Source};
 use ozone_proto::om::KeyLocation;
 use ozone_rpc::channel::{ChannelError, Channels};
-use ozone_rpc::failover::{Classify, Failover, FailoverError, FailoverPolicy, Verdict};
+use ozone_rpc::failover::{Classify, Failover, FailoverError, Verdict};
 use ozone_rpc::trust::describe;
+use ozone_security::signer::scm_policy;
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
@@ -114,10 +115,7 @@ pub struct BlocksOptions {
 impl Blocks {
     /// Creates the client. It connects to SCM on first use.
     pub fn new(options: BlocksOptions) -> Self {
-        let policy = FailoverPolicy {
-            deadline: Duration::from_secs(30),
-            ..FailoverPolicy::default()
-        };
+        let policy = scm_policy(Duration::from_secs(30));
         let BlocksOptions {
             channels,
             scm,
@@ -127,7 +125,8 @@ impl Blocks {
             tokens,
             cluster,
         } = options;
-        let failover = Failover::new(scm, clock.clone(), rng, policy);
+        let failover =
+            Failover::new(scm, clock.clone(), rng, policy).with_liveness(channels.clone());
         Self {
             channels,
             failover,

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use ozone_common::clock::Clock;
 use ozone_common::ids::{BlockId, ContainerId, LocalId};
 use ozone_common::worker::{Next, WorkError, Worker};
@@ -24,6 +26,8 @@ const DEFAULT_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 /// Refresh interval while there is no usable key.
 const INITIAL_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a refresh waits for an SCM.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The length limit in a read token. The limit only affects writes.
 const ANY_LENGTH: u64 = u64::MAX;
 
@@ -106,17 +110,27 @@ pub struct KeyRefresh {
 }
 
 impl KeyRefresh {
-    /// Returns the keys from the first SCM that replies, or else the last error.
+    /// Calls all SCMs at once, so that a silent one causes no delay. Returns the first keys, or else the last error.
     async fn fetch(&self) -> Result<GetSecretKeysResponse, WorkError> {
-        let mut failure = "no SCM is configured".into();
-        for scm in &self.scm {
-            let mut client = ScmSecurityServiceClient::new(self.channels.get(scm)?);
-            match client.get_secret_keys(GetSecretKeysRequest {}).await {
-                Ok(found) => return Ok(found.into_inner()),
-                Err(status) => failure = status.into(),
+        let mut calls: FuturesUnordered<_> =
+            self.scm.iter().map(|scm| self.fetch_from(scm)).collect();
+        let mut outcome = Err("no SCM is configured".into());
+        while let Some(reply) = calls.next().await {
+            match reply {
+                Ok(found) if !found.keys.is_empty() => return Ok(found),
+                // A new SCM has no keys yet.
+                other => outcome = outcome.or(other),
             }
         }
-        Err(failure)
+        outcome
+    }
+
+    async fn fetch_from(&self, scm: &str) -> Result<GetSecretKeysResponse, WorkError> {
+        let mut client = ScmSecurityServiceClient::new(self.channels.get(scm)?);
+        tokio::select! {
+            found = client.get_secret_keys(GetSecretKeysRequest {}) => Ok(found?.into_inner()),
+            () = self.tokens.clock.sleep(FETCH_TIMEOUT) => Err(format!("no reply from SCM at {scm}").into()),
+        }
     }
 }
 
@@ -136,7 +150,7 @@ impl Worker for KeyRefresh {
                 bytes: k.key.to_vec(),
             })
         });
-        self.tokens.keys.replace(SecretKeys::new(keys));
+        self.tokens.keys.update(SecretKeys::new(keys));
         Ok(Next::After(if self.tokens.ready() {
             REFRESH_INTERVAL
         } else {

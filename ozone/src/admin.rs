@@ -1,6 +1,9 @@
 //! `ozone admin`. The `cert` commands issue certificates for users and joining servers. They run on an SCM host: read
 //! access to the CA key there allows issuing a certificate for any identity.
 
+mod safemode;
+mod scm;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -28,6 +31,10 @@ enum AdminCommand {
     /// Administers the Ozone Manager.
     #[command(subcommand)]
     Om(ozone_cli::AdminOmCommand),
+    /// Shows and changes SCM's safe mode.
+    Safemode(safemode::SafeModeArgs),
+    /// Administers the Storage Container Managers.
+    Scm(scm::ScmAdminArgs),
 }
 
 #[derive(Subcommand)]
@@ -76,6 +83,12 @@ impl std::fmt::Display for ServerRole {
 pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
     match args.command {
         AdminCommand::Cert(cert) => run_cert(cert, config)
+            .await
+            .map_or_else(crate::fail, |()| ExitCode::SUCCESS),
+        AdminCommand::Safemode(args) => safemode::run(args, config)
+            .await
+            .unwrap_or_else(crate::fail),
+        AdminCommand::Scm(args) => scm::run(args, config)
             .await
             .map_or_else(crate::fail, |()| ExitCode::SUCCESS),
         AdminCommand::Om(command) => ozone_cli::run_admin_om(command, &config).await,

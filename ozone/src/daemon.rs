@@ -25,6 +25,9 @@ pub(crate) struct ScmArgs {
     /// Cluster id for --init. Default: a new id.
     #[arg(long, requires = "init", value_name = "CID")]
     clusterid: Option<String>,
+    /// Prepares this SCM to join the running SCMs: takes their cluster id, obtains a sub-CA, then exits.
+    #[arg(long, conflicts_with = "init")]
+    bootstrap: bool,
 }
 
 /// Arguments of `ozone om`.
@@ -77,24 +80,36 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// `ozone scm`.
 pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<(), String> {
+    let options = ScmOptions::new(config);
     if args.init {
-        let initialized =
-            blocking(move || ozone_scm::init(&config, args.clusterid.as_deref())).await?;
-        return output::line(format_args!(
-            "SCM initialization succeeded. Current cluster id: {}",
-            initialized.map_err(text)?.cluster_id
-        ));
+        let initialized = ozone_scm::init_if_primary(&options, args.clusterid).await;
+        return report_format("initialization", initialized.map_err(text)?);
     }
-    let server = ScmServer::start(ScmOptions::new(config))
-        .await
-        .map_err(text)?;
-    server.wait_ready().await.map_err(text)?;
+    if args.bootstrap {
+        let announce =
+            || eprintln!("ozone: waiting for the other SCMs ({SCM_KEY}): is the primary running?");
+        let bootstrapped =
+            with_wait_notice(ozone_scm::bootstrap_unless_primary(&options), announce).await;
+        return report_format("bootstrap", bootstrapped.map_err(text)?);
+    }
+    let server = ScmServer::start(options).await.map_err(text)?;
     let result = tokio::select! {
         result = signals::stop() => result,
         error = server.fatal_error() => Err(text(error)),
     };
     server.shutdown().await;
     result
+}
+
+/// Prints the outcome of `--init` or `--bootstrap`.
+fn report_format(step: &str, identity: Option<ozone_scm::Identity>) -> Result<(), String> {
+    output::line(match identity {
+        Some(identity) => format!(
+            "SCM {step} succeeded. Current cluster id: {}",
+            identity.cluster_id
+        ),
+        None => format!("SCM {step} skipped on this node because of ozone.scm.primordial.node.id."),
+    })
 }
 
 /// `ozone om`.

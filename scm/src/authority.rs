@@ -1,24 +1,22 @@
 //! SCM's certificate authority (CA).
 //!
-//! The SCM that formats a cluster creates the root CA (`scm/ca`) and a sub-CA (`scm/sub-ca`). The sub-CA signs the
-//! certificates of OMs, datanodes and clients. The root signs only sub-CAs. Certificates issued on request take their
-//! serial numbers from a replicated counter and are stored in the database.
+//! The SCM that formats a cluster creates the root CA (`scm/ca`). Every SCM has a sub-CA (`scm/sub-ca`), and the
+//! leader's signs the certificates of OMs, datanodes and clients. The root signs only sub-CAs.
+
+mod signing;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ozone_common::config::Config;
-use ozone_proto::scm::{SignCertificateRequest, SignCertificateResponse};
-use ozone_security::ca::{CertificateAuthority, Grant, IssuedChain, KeyRequest, TrustLevel};
+use ozone_security::ca::{CertificateAuthority, Grant, KeyRequest, TrustLevel};
 use ozone_security::chain::serial;
 use ozone_security::credentials::{CredentialError, Credentials, Owner, to_pem};
 use ozone_security::identity::{Role, Subject};
 use ozone_security::settings::{local_hostname, tls_enabled};
 
-use crate::error::{ScmError, StartError};
+use crate::error::StartError;
 use crate::layout::Identity;
-use crate::ops::{Command, SequenceRange, StoreCertificate, sequence};
-use crate::scm::Scm;
 
 /// Serial number of the first SCM's sub-CA.
 const FIRST_SUB_SERIAL: u64 = ozone_security::ca::ROOT_SERIAL + 1;
@@ -163,18 +161,27 @@ impl Authority {
         request.into_credentials(issued)
     }
 
-    fn sign(&self, request: &[u8], grant: Grant) -> Result<IssuedChain, ScmError> {
-        let refuse = |error: CredentialError| ScmError::Authority(error.to_string());
-        if grant.subject.role != Role::ScmSub {
-            return self.sub.sign_request(request, &grant).map_err(refuse);
-        }
-        let root = self.root.as_ref().ok_or_else(|| {
-            let reason =
-                "only the SCM that formatted the cluster can issue certificates to other SCMs";
-            ScmError::Authority(reason.to_owned())
-        })?;
-        root.sign_sub(request, &grant).map_err(refuse)
+    /// Stores the sub-CA of a new SCM under `base`, and returns the id of the primary SCM. Blocking.
+    pub(crate) fn save_sub(base: &Path, sub: &Credentials) -> Result<String, StartError> {
+        let dir = Dirs::below(base).sub;
+        sub.save(&dir, Owner::Other).map_err(fail(&dir))?;
+        Ok(primary_of(sub))
     }
+
+    /// Whether the sub-CA was issued to an authenticated SCM, so that TLS accepts its certificates.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        matches!(
+            self.sub.credentials().trust_level(),
+            Ok(TrustLevel::Authenticated)
+        )
+    }
+}
+
+/// Returns the id of the SCM that created the root CA.
+fn primary_of(credentials: &Credentials) -> String {
+    Subject::of_certificate(credentials.root())
+        .map(|root| root.id)
+        .unwrap_or_default()
 }
 
 fn load(dir: &Path) -> Result<Option<CertificateAuthority>, StartError> {
@@ -191,89 +198,5 @@ fn subject(role: Role, host: String, id: String, identity: &Identity) -> Subject
         host,
         id,
         cluster_id: identity.cluster_id.clone(),
-    }
-}
-
-/// Decodes a PEM certificate signing request to DER.
-fn request_der(pem_text: &str) -> Result<Vec<u8>, ScmError> {
-    let parsed = pem::parse(pem_text);
-    let parsed = parsed.map_err(|e| ScmError::BadRequest(format!("signing request: {e}")))?;
-    match parsed.tag() {
-        "CERTIFICATE REQUEST" => Ok(parsed.into_contents()),
-        other => Err(ScmError::BadRequest(format!(
-            "expected a PEM block of type CERTIFICATE REQUEST, got {other}"
-        ))),
-    }
-}
-
-impl Scm {
-    /// Issues a certificate and stores it through Raft.
-    pub(crate) async fn sign_certificate(
-        &self,
-        request: SignCertificateRequest,
-    ) -> Result<SignCertificateResponse, ScmError> {
-        self.log.require_leader()?;
-        let none = || ScmError::Authority("this SCM has no sub-CA: bootstrap it first".to_owned());
-        let authority = self.authority.as_ref().ok_or_else(none)?;
-        let role = Role::of_node_type(&request.node_type).ok_or_else(|| {
-            let requested = &request.node_type;
-            ScmError::BadRequest(format!(
-                "invalid node type {requested:?}: expected OM, DATANODE, SCM, CLIENT or JOIN"
-            ))
-        })?;
-        let csr = request_der(&request.csr_pem)?;
-        let range = SequenceRange {
-            name: sequence::CERTIFICATE_ID.to_owned(),
-            count: 1,
-        };
-        let number = self.log.propose(Command::SequenceRange(range)).await?;
-        let serial = FIRST_SUB_SERIAL + number;
-        let now_ms = self.clock.wall_ms();
-        let requested = Duration::from_millis(request.valid_ms);
-        let default_lifetime = match role {
-            // The operator chooses the lifetime of a join bundle, up to the CA lifetime.
-            Role::ScmSub | Role::Join => authority.policy.authority,
-            _ => authority.policy.server,
-        };
-        let lifetime = if requested.is_zero() {
-            default_lifetime
-        } else {
-            default_lifetime.min(requested)
-        };
-        let grant = Grant {
-            subject: subject(
-                role,
-                request.host,
-                request.node_uuid.clone(),
-                &self.identity,
-            ),
-            serial,
-            now_ms,
-            lifetime,
-            trust_level: authority.policy.trust_level,
-        };
-        let issued = authority.sign(&csr, grant)?;
-        let pem = to_pem(&issued.certificate);
-        let store = Command::StoreCertificate(StoreCertificate {
-            serial: serial.to_be_bytes().to_vec(),
-            pem: pem.clone(),
-            node_type: request.node_type,
-            node_uuid: request.node_uuid,
-            at_ms: now_ms,
-        });
-        self.log.propose(store).await?;
-        Ok(SignCertificateResponse {
-            certificate_pem: pem,
-            ca_chain_pem: issued.authorities.iter().map(to_pem).collect(),
-            serial: serial.to_string(),
-        })
-    }
-
-    /// Returns the CA chain as PEM, or an empty list if this SCM has no CA.
-    pub(crate) fn authority_certificates(&self) -> Vec<String> {
-        self.authority
-            .as_ref()
-            .map(Authority::chain)
-            .unwrap_or_default()
     }
 }

@@ -36,6 +36,8 @@ pub(crate) struct Coordinator {
     last_sweep: Option<Duration>,
     /// The last term in which this SCM ran a pass as the leader.
     term: Option<u64>,
+    /// The number of forced exits from safe mode when this SCM first caught up with the log. `None` before that.
+    forced_exits: Option<u64>,
 }
 
 #[async_trait]
@@ -50,7 +52,7 @@ impl Worker for Coordinator {
         self.scm.work_queue.finish(ticket);
         match result {
             // The next leader takes over.
-            Ok(()) | Err(ScmError::NotLeader { .. } | ScmError::ShuttingDown) => {
+            Ok(()) | Err(ScmError::NotLeader | ScmError::ShuttingDown) => {
                 Ok(Next::After(self.scm.settings.health_interval))
             }
             Err(error) => Err(error.into()),
@@ -64,16 +66,19 @@ impl Coordinator {
             scm,
             last_sweep: None,
             term: None,
+            forced_exits: None,
         }
     }
 
     async fn run_pass(&mut self) -> Result<(), ScmError> {
         let now = self.scm.clock.monotonic();
         let term = self.scm.log.serving_term();
-        if term.is_some() && self.term != term {
-            // Only a serving leader is sure to have applied all committed entries.
+        let is_new_leader = term.is_some() && self.term != term;
+        if is_new_leader || (self.forced_exits.is_none() && self.scm.log.has_caught_up()) {
             self.scm.seed_soft_state(now);
             self.term = term;
+            let exits = self.scm.store.model().safe_mode().exits;
+            self.forced_exits.get_or_insert(exits);
         }
         self.refresh_health(now);
         if term.is_some() {
@@ -197,8 +202,13 @@ impl Coordinator {
 
     fn check_safe_mode(&self, now: Duration) {
         let safemode = &self.scm.safemode;
-        if !safemode.is_on() {
+        let Some(forced_exits) = self.forced_exits.filter(|_| safemode.is_on()) else {
             return;
+        };
+        if self.scm.store.model().safe_mode().exits > forced_exits {
+            tracing::warn!("left safe mode at an administrator's request");
+            safemode.force_exit();
+            return self.scm.resume_workers();
         }
         // After the grace period, unreported pipelines no longer keep the whole cluster in safe mode.
         let grace = (self.scm.settings.heartbeat * 2).max(Duration::from_secs(10));
@@ -216,8 +226,7 @@ impl Coordinator {
         }
         if safemode.check_exit(counts) {
             tracing::info!(datanodes = counts.datanodes, "left safe mode");
-            self.scm.workers.wake(deleted_blocks::NAME);
-            self.scm.request_replication_sweep();
+            self.scm.resume_workers();
         }
     }
 }

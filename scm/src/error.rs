@@ -3,7 +3,9 @@
 use ozone_common::config::{ConfigError, UnsafeListener};
 use ozone_common::version_file::VersionError;
 use ozone_proto::hdds::block::Status;
-use ozone_raft::{Peer, RaftError};
+use ozone_raft::RaftError;
+use ozone_security::settings::JOIN_FILE;
+use ozone_security::signer::SignError;
 
 use crate::state_machine::StoreError;
 
@@ -11,11 +13,8 @@ use crate::state_machine::StoreError;
 #[derive(Debug, thiserror::Error)]
 pub enum ScmError {
     /// This SCM is not the serving leader.
-    #[error("this SCM is not the leader{}", leader.as_ref().map(|l| format!(", {l} is")).unwrap_or_default())]
-    NotLeader {
-        /// `host:port` of the leader's Raft listener, if known.
-        leader: Option<String>,
-    },
+    #[error("this SCM is not the leader")]
+    NotLeader,
     /// SCM is in safe mode and does not allocate blocks.
     #[error("SCM is in safe mode: {reason}")]
     SafeMode {
@@ -82,13 +81,8 @@ pub enum ScmError {
 
 impl From<RaftError> for ScmError {
     fn from(error: RaftError) -> Self {
-        let address = |leader: Option<Peer>| leader.map(|peer| peer.address);
         match error {
-            RaftError::NotLeader { leader } | RaftError::LeaderChanged { leader } => {
-                Self::NotLeader {
-                    leader: address(leader),
-                }
-            }
+            RaftError::NotLeader { .. } | RaftError::LeaderChanged { .. } => Self::NotLeader,
             RaftError::ShuttingDown => Self::ShuttingDown,
             other => Self::Raft(other),
         }
@@ -99,7 +93,10 @@ impl ScmError {
     /// Returns the status code in Ozone's block protocol.
     pub(crate) fn status(&self) -> Status {
         match self {
-            Self::NotLeader { .. } => Status::ScmNotLeader,
+            // The caller continues with another SCM.
+            Self::NotLeader | Self::ShuttingDown | Self::Raft(RaftError::Fatal(_)) => {
+                Status::ScmNotLeader
+            }
             Self::SafeMode { .. } => Status::SafeModeException,
             Self::NoPipeline { .. } => Status::FailedToFindActivePipeline,
             Self::BadSize { .. } => Status::InvalidBlockSize,
@@ -109,14 +106,14 @@ impl ScmError {
             Self::Raft(RaftError::Timeout(_)) => Status::Timeout,
             Self::OtherCluster { .. } => Status::ScmNotInitialized,
             Self::BadRequest(_) | Self::Raft(_) | Self::Store(_) => Status::InternalError,
-            Self::Authority(_) | Self::ShuttingDown => Status::InternalError,
+            Self::Authority(_) => Status::InternalError,
         }
     }
 
     /// Converts to a gRPC status, for services whose responses have no error fields.
     pub(crate) fn grpc(&self) -> tonic::Status {
         let code = match self {
-            Self::NotLeader { .. } | Self::ShuttingDown => tonic::Code::Unavailable,
+            Self::NotLeader | Self::ShuttingDown => tonic::Code::Unavailable,
             Self::SafeMode { .. } | Self::Refused(_) | Self::OtherCluster { .. } => {
                 tonic::Code::FailedPrecondition
             }
@@ -141,11 +138,47 @@ pub enum StartError {
     #[error(transparent)]
     Version(#[from] VersionError),
     /// The directories are not formatted.
-    #[error("{} is not formatted: run `ozone scm --init` first", dir.display())]
+    #[error("{} is not formatted: run `ozone scm --init` first, or `ozone scm --bootstrap` to join running SCMs", dir.display())]
     NotFormatted {
         /// The directory that should contain `VERSION`.
         dir: std::path::PathBuf,
     },
+    /// `--init` would create a second cluster.
+    #[error("the SCM at {address} already runs a cluster: run `ozone scm --bootstrap` to join it")]
+    ClusterExists {
+        /// The block service address of the running SCM.
+        address: String,
+    },
+    /// No running SCM has described its cluster.
+    #[error(
+        "cannot bootstrap: {reason}: start the primary SCM first (`ozone scm --init`, `ozone scm`), or correct its address"
+    )]
+    NoCluster { reason: String },
+    /// The configuration names no SCM to join.
+    #[error(
+        "cannot bootstrap the only configured SCM: list all SCMs in ozone.scm.nodes.<service>, or run `ozone scm --init`"
+    )]
+    NoOtherScm,
+    /// A new SCM found the state of an earlier one.
+    #[error("{} belongs to an earlier SCM, whose VERSION file is gone: remove it, then run `ozone scm --bootstrap` again", path.display())]
+    Leftover { path: std::path::PathBuf },
+    /// Only the `VERSION` file is left of a member. It has forgotten its votes, so its id must not be used again.
+    #[error("the database and the Raft log of this SCM are gone: restore them, or remove {} and run `ozone scm --bootstrap`", dir.display())]
+    StateLost {
+        /// The directory that contains `VERSION`.
+        dir: std::path::PathBuf,
+    },
+    /// A new SCM has no credentials for its first calls.
+    #[error(
+        "security is on (ozone.security.enabled), and {JOIN_FILE} is not set: set it to a file created by `ozone admin cert join --as scm` on an SCM host"
+    )]
+    NoJoinFile,
+    /// A new SCM did not get its sub-CA certificate.
+    #[error(transparent)]
+    Sign(#[from] SignError),
+    /// The process is shutting down.
+    #[error("the process is shutting down")]
+    ShuttingDown,
     /// The cluster id is malformed.
     #[error("cluster id {found:?} should be CID-<uuid>")]
     ClusterId {

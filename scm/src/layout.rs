@@ -24,6 +24,11 @@ use crate::members::Members;
 /// Newest on-disk layout version that this software supports.
 pub const LAYOUT_VERSION: u32 = 1;
 
+/// The property of `VERSION` with the id of the SCM that created the cluster.
+const PRIMARY_PROPERTY: &str = "primaryScmNodeId";
+/// The property of `VERSION` that an SCM sets once it has a Raft log, if it is one of several.
+const MEMBER_PROPERTY: &str = "raftMember";
+
 /// The identity of an SCM, from its `VERSION` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
@@ -37,6 +42,8 @@ pub struct Identity {
     pub c_time: u64,
     /// On-disk layout version.
     pub layout_version: u32,
+    /// Whether this SCM created the cluster. It founds the Raft group, which the others join.
+    pub is_primary: bool,
 }
 
 impl Identity {
@@ -47,6 +54,10 @@ impl Identity {
             group: group_of(&file.cluster_id)?,
             c_time: file.c_time,
             layout_version: file.layout_version,
+            is_primary: file
+                .extra
+                .get(PRIMARY_PROPERTY)
+                .is_none_or(|id| *id == file.uuid.to_string()),
         })
     }
 
@@ -115,6 +126,46 @@ impl Layout {
         Identity::from_file(&file)
     }
 
+    /// Like [`Self::identity`], but returns `None` if the directories are not formatted.
+    pub(crate) fn find_identity(&self, disk: &dyn Disk) -> Result<Option<Identity>, StartError> {
+        match self.identity(disk) {
+            Err(StartError::NotFormatted { .. }) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Returns the database or the Raft log of this cluster, if one of them exists. Blocking.
+    pub(crate) fn find_state(&self, cluster_id: &str) -> Result<Option<PathBuf>, StartError> {
+        let log = self.ratis.join(group_of(cluster_id)?.to_string());
+        Ok([self.db.clone(), log].into_iter().find(|dir| dir.exists()))
+    }
+
+    /// Fails if this SCM was one of several, and has lost both its database and its log. Blocking.
+    pub(crate) fn check_state(
+        &self,
+        disk: &dyn Disk,
+        identity: &Identity,
+    ) -> Result<(), StartError> {
+        let file = VersionFile::read(disk, &self.version)?;
+        let was_member = file.is_some_and(|file| file.extra.contains_key(MEMBER_PROPERTY));
+        match was_member && self.find_state(&identity.cluster_id)?.is_none() {
+            true => Err(StartError::StateLost {
+                dir: self.version.clone(),
+            }),
+            false => Ok(()),
+        }
+    }
+
+    /// Records that this SCM has a log in a group of several. Blocking.
+    pub(crate) fn mark_member(&self, disk: &dyn Disk) -> Result<(), StartError> {
+        Ok(VersionFile::set_extra(
+            disk,
+            &self.version,
+            MEMBER_PROPERTY,
+            "true",
+        )?)
+    }
+
     /// Creates the directories that no component creates by itself. Blocking.
     pub(crate) fn create_dirs(&self, disk: &dyn Disk) -> Result<(), StartError> {
         for dir in [&self.checkpoints, &self.snapshots, &self.ratis] {
@@ -135,51 +186,64 @@ pub(crate) struct Environment<'a> {
     pub(crate) rng: &'a dyn Rng,
 }
 
-/// The cluster that an SCM is formatted for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cluster {
-    /// `CID-<uuid>`.
-    pub cluster_id: String,
-    /// Creation time of the cluster, in ms since the epoch. `None` means now.
-    pub c_time: Option<u64>,
+/// Creates the configured directories. Blocking.
+pub(crate) fn prepare(config: &Config, members: &Members) -> Result<Layout, StartError> {
+    let layout = Layout::new(config, members)?;
+    config.create_dirs(&DIRS.map(|key| members.key(config, key)))?;
+    Ok(layout)
 }
 
-/// Writes the `VERSION` file. Idempotent: an existing file is kept, but must belong to the same cluster.
+/// The content of a new `VERSION` file.
+pub(crate) struct NewScm {
+    pub(crate) cluster_id: String,
+    /// Creation time of the cluster, in ms since the epoch.
+    pub(crate) c_time: u64,
+    pub(crate) scm_id: Uuid,
+    /// The id of the SCM that created the cluster.
+    pub(crate) primary: String,
+}
+
+impl NewScm {
+    /// Blocking.
+    pub(crate) fn write(self, layout: &Layout, disk: &dyn Disk) -> Result<Identity, StartError> {
+        let file = VersionFile {
+            node_type: NodeType::Scm,
+            cluster_id: self.cluster_id,
+            uuid: self.scm_id,
+            c_time: self.c_time,
+            layout_version: LAYOUT_VERSION,
+            extra: BTreeMap::from([(PRIMARY_PROPERTY.to_owned(), self.primary)]),
+        };
+        let identity = Identity::from_file(&file)?;
+        layout.create_dirs(disk)?;
+        file.write(disk, &layout.version)?;
+        Ok(identity)
+    }
+}
+
+/// Writes the `VERSION` file of a primary SCM. Idempotent: an existing file is kept, but must belong to `cluster_id`.
 pub(crate) fn format(
     config: &Config,
-    cluster: Option<&Cluster>,
+    cluster_id: Option<&str>,
     env: &Environment<'_>,
 ) -> Result<(Layout, Identity), StartError> {
-    let members = Members::find(config)?;
-    let layout = Layout::new(config, &members)?;
-    let dirs = DIRS.map(|key| members.key(config, key));
-    config.create_dirs(&dirs)?;
-    let wanted = cluster.map(|cluster| cluster.cluster_id.as_str());
+    let layout = prepare(config, &Members::find(config)?)?;
     if let Some(file) = VersionFile::read(env.disk, &layout.version)? {
-        let wanted = wanted.unwrap_or("");
+        let wanted = cluster_id.unwrap_or("");
         file.check(&layout.version, NodeType::Scm, wanted, LAYOUT_VERSION)?;
         layout.create_dirs(env.disk)?;
         let identity = Identity::from_file(&file)?;
         return Ok((layout, identity));
     }
-    let cluster_id = match wanted {
-        Some(id) => id.to_owned(),
-        None => format!("CID-{}", env.rng.uuid()),
-    };
-    let own = members.own_id(group_of(&cluster_id)?);
-    let file = VersionFile {
-        node_type: NodeType::Scm,
+    let cluster_id = cluster_id.map_or_else(|| format!("CID-{}", env.rng.uuid()), str::to_owned);
+    let scm_id = env.rng.uuid();
+    let new = NewScm {
         cluster_id,
-        uuid: own.unwrap_or_else(|| env.rng.uuid()),
-        c_time: cluster
-            .and_then(|c| c.c_time)
-            .unwrap_or_else(|| env.clock.wall_ms()),
-        layout_version: LAYOUT_VERSION,
-        extra: BTreeMap::new(),
+        c_time: env.clock.wall_ms(),
+        scm_id,
+        primary: scm_id.to_string(),
     };
-    let identity = Identity::from_file(&file)?;
-    layout.create_dirs(env.disk)?;
-    file.write(env.disk, &layout.version)?;
+    let identity = new.write(&layout, env.disk)?;
     Ok((layout, identity))
 }
 
@@ -211,11 +275,7 @@ mod tests {
             clock: &ManualClock::new(1_000 + seed),
             rng: &SeededRng::new(seed),
         };
-        let cluster = cluster.map(|id| Cluster {
-            cluster_id: id.to_owned(),
-            c_time: None,
-        });
-        format(&config(dir), cluster.as_ref(), &env)
+        format(&config(dir), cluster, &env)
     }
 
     #[test]

@@ -9,17 +9,19 @@
 //! [`replication`], [`deleted_blocks::progress`], [`block::choose`]); the [`coordinator`] and a few workers execute
 //! them.
 //!
-//! [`init`] formats the directories, and [`ScmServer::start`] runs an SCM in this process.
+//! [`init`] or [`bootstrap`] formats the directories, and [`ScmServer::start`] runs an SCM in this process.
 #![allow(rustdoc::private_intra_doc_links)]
 
 mod authority;
 mod block;
+mod client;
 mod container;
 mod coordinator;
 mod deleted_blocks;
 mod error;
 mod issue;
 mod layout;
+mod leadership;
 mod listeners;
 mod lock;
 mod log;
@@ -36,13 +38,16 @@ mod scm;
 mod server;
 mod service;
 mod settings;
+mod setup;
 mod state_machine;
 mod tables;
 mod transport;
 
+pub use client::{AdminClient, AdminError};
 pub use error::{ScmError, StartError};
 pub use issue::{CertificateFor, issue};
-pub use layout::{Cluster, Identity, LAYOUT_VERSION, Layout};
+pub use layout::{Identity, LAYOUT_VERSION, Layout};
 #[doc(hidden)]
 pub use lock::enforce_lock_order;
-pub use server::{Addresses, ScmOptions, ScmServer, bootstrap, init};
+pub use server::{Addresses, ScmOptions, ScmServer};
+pub use setup::{bootstrap, bootstrap_unless_primary, init, init_if_primary};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use ozone_common::config::{Config, HostPort};
 use ozone_common::net::Net;
-use ozone_kv::blocking;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::ScmBlockLocationProtocolServiceServer;
 use ozone_proto::scm::scm_admin_service_server::ScmAdminServiceServer;
 use ozone_proto::scm::scm_datanode_service_server::ScmDatanodeServiceServer;
+use ozone_proto::scm::scm_peer_service_server::ScmPeerServiceServer;
 use ozone_proto::scm::scm_security_service_server::ScmSecurityServiceServer;
 use ozone_rpc::MAX_MESSAGE;
 use ozone_rpc::server::{Listener, ServerHandle};
@@ -19,7 +19,7 @@ use tonic::service::Routes;
 use crate::error::StartError;
 use crate::members::Members;
 use crate::scm::Scm;
-use crate::server::{Addresses, resolve};
+use crate::server::{Addresses, blocking, resolve};
 use crate::service::admin::AdminService;
 use crate::service::block::BlockService;
 use crate::service::datanode::DatanodeService;
@@ -69,6 +69,7 @@ fn routes(scm: &Arc<Scm>) -> Routes {
     Routes::new(block.max_decoding_message_size(MAX_MESSAGE))
         .add_service(datanode.max_decoding_message_size(MAX_MESSAGE))
         .add_service(ScmAdminServiceServer::new(AdminService(scm.clone())))
+        .add_service(ScmPeerServiceServer::new(SecurityService(scm.clone())))
         .add_service(ScmSecurityServiceServer::new(SecurityService(scm.clone())))
 }
 
@@ -104,8 +105,7 @@ impl Listeners {
         members: &Members,
     ) -> Result<Self, StartError> {
         let (config, members) = (config.clone(), members.clone());
-        let requested = blocking(move || addresses(&config, &members)).await;
-        let requested = requested.map_err(|e| StartError::Members(e.to_string()))??;
+        let requested = blocking(move || addresses(&config, &members)).await?;
         let mut bound = Vec::new();
         for (address, audiences) in group_by_address(requested) {
             let audience = audiences.first().copied().unwrap_or(Audience::Client);
@@ -146,8 +146,7 @@ impl Listeners {
 
 /// Returns the configured addresses, in the order of [`ALL`].
 pub(crate) fn configured(config: &Config, members: &Members) -> Result<Vec<HostPort>, StartError> {
-    let address =
-        |audience: Audience| Ok(config.get_address(&members.key(config, audience.key()))?);
+    let address = |audience: Audience| Ok(members.listener(config, audience.key())?);
     ALL.into_iter().map(address).collect()
 }
 

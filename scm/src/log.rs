@@ -1,18 +1,19 @@
 //! SCM's interface to Raft: proposals and leadership.
 //!
 //! A new leader starts serving only after it has applied all entries committed in earlier terms. Before that, it would
-//! decide on stale state.
+//! decide on stale state. It stops serving when it loses its quorum, so that callers move on to the next leader.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_raft::{Group, RaftError};
 use prost::Message;
+use tokio::sync::watch;
 
 use crate::error::ScmError;
-use crate::ops::{COMMAND_VERSION, Command, Entry, Reply, ReplyCode};
+use crate::ops::{Command, Entry, Reply, ReplyCode};
 
 /// Delay before a failed read barrier is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -20,15 +21,17 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The Raft group and this SCM's serving state.
 pub(crate) struct Log {
     group: Arc<Group>,
-    /// The term in which this SCM is the serving leader, or 0.
-    serving: AtomicU64,
+    /// The term in which this SCM is the serving leader.
+    serving: watch::Sender<Option<u64>>,
+    caught_up: AtomicBool,
 }
 
 impl Log {
     pub(crate) fn new(group: Arc<Group>) -> Self {
         Self {
             group,
-            serving: AtomicU64::new(0),
+            serving: watch::Sender::new(None),
+            caught_up: AtomicBool::new(false),
         }
     }
 
@@ -36,16 +39,20 @@ impl Log {
         &self.group
     }
 
-    /// Replicates and applies a command, and returns the value of its reply.
+    /// Replicates and applies a command, and returns the value of its reply. After [`ScmError::NotLeader`] the command
+    /// may still take effect.
     pub(crate) async fn propose(&self, command: Command) -> Result<u64, ScmError> {
+        let mut serving = self.serving.subscribe();
+        self.require_leader()?;
         let entry = Entry {
-            version: COMMAND_VERSION,
+            version: command.version(),
             command: Some(command),
         };
-        let response = self
-            .group
-            .propose(Bytes::from(entry.encode_to_vec()))
-            .await?;
+        self.require_version(entry.version)?;
+        let response = tokio::select! {
+            response = self.group.propose(Bytes::from(entry.encode_to_vec())) => response?,
+            _ = serving.changed() => return Err(ScmError::NotLeader),
+        };
         let reply = Reply::decode(response);
         let reply =
             reply.map_err(|e| ScmError::Refused(format!("invalid state machine reply: {e}")))?;
@@ -56,54 +63,46 @@ impl Log {
         }
     }
 
+    /// Fails if a member's software cannot apply commands of `version`. A member that has not announced its version yet
+    /// has 0.
+    fn require_version(&self, version: u32) -> Result<(), ScmError> {
+        let mut members = self.group.members().into_iter().map(|member| member.info);
+        match members.find(|info| (1..version).contains(&info.layout_version)) {
+            None => Ok(()),
+            Some(info) => Err(ScmError::Refused(format!(
+                "the SCM at {} applies commands up to version {}, this one has version {version}: upgrade that SCM",
+                info.address, info.layout_version
+            ))),
+        }
+    }
+
     /// Returns the current term if this SCM is the serving leader.
     pub(crate) fn serving_term(&self) -> Option<u64> {
-        let term = self.serving.load(Ordering::Acquire);
-        (term != 0).then_some(term)
+        *self.serving.borrow()
+    }
+
+    /// Starts or stops serving. Proposals in flight fail.
+    pub(crate) fn set_serving(&self, term: Option<u64>) {
+        self.serving.send_replace(term);
     }
 
     /// Fails with [`ScmError::NotLeader`] unless this SCM is the serving leader.
     pub(crate) fn require_leader(&self) -> Result<(), ScmError> {
-        match self.serving_term() {
-            Some(_) => Ok(()),
-            None => {
-                let leader = self.group.leader().map(|peer| peer.address);
-                Err(ScmError::NotLeader { leader })
-            }
-        }
+        self.serving_term().map(drop).ok_or(ScmError::NotLeader)
     }
 
-    /// Tracks leadership until the group shuts down. Calls `on_change` whenever this SCM starts or stops serving.
-    pub(crate) async fn follow_leadership(&self, on_change: impl Fn(Option<u64>)) {
-        let mut watch = self.group.watch_leadership();
+    /// Whether this SCM has applied all entries that were committed before it started.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.caught_up.load(Ordering::Acquire)
+    }
+
+    /// Waits until [`Self::has_caught_up`] holds or the group stops.
+    pub(crate) async fn catch_up(&self) {
         loop {
-            let seen = watch.borrow_and_update().clone();
-            let serving = self.serving_term();
-            if serving.is_some() && (!seen.is_leader || serving != Some(seen.term)) {
-                self.serving.store(0, Ordering::Release);
-                on_change(None);
-            }
-            if seen.is_leader && self.serving_term().is_none() {
-                match self.group.read_barrier().await {
-                    Ok(()) => {
-                        self.serving.store(seen.term, Ordering::Release);
-                        on_change(Some(seen.term));
-                    }
-                    Err(RaftError::ShuttingDown) => return,
-                    Err(error) => {
-                        // Retry, because no other SCM can serve while this one is the leader.
-                        tracing::warn!(%error, "read barrier failed on the new leader; retrying");
-                        tokio::time::sleep(RETRY_DELAY).await;
-                        continue;
-                    }
-                }
-                // Leadership may have changed during the barrier.
-                if watch.has_changed().unwrap_or(false) {
-                    continue;
-                }
-            }
-            if watch.changed().await.is_err() {
-                return;
+            match self.group.read_barrier().await {
+                Ok(()) => return self.caught_up.store(true, Ordering::Release),
+                Err(RaftError::ShuttingDown) => return,
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }

@@ -1,13 +1,8 @@
-//! Membership of the SCM Raft group.
-//!
-//! A single SCM has a random id. With a service id, SCM ids are derived from the cluster id and the node ids, so each
-//! SCM knows all members without contacting them.
+//! The configured SCMs. The configuration names addresses only; the Raft group records the ids.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-
-use ozone_common::config::{Config, HostPort, ServiceNode, scm_nodes};
-use ozone_raft::Peer;
-use uuid::Uuid;
+use ozone_common::config::{
+    Config, ConfigError, HostPort, ServiceNode, own_node, scm_addresses, scm_nodes,
+};
 
 use crate::error::StartError;
 
@@ -23,21 +18,7 @@ impl Members {
     /// resolution.
     pub(crate) fn find(config: &Config) -> Result<Self, StartError> {
         let all = scm_nodes(config)?;
-        if all.len() == 1 {
-            return Ok(Self { all, own: 0 });
-        }
-        let named = config.get_str("ozone.scm.node.id")?;
-        let own = match named.is_empty() {
-            false => all.iter().position(|node| node.id == named),
-            true => only_local(&all),
-        };
-        let ids: Vec<_> = all.iter().map(|node| node.id.as_str()).collect();
-        let own = own.ok_or_else(|| {
-            let ids = ids.join(", ");
-            StartError::Members(format!(
-                "cannot identify this SCM among {ids}: set ozone.scm.node.id"
-            ))
-        })?;
+        let own = own_node(config, &all, "ozone.scm.node.id")?;
         Ok(Self { all, own })
     }
 
@@ -56,69 +37,62 @@ impl Members {
         self.all.len() > 1
     }
 
-    /// Returns this SCM's derived id, or `None` for a single SCM.
-    pub(crate) fn own_id(&self, group: Uuid) -> Option<Uuid> {
-        self.is_replicated()
-            .then(|| member_id(group, &self.all[self.own]))
+    /// Returns this SCM's node id. Empty without a service id.
+    pub(crate) fn name(&self) -> &str {
+        &self.all[self.own].id
     }
 
-    /// Returns the members of the Raft group. `own` is this SCM, which listens on `own_address`.
-    pub(crate) fn peers(&self, group: Uuid, own: Uuid, own_address: String) -> Vec<Peer> {
-        let peer = |(index, node): (usize, &ServiceNode)| match index == self.own {
-            true => Peer {
-                id: own,
-                address: own_address.clone(),
-            },
-            false => Peer {
-                id: member_id(group, node),
-                address: node.ratis.to_string(),
-            },
-        };
-        self.all.iter().enumerate().map(peer).collect()
+    /// Returns the Raft addresses of the other SCMs.
+    pub(crate) fn other_ratis(&self) -> Vec<String> {
+        self.without_own(self.all.iter().map(|node| node.ratis.to_string()).collect())
     }
 
-    /// Maps an SCM's Raft address to its block service address.
-    pub(crate) fn block_address(&self, config: &Config, ratis: &str) -> Option<String> {
-        let node = self
-            .all
-            .iter()
-            .find(|node| node.ratis.to_string() == ratis)?;
-        let key = node.key(config, "ozone.scm.block.client.address");
-        let address = config.get_address(&key).ok()?;
-        let host = match config.is_set(&key) {
-            true => address.host.clone(),
-            false => node.address.host.clone(),
-        };
-        Some(HostPort::new(host, address.port).to_string())
+    /// Returns the addresses of the other SCMs for the endpoint `key`.
+    pub(crate) fn others(&self, config: &Config, key: &str) -> Result<Vec<String>, ConfigError> {
+        Ok(self.without_own(scm_addresses(config, key)?))
     }
-}
 
-fn member_id(group: Uuid, node: &ServiceNode) -> Uuid {
-    Uuid::new_v5(&group, node.id.as_bytes())
-}
-
-/// Returns the index of the node with a local address, if there is exactly one.
-fn only_local(all: &[ServiceNode]) -> Option<usize> {
-    let is_local = |node: &ServiceNode| {
-        let resolved = node.ratis.resolve();
-        resolved.is_ok_and(|address| source_of_route(address).is_ok_and(|ip| ip == address.ip()))
-    };
-    let mut local = all.iter().enumerate().filter(|(_, node)| is_local(node));
-    match (local.next(), local.next()) {
-        (Some((index, _)), None) => Some(index),
-        _ => None,
+    fn without_own(&self, mut all: Vec<String>) -> Vec<String> {
+        all.remove(self.own);
+        all
     }
-}
 
-/// Returns the source address of the route to `to`. Sends no packet.
-fn source_of_route(to: SocketAddr) -> std::io::Result<IpAddr> {
-    let any: IpAddr = match to.is_ipv4() {
-        true => Ipv4Addr::UNSPECIFIED.into(),
-        false => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = UdpSocket::bind((any, 0))?;
-    socket.connect(to)?;
-    Ok(socket.local_addr()?.ip())
+    /// Returns the address at which callers reach this SCM's endpoint `key`.
+    pub(crate) fn advertised(&self, config: &Config, key: &str) -> Result<String, ConfigError> {
+        Ok(scm_addresses(config, key)?.swap_remove(self.own))
+    }
+
+    /// Returns the address that the endpoint `key` binds. Among several SCMs, a value that all share gives only the
+    /// port, unless it names all interfaces.
+    pub(crate) fn listener(&self, config: &Config, key: &str) -> Result<HostPort, ConfigError> {
+        let (node, own_key) = (&self.all[self.own], self.key(config, key));
+        let address = config.get_address(&own_key)?;
+        let is_wildcard = address
+            .host
+            .parse()
+            .is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified());
+        let is_single = !self.is_replicated() && (node.service.is_empty() || config.is_set(key));
+        Ok(match is_single || is_wildcard || own_key != key {
+            true => address,
+            false => node.address.with_port(address.port),
+        })
+    }
+
+    /// Returns whether `ozone.scm.primordial.node.id` names this SCM, by node id or host. `None` if it does not apply.
+    pub(crate) fn is_primordial(&self, config: &Config) -> Result<Option<bool>, StartError> {
+        let named = config.get_str("ozone.scm.primordial.node.id")?;
+        if named.is_empty() || !self.is_replicated() {
+            return Ok(None);
+        }
+        let by_id = self.all.iter().position(|node| node.id == named);
+        let found = by_id.or_else(|| self.all.iter().position(|node| node.address.host == named));
+        let found = found.ok_or_else(|| {
+            StartError::Members(format!(
+                "ozone.scm.primordial.node.id is {named}: set it to the node id or host of a configured SCM"
+            ))
+        })?;
+        Ok(Some(found == self.own))
+    }
 }
 
 #[cfg(test)]
@@ -140,33 +114,24 @@ mod tests {
     }
 
     #[test]
-    fn single_scm_is_the_only_peer() {
-        let members = Members::find(&Config::default()).unwrap();
-        assert!(!members.is_replicated());
-        assert_eq!(members.own_id(Uuid::nil()), None);
-        let peers = members.peers(Uuid::nil(), Uuid::from_u128(1), "h:1".to_owned());
+    fn an_scm_listens_where_the_others_call_it() {
+        const KEY: &str = "ozone.scm.block.client.address";
+        let config = three("b");
+        let members = Members::find(&config).unwrap();
         assert_eq!(
-            peers,
-            [Peer {
-                id: Uuid::from_u128(1),
-                address: "h:1".to_owned()
-            }]
+            members.listener(&config, KEY).unwrap().to_string(),
+            "198.51.100.2:9863"
         );
-    }
-
-    #[test]
-    fn all_scms_derive_the_same_member_ids() {
-        let group = Uuid::from_u128(7);
-        let a = Members::find(&three("a")).unwrap();
-        let b = Members::find(&three("b")).unwrap();
-        let peers_of = |m: &Members| {
-            let own = m.own_id(group).unwrap();
-            let peers = m.peers(group, own, m.ratis().to_string());
-            peers.iter().map(|p| p.id).collect::<Vec<_>>()
-        };
-        assert_eq!(peers_of(&a), peers_of(&b));
-        assert_ne!(a.own_id(group), b.own_id(group));
-        assert_eq!(b.ratis().to_string(), "198.51.100.2:1234");
+        assert_eq!(
+            members.other_ratis(),
+            ["127.0.0.1:9894", "198.51.100.3:9894"]
+        );
+        let config = config.with([(KEY, "0.0.0.0:7")]).unwrap();
+        assert_eq!(
+            members.listener(&config, KEY).unwrap().to_string(),
+            "0.0.0.0:7"
+        );
+        assert_eq!(members.advertised(&config, KEY).unwrap(), "198.51.100.2:7");
     }
 
     #[test]
@@ -178,11 +143,17 @@ mod tests {
     }
 
     #[test]
-    fn leader_hint_is_the_block_service_address() {
-        let config = three("a");
-        let members = Members::find(&config).unwrap();
-        let hint = members.block_address(&config, "198.51.100.2:1234");
-        assert_eq!(hint.as_deref(), Some("198.51.100.2:9863"));
-        assert_eq!(members.block_address(&config, "198.51.100.9:1"), None);
+    fn the_primordial_scm_is_named_by_node_id_or_host() {
+        let is_primordial = |named| {
+            let config = three("b")
+                .with([("ozone.scm.primordial.node.id", named)])
+                .unwrap();
+            Members::find(&config).unwrap().is_primordial(&config)
+        };
+        assert_eq!(is_primordial("").unwrap(), None);
+        assert_eq!(is_primordial("a").unwrap(), Some(false));
+        assert_eq!(is_primordial("b").unwrap(), Some(true));
+        assert_eq!(is_primordial("198.51.100.2").unwrap(), Some(true));
+        assert!(is_primordial("x").is_err());
     }
 }

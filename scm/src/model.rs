@@ -13,7 +13,9 @@ use ozone_security::secret_keys::SecretKey;
 use crate::container::lifecycle::{Step, step};
 use crate::container::{Container, LifeCycleState};
 use crate::pipeline::{Pipeline, PipelineState, Replication};
-use crate::rows::{CertificateRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, SequenceRow};
+use crate::rows::{
+    CertificateRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, SafeModeRow, SequenceRow,
+};
 
 /// A row mutation produced by an applied command.
 #[derive(Debug, Clone, PartialEq)]
@@ -35,6 +37,7 @@ pub(crate) enum Change {
     DeletedBlocksRemoved(u64),
     /// Updates the totals of the deletion queue.
     DeletedBlocksSummary(DeletedBlocksSummary),
+    SafeMode(SafeModeRow),
     /// Stores an issued certificate under its big-endian serial number.
     Certificate {
         serial: Vec<u8>,
@@ -56,6 +59,7 @@ pub(crate) struct Model {
     /// Grows when the keys change.
     keys_version: u64,
     deleted: DeletedBlocksSummary,
+    safe_mode: SafeModeRow,
     /// Derived: ids of open containers by pipeline.
     open_containers: HashMap<PipelineId, BTreeSet<ContainerId>>,
     /// Derived: ids of open pipelines by replication.
@@ -133,6 +137,10 @@ impl Model {
         &self.deleted
     }
 
+    pub(crate) fn safe_mode(&self) -> &SafeModeRow {
+        &self.safe_mode
+    }
+
     /// Whether a change keeps the invariants of the replicated state: lifecycles only move forward, members are
     /// fixed, counters and sequence ids never decrease, and a new key is the newest.
     pub(crate) fn allows(&self, change: &Change) -> bool {
@@ -194,6 +202,7 @@ impl Model {
                 self.update_keys_version();
             }
             Change::DeletedBlocksSummary(summary) => self.deleted = summary.clone(),
+            Change::SafeMode(row) => self.safe_mode = row.clone(),
             Change::DeletedBlocks(..)
             | Change::DeletedBlocksRemoved(_)
             | Change::Certificate { .. } => {}

@@ -189,6 +189,19 @@ pub(crate) struct DeletedBlocksSummary {
     pub(crate) blocks: u64,
 }
 
+/// Row of `statefulServiceConfig`: the administrators' decisions on safe mode.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct SafeModeRow {
+    #[prost(uint32, tag = "1")]
+    pub(crate) version: u32,
+    /// Whether an administrator has entered safe mode.
+    #[prost(bool, tag = "2")]
+    pub(crate) entered: bool,
+    /// Number of forced exits. An SCM that sees it grow stops waiting for its exit rules.
+    #[prost(uint64, tag = "3")]
+    pub(crate) exits: u64,
+}
+
 /// The replicated record of a datanode.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Datanode {
@@ -379,6 +392,7 @@ plain_rows!(
     DeletedBlocksRow in "deletedBlocks",
     SequenceRow in "sequenceId",
     CertificateRow in "validCerts",
+    SafeModeRow in "statefulServiceConfig",
     DeletedBlocksSummary in "statefulServiceConfig"
 );
 

@@ -2,15 +2,21 @@
 //!
 //! Safe mode ends when the configured number of datanodes has registered, the configured share of non-empty closed
 //! containers has a reported replica, and the open pipelines (at least one) are reported. Every coordinator pass checks
-//! these rules. A running SCM never re-enters safe mode.
+//! these rules, on followers too. After that only an administrator can put a running SCM into safe mode.
 
 use std::collections::HashSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_common::ids::ContainerId;
+use ozone_proto::scm::SafeModeRule;
 
+use crate::deleted_blocks;
 use crate::lock::Mutex;
+use crate::scm::Scm;
+
+/// The reason for a safe mode that no rule ends.
+const ENTERED: &str = "an administrator has entered it: run `ozone admin safemode exit`";
 
 /// The configured exit rules.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -110,6 +116,8 @@ struct State {
     containers: usize,
     unseen: HashSet<ContainerId>,
     reason: String,
+    /// The counts of the last check. `None` until this SCM has caught up with the log.
+    counts: Option<ReportCounts>,
 }
 
 impl SafeMode {
@@ -121,7 +129,8 @@ impl SafeMode {
             state: Mutex::new(State {
                 containers: 0,
                 unseen: HashSet::new(),
-                reason: "starting".to_owned(),
+                reason: "SCM has not caught up with its log yet".to_owned(),
+                counts: None,
             }),
         }
     }
@@ -167,6 +176,7 @@ impl SafeMode {
             containers_unseen: state.unseen.len(),
             ..counts
         };
+        state.counts = Some(counts);
         match check_exit(&self.rules, &counts) {
             Some(wait) => {
                 state.reason = wait.to_string();
@@ -178,6 +188,107 @@ impl SafeMode {
                 true
             }
         }
+    }
+
+    /// Ends safe mode regardless of the rules.
+    pub(crate) fn force_exit(&self) {
+        self.on.store(false, Ordering::Release);
+        self.state.lock().unseen = HashSet::new();
+    }
+
+    /// Describes the rules as of their last check, under Apache Ozone's names.
+    fn rules(&self) -> Vec<SafeModeRule> {
+        let checked = self.state.lock().counts;
+        let counts = checked.unwrap_or_default();
+        let Rules {
+            min_datanodes,
+            container_share,
+            ..
+        } = self.rules;
+        let ReportCounts {
+            datanodes,
+            containers,
+            pipelines_reported,
+            pipelines_awaited,
+            ..
+        } = counts;
+        let seen = containers.saturating_sub(counts.containers_unseen);
+        let share = if containers == 0 {
+            1.0
+        } else {
+            seen as f64 / containers as f64
+        };
+        let percent = share * 100.0;
+        vec![
+            rule(
+                "DataNodeSafeModeRule",
+                datanodes >= min_datanodes,
+                format!(
+                    "registered datanodes (={datanodes}) >= required datanodes (={min_datanodes})"
+                ),
+            ),
+            rule(
+                "RatisContainerSafeModeRule",
+                share >= container_share,
+                format!(
+                    "{percent:.2}% of [RATIS] Containers({seen} / {containers}) with at least N reported replica \
+                     (={share:.2}) >= safeModeCutoff (={container_share:.2})"
+                ),
+            ),
+            rule(
+                "HealthyPipelineSafeModeRule",
+                pipelines_reported > 0,
+                format!(
+                    "reported open pipelines (={pipelines_reported}) >= required pipelines (=1)"
+                ),
+            ),
+            rule(
+                "OneReplicaPipelineSafeModeRule",
+                pipelines_awaited == 0,
+                format!("open pipelines that await their first report (={pipelines_awaited})"),
+            ),
+            rule(
+                "StateMachineReadyRule",
+                checked.is_some(),
+                format!("caught up with the Raft log: {}", checked.is_some()),
+            ),
+        ]
+    }
+}
+
+fn rule(name: &str, validated: bool, text: String) -> SafeModeRule {
+    SafeModeRule {
+        name: name.to_owned(),
+        validated,
+        text,
+    }
+}
+
+impl Scm {
+    /// Returns why SCM is in safe mode, or `None` if it is not.
+    pub(crate) fn safe_mode_reason(&self) -> Option<String> {
+        if self.store.model().safe_mode().entered {
+            return Some(ENTERED.to_owned());
+        }
+        self.safemode.is_on().then(|| self.safemode.reason())
+    }
+
+    pub(crate) fn in_safe_mode(&self) -> bool {
+        self.safemode.is_on() || self.store.model().safe_mode().entered
+    }
+
+    pub(crate) fn safe_mode_rules(&self) -> Vec<SafeModeRule> {
+        let mut rules = self.safemode.rules();
+        if self.store.model().safe_mode().entered {
+            rules.push(rule("AdministratorSafeModeRule", false, ENTERED.to_owned()));
+        }
+        rules
+    }
+
+    /// Wakes the workers that rest during safe mode and on followers.
+    pub(crate) fn resume_workers(&self) {
+        self.workers.wake(deleted_blocks::NAME);
+        self.request_replication_sweep();
     }
 }
 

@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_common::config::Config;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::rng::Rng;
 use ozone_common::worker::Workers;
 use ozone_proto::hdds::{self, DatanodeDetailsProto, LifeCycleState};
 use ozone_proto::scm as wire;
+use ozone_raft::MemberRole;
+use ozone_rpc::channel::Channels;
 use tokio::sync::watch;
 
 use crate::authority::Authority;
@@ -22,7 +23,6 @@ use crate::deleted_blocks::Deletions;
 use crate::layout::Identity;
 use crate::lock::Mutex;
 use crate::log::Log;
-use crate::members::Members;
 use crate::node::Nodes;
 use crate::pipeline::reports::PipelineReports;
 use crate::pipeline::{Pipeline, wire as pipeline_wire};
@@ -37,8 +37,8 @@ const PASS_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A running SCM.
 pub(crate) struct Scm {
     pub(crate) identity: Identity,
-    pub(crate) config: Config,
-    pub(crate) members: Members,
+    /// Connections to the other SCMs.
+    pub(crate) channels: Channels,
     pub(crate) settings: Settings,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) rng: Arc<dyn Rng>,
@@ -181,10 +181,11 @@ impl Scm {
         (keys.collect(), model.keys_version())
     }
 
-    /// Returns the leader's block service address, if known.
+    /// Returns the leader's block service address, if another SCM is known to lead.
     pub(crate) fn leader_hint(&self) -> Option<String> {
-        let leader = self.log.group().leader()?;
-        self.members.block_address(&self.config, &leader.address)
+        let mut members = self.log.group().members().into_iter();
+        let leader = members.find(|member| member.role == MemberRole::Leader)?;
+        (leader.id != self.identity.scm_id).then_some(leader.info.client_address)
     }
 
     /// Seeds the soft state from the model: starts the heartbeat timeouts of known datanodes at `now`, and sets the

@@ -1,4 +1,4 @@
-//! Formats, starts and stops an SCM.
+//! Starts and stops an SCM.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,10 +11,12 @@ use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::http::{Health, HttpServer, health_check};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
-use ozone_common::version_file::VersionFile;
 use ozone_common::worker::Workers;
-use ozone_kv::blocking;
-use ozone_raft::{ChannelConnect, GroupConfig, HostConfig, RaftError, RaftHost, RaftOptions};
+use ozone_raft::{
+    ChannelConnect, Group, GroupConfig, HostConfig, MemberInfo, MemberRole, Peer, RaftError,
+    RaftHost, RaftOptions, ServiceConfig,
+};
+use ozone_rpc::channel::Channels;
 use ozone_rpc::server::ServerHandle;
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
@@ -28,14 +30,16 @@ use crate::authority::{Authority, CertificatePolicy};
 use crate::block::{Allocator, LocalIds};
 use crate::container::replicas::Replicas;
 use crate::coordinator::Coordinator;
-use crate::deleted_blocks::{self, BlockDeletion, Deletions};
+use crate::deleted_blocks::{BlockDeletion, Deletions};
 use crate::error::StartError;
-use crate::layout::{Cluster, Environment, Identity, Layout, format};
+use crate::layout::{Identity, Layout};
+use crate::leadership;
 use crate::listeners::{BindContext, Listeners, bind, configured};
 use crate::log::Log;
 use crate::members::Members;
 use crate::node::Nodes;
 use crate::node::uptime::Uptime;
+use crate::ops::COMMAND_VERSION;
 use crate::pipeline::reports::PipelineReports;
 use crate::replication::{self, Replicator};
 use crate::safemode::SafeMode;
@@ -50,6 +54,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 /// How long startup waits for a leader.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The configuration and the injectable interfaces of an SCM.
 #[derive(Debug, Clone)]
@@ -92,40 +97,13 @@ pub struct Addresses {
     pub http: SocketAddr,
 }
 
-/// Formats an SCM for the cluster `cluster_id` (`CID-<uuid>`), or for a new cluster. Keeps directories that are already
-/// formatted, and fails if they belong to another cluster. Blocking.
-pub fn init(config: &Config, cluster_id: Option<&str>) -> Result<Identity, StartError> {
-    let cluster = cluster_id.map(|id| Cluster {
-        cluster_id: id.to_owned(),
-        c_time: None,
-    });
-    let (layout, identity) = format_with_defaults(config, cluster.as_ref())?;
-    let policy = CertificatePolicy::from_config(config)?;
-    let now_ms = SystemClock::new().wall_ms();
-    Authority::create(&layout.authority, &identity, policy, now_ms)?;
-    if let Some(authority) = Authority::load(&layout.authority, policy)? {
-        let serial = authority.serial()?;
-        VersionFile::set_extra(&RealDisk, &layout.version, "scmCertSerialId", &serial)?;
-    }
-    Ok(identity)
-}
-
-/// Formats an additional SCM for an existing cluster. Blocking.
-pub fn bootstrap(config: &Config, cluster: &Cluster) -> Result<Identity, StartError> {
-    Ok(format_with_defaults(config, Some(cluster))?.1)
-}
-
-/// Formats with the real clock, random generator and disk.
-fn format_with_defaults(
-    config: &Config,
-    cluster: Option<&Cluster>,
-) -> Result<(Layout, Identity), StartError> {
-    let env = Environment {
-        disk: &RealDisk,
-        clock: &SystemClock::new(),
-        rng: &OsRng,
-    };
-    format(config, cluster, &env)
+/// Runs `work` on a thread that may block.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StartError> + Send + 'static,
+) -> Result<T, StartError> {
+    ozone_kv::blocking(work)
+        .await
+        .unwrap_or(Err(StartError::ShuttingDown))
 }
 
 /// A running SCM. Stop it with [`ScmServer::shutdown`]; dropping it is not a clean shutdown.
@@ -156,6 +134,7 @@ fn open(options: &ScmOptions) -> Result<StartupState, StartError> {
     let members = Members::find(config)?;
     let layout = Layout::new(config, &members)?;
     let identity = layout.identity(options.disk.as_ref())?;
+    layout.check_state(options.disk.as_ref(), &identity)?;
     layout.create_dirs(options.disk.as_ref())?;
     let authority = Authority::load(&layout.authority, CertificatePolicy::from_config(config)?)?;
     let mut listeners = configured(config, &members)?;
@@ -177,7 +156,7 @@ fn open(options: &ScmOptions) -> Result<StartupState, StartError> {
         own,
         settings: Settings::from_config(config)?,
         ratis: resolve("ozone.scm.ratis.port", members.ratis())?,
-        store: Arc::new(Store::open(&layout.db)?),
+        store: Arc::new(Store::open(&layout.db)?.with_checkpoints(&layout.checkpoints)),
         members,
         layout,
         identity,
@@ -214,8 +193,7 @@ impl ScmServer {
         created_host: &mut Option<Arc<RaftHost>>,
     ) -> Result<Self, StartError> {
         let reading = options.clone();
-        let opened = blocking(move || open(&reading)).await;
-        let mut opened = opened.map_err(|e| StartError::Members(e.to_string()))??;
+        let mut opened = blocking(move || open(&reading)).await?;
         let context = BindContext {
             net: options.net.clone(),
             transport: transport(opened.own.as_ref().map(|(_, live)| live))?,
@@ -233,13 +211,15 @@ impl ScmServer {
         let replication = InterceptedService::new(host.service(), guard);
         let ratis = ratis.serve(Routes::new(replication));
         let renewal = opened.own.take();
-        let scm = Self::assemble(&options, opened, &host, ratis_address).await?;
-        let listeners = Listeners::bind(&context, &options.config, &scm.members).await?;
-        let http = start_http(&options, &scm).await?;
+        let members = opened.members.clone();
+        let channels = Channels::new(options.net.clone(), context.transport.client.clone());
+        let scm = Self::assemble(&options, opened, &host, ratis_address, channels).await?;
+        let listeners = Listeners::bind(&context, &options.config, &members).await?;
+        let http = start_http(&options, &scm, &members).await?;
         let addresses = listeners.addresses(ratis_address, http.address());
         let mut serving = listeners.serve(&scm);
         serving.push(ratis);
-        let leadership = tokio::spawn(track_leadership(scm.clone()));
+        let leadership = tokio::spawn(leadership::track(scm.clone()));
         start_workers(&scm);
         if let Some((own, live)) = renewal {
             let grace = options
@@ -269,47 +249,25 @@ impl ScmServer {
         opened: StartupState,
         host: &Arc<RaftHost>,
         ratis: SocketAddr,
+        channels: Channels,
     ) -> Result<Arc<Scm>, StartError> {
+        let group = open_group(options, &opened, host, ratis).await?;
         let StartupState {
             settings,
-            members,
-            layout,
             identity,
             store,
             authority,
             ..
         } = opened;
-        let own_address = match members.is_replicated() {
-            true => members.ratis().to_string(),
-            false => ratis.to_string(),
-        };
-        let group = GroupConfig {
-            group_id: identity.group,
-            storage_dir: layout.ratis,
-            members: members.peers(identity.group, identity.scm_id, own_address),
-            options: RaftOptions {
-                disk: options.disk.clone(),
-                ..RaftOptions::default()
-            },
-        };
-        let group = host.open_group(group, store.clone()).await;
-        let group = group.map_err(|error| match error {
-            source @ RaftError::LogLost { .. } => StartError::Log {
-                key: members.key(&options.config, "ozone.scm.ratis.storage.dir"),
-                source,
-            },
-            other => other.into(),
-        })?;
         let clock = options.clock.clone();
-        // Keeps command ids above the ids of all earlier runs.
-        let first_command = i64::try_from(clock.wall_ms()).unwrap_or(0) << 16;
+        // Random, so that the ids differ from those of earlier runs even if the clock has jumped.
+        let first_command = (options.rng.u64() >> 2).cast_signed();
         let uptime = Uptime::new(
             clock.monotonic(),
             settings.health_interval + PAUSE_THRESHOLD,
         );
         let scm = Arc::new(Scm {
-            config: options.config.clone(),
-            members,
+            channels,
             rng: options.rng.clone(),
             log: Log::new(group),
             nodes: Nodes::new(settings.health_timeouts, first_command, uptime),
@@ -341,23 +299,12 @@ impl ScmServer {
         self.addresses
     }
 
-    /// Waits until another SCM is the leader or this SCM is serving as the leader.
+    /// Waits until this SCM serves as the leader, or follows one as a voter. That needs a quorum of running SCMs.
     pub fn wait_ready(&self) -> BoxFuture<'_, Result<(), StartError>> {
         Box::pin(async move {
-            let mut passes = self.scm.work_queue.watch();
-            let mut changes = self.scm.log.group().watch_leadership();
             let ready = async {
-                loop {
-                    let leadership = changes.borrow_and_update().clone();
-                    let led_by_other = leadership.leader.is_some() && !leadership.is_leader;
-                    if led_by_other || self.scm.log.serving_term().is_some() {
-                        return;
-                    }
-                    // Every leadership change triggers a coordinator pass.
-                    tokio::select! {
-                        changed = passes.changed() => if changed.is_err() { return },
-                        changed = changes.changed() => if changed.is_err() { return },
-                    }
+                while !self.scm.is_ready() {
+                    tokio::time::sleep(READY_POLL_INTERVAL).await;
                 }
             };
             let waited = tokio::time::timeout(READY_TIMEOUT, ready).await;
@@ -391,29 +338,61 @@ impl ScmServer {
     }
 }
 
-/// Tracks leadership. Resets the leader's soft state when this SCM becomes the leader.
-async fn track_leadership(scm: Arc<Scm>) {
-    let follower = scm.clone();
-    let follow = scm.log.follow_leadership(move |term| {
-        match term {
-            Some(term) => {
-                tracing::info!(term, "became the leader");
-                follower.deletions.reset();
-                let warm = follower.clone();
-                // Prefetch local ids, so that the first allocation does not wait for Raft.
-                tokio::spawn(async move {
-                    if let Err(error) = warm.refill_ids().await {
-                        tracing::debug!(%error, "cannot prefetch local ids");
-                    }
-                });
-            }
-            None => tracing::info!("lost leadership"),
-        }
-        follower.request_pass();
-        follower.workers.wake(deleted_blocks::NAME);
-        follower.workers.wake(replication::NAME);
+/// Opens the Raft group. The primary founds it alone, and any other SCM joins it. `ratis` is the bound Raft address.
+async fn open_group(
+    options: &ScmOptions,
+    opened: &StartupState,
+    host: &Arc<RaftHost>,
+    ratis: SocketAddr,
+) -> Result<Arc<Group>, StartError> {
+    let StartupState {
+        members,
+        identity,
+        layout,
+        ..
+    } = opened;
+    let address = match members.is_replicated() {
+        true => members.ratis().to_string(),
+        false => ratis.to_string(),
+    };
+    let founder = identity.is_primary.then(|| Peer {
+        id: identity.scm_id,
+        address: address.clone(),
     });
-    follow.await;
+    let config = GroupConfig {
+        group_id: identity.group,
+        storage_dir: layout.ratis.clone(),
+        members: founder.into_iter().collect(),
+        options: RaftOptions {
+            disk: options.disk.clone(),
+            ..RaftOptions::service()
+        },
+    };
+    let group = host.open_group(config, opened.store.clone()).await;
+    let group = group.map_err(|error| match error {
+        source @ RaftError::LogLost { .. } => StartError::Log {
+            key: members.key(&options.config, "ozone.scm.ratis.storage.dir"),
+            source,
+        },
+        other => other.into(),
+    })?;
+    if members.is_replicated() {
+        let (layout, disk) = (layout.clone(), options.disk.clone());
+        blocking(move || layout.mark_member(disk.as_ref())).await?;
+    }
+    group.maintain(ServiceConfig {
+        own: MemberInfo {
+            name: members.name().to_owned(),
+            address,
+            client_address: members
+                .advertised(&options.config, "ozone.scm.block.client.address")?,
+            layout_version: COMMAND_VERSION,
+        },
+        others: members.other_ratis(),
+        may_found: false,
+        checksum_interval: options.config.get_duration("ozone.scm.checksum.interval")?,
+    });
+    Ok(group)
 }
 
 fn start_workers(scm: &Arc<Scm>) {
@@ -422,25 +401,29 @@ fn start_workers(scm: &Arc<Scm>) {
     scm.workers.spawn(Replicator::new(scm.clone()));
 }
 
-async fn start_http(options: &ScmOptions, scm: &Arc<Scm>) -> Result<HttpServer, StartError> {
+async fn start_http(
+    options: &ScmOptions,
+    scm: &Arc<Scm>,
+    members: &Members,
+) -> Result<HttpServer, StartError> {
     const WHAT: &str = "the HTTP server";
     const HTTP_KEY: &str = "ozone.scm.http-address";
-    let key = scm.members.key(&options.config, HTTP_KEY);
+    let key = members.key(&options.config, HTTP_KEY);
     let address = options.config.get_address(&key)?;
-    let resolved = blocking(move || resolve(HTTP_KEY, &address)).await;
-    let resolved = resolved.map_err(|e| StartError::Members(e.to_string()))??;
+    let resolved = blocking(move || resolve(HTTP_KEY, &address)).await?;
     let secure = tls_enabled(&options.config)?;
     let scm = scm.clone();
     let health = health_check(move || {
         let leadership = scm.log.group().watch_leadership().borrow().clone();
         let health = Health {
-            healthy: leadership.leader.is_some(),
+            healthy: scm.is_ready(),
             details: serde_json::json!({
                 "leader": scm.log.serving_term().is_some(),
+                "role": scm.role().map(MemberRole::as_str),
                 "fault": scm.log.group().fault(),
                 "term": leadership.term,
-                "safeMode": scm.safemode.is_on(),
-                "safeModeReason": scm.safemode.reason(),
+                "safeMode": scm.in_safe_mode(),
+                "safeModeReason": scm.safe_mode_reason().unwrap_or_default(),
                 "datanodes": scm.nodes.registered(),
             }),
         };

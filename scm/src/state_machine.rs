@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ozone_common::disk::RealDisk;
 use ozone_common::metric;
 use ozone_kv::{Db, DbOptions, Overlay, ReadView, WriteTarget, finish_swap, swap_in};
-use ozone_raft::{ApplyBatch, StateMachine, StateMachineError};
+use ozone_raft::{ApplyBatch, StateMachine, StateMachineError, TableChecksum};
 use prost::Message;
 
 use crate::lock::{Rank, ReadGuard, RwLock};
@@ -25,6 +25,8 @@ const CHECKPOINT_DB_DIR: &str = "scm.db";
 #[derive(Debug)]
 pub(crate) struct Store {
     path: PathBuf,
+    /// Holds the checkpoints in transit between SCMs.
+    checkpoints: Option<PathBuf>,
     /// `None` only during a snapshot install, or after a failed one.
     db: RwLock<Option<Db>>,
     model: RwLock<Model>,
@@ -55,9 +57,18 @@ impl Store {
         let (db, model) = open(path)?;
         Ok(Self {
             path: path.to_owned(),
+            checkpoints: None,
             db: RwLock::ranked(Rank::Database, Some(db)),
             model: RwLock::ranked(Rank::Model, model),
         })
+    }
+
+    /// Keeps checkpoints in `dir`, which must be on the database's filesystem.
+    pub(crate) fn with_checkpoints(self, dir: &Path) -> Self {
+        Self {
+            checkpoints: Some(dir.to_owned()),
+            ..self
+        }
     }
 
     /// Locks the model for reading. Hold the guard briefly, because it blocks apply.
@@ -134,6 +145,15 @@ impl StateMachine for Store {
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError> {
         self.replace(&dir.join(CHECKPOINT_DB_DIR))
             .map_err(StateMachineError::new)
+    }
+
+    fn checkpoint_dir(&self) -> Option<PathBuf> {
+        self.checkpoints.clone()
+    }
+
+    fn checksum(&self, pinned: &mut dyn FnMut()) -> Result<Vec<TableChecksum>, StateMachineError> {
+        let scanned = self.with_db(|db| tables::checksums(db, pinned));
+        scanned.map_err(StateMachineError::new)
     }
 }
 

@@ -1,7 +1,8 @@
 //! The tables of `scm.db`. Names and key formats follow Apache Ozone; [`crate::rows`] defines the values.
 
+use ozone_common::checksum::RunningCrc;
 use ozone_kv::{Db, EncodeKey, KvError, ReadView, TableSpec, WriteTarget, key_after};
-
+use ozone_raft::TableChecksum;
 use ozone_security::secret_keys::SecretKey;
 
 use crate::container::Container;
@@ -38,6 +39,8 @@ pub(crate) const TRANSACTION_INFO: &str = "scmTransactionInfos";
 pub(crate) const POSITION_KEY: &[u8] = b"#TRANSACTIONINFO";
 /// Key of the deletion queue's totals in [`STATEFUL_SERVICE_CONFIG`].
 const DELETED_SUMMARY_KEY: &[u8] = b"DeletedBlocksSummary";
+/// Key of the decisions on safe mode in [`STATEFUL_SERVICE_CONFIG`].
+const SAFE_MODE_KEY: &[u8] = b"SafeMode";
 
 pub(crate) const ALL: &[TableSpec] = &[
     TableSpec::lookup(PIPELINES),
@@ -85,6 +88,13 @@ pub(crate) fn write(target: &mut impl WriteTarget, change: &Change) {
             let key = DELETED_SUMMARY_KEY.to_vec();
             target.put(STATEFUL_SERVICE_CONFIG, key, row.encode_row());
         }
+        Change::SafeMode(row) => {
+            target.put(
+                STATEFUL_SERVICE_CONFIG,
+                SAFE_MODE_KEY.to_vec(),
+                row.encode_row(),
+            );
+        }
         Change::Certificate { serial, row, scm } => {
             let table = if *scm { VALID_SCM_CERTS } else { VALID_CERTS };
             target.put(table, serial.clone(), row.encode_row());
@@ -111,7 +121,36 @@ pub(crate) fn load(db: &Db) -> Result<Model, TableError> {
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, DELETED_SUMMARY_KEY)? {
         model.apply(&Change::DeletedBlocksSummary(Row::decode_row(&value)?));
     }
+    if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, SAFE_MODE_KEY)? {
+        model.apply(&Change::SafeMode(Row::decode_row(&value)?));
+    }
     Ok(model)
+}
+
+/// Returns the checksum of each table, without the Raft position. Calls `pinned` once later writes cannot affect it.
+pub(crate) fn checksums(
+    db: &Db,
+    pinned: &mut dyn FnMut(),
+) -> Result<Vec<TableChecksum>, TableError> {
+    let snapshot = db.snapshot();
+    pinned();
+    let checksum = |table: &TableSpec| {
+        let (mut rows, mut crc) = (0, RunningCrc::default());
+        snapshot.for_each(table.name, |key, value| {
+            rows += 1;
+            for field in [key, value] {
+                crc.update(&(field.len() as u64).to_be_bytes());
+                crc.update(field);
+            }
+        })?;
+        Ok(TableChecksum {
+            name: table.name.to_owned(),
+            rows,
+            crc32c: crc.value(),
+        })
+    };
+    let replicated = ALL.iter().filter(|table| table.name != TRANSACTION_INFO);
+    replicated.map(checksum).collect()
 }
 
 /// Returns a pending deletion transaction.

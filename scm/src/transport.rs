@@ -52,6 +52,11 @@ impl OwnCertificate {
         let authority = authority.ok_or_else(|| {
             fail("this SCM has no sub-CA to issue its TLS certificate".to_owned())
         })?;
+        if !authority.is_authenticated() {
+            let reason = "this SCM was bootstrapped while security was off: decommission it with security off, \
+                          empty its directories, and bootstrap it with a join file";
+            return Err(fail(reason.to_owned()));
+        }
         let own = self.issue(authority, identity);
         own.and_then(LiveCredentials::new)
             .map_err(|e| fail(e.to_string()))

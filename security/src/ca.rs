@@ -22,8 +22,8 @@ use crate::identity::Subject;
 
 /// Serial number of the root certificate.
 pub const ROOT_SERIAL: u64 = 1;
-/// Certificates are backdated by this much to tolerate clock skew.
-pub(crate) const CLOCK_SKEW: Duration = Duration::from_secs(300);
+/// Certificates are backdated by this much to tolerate clock skew, such as a clock that is wrong by an hour.
+pub(crate) const CLOCK_SKEW: Duration = Duration::from_secs(2 * 3600);
 /// The only extended key usage of an unauthenticated certificate: an OID that TLS does not accept.
 pub(crate) const UNAUTHENTICATED_USAGE: &[u64] = &[2, 25, 2_083_462_918_573_164_711];
 
@@ -337,7 +337,8 @@ pub(crate) mod tests {
         let om = ours.issue(Role::Om, 3, NOW);
         let year_ms = u64::try_from(YEAR.as_millis()).unwrap();
         assert!(verify(&om, &ours, NOW + year_ms + 1000).is_err());
-        assert!(verify(&om, &ours, NOW - 600_000).is_err());
+        verify(&om, &ours, NOW - 3_600_000).unwrap();
+        assert!(verify(&om, &ours, NOW - 3 * 3_600_000).is_err());
     }
 
     #[test]

@@ -6,8 +6,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::credentials::CredentialError;
 use crate::identity::name_text;
 
-/// Maximum number of steps from a certificate to its root.
-const MAX_CHAIN: usize = 4;
+/// Maximum number of steps from a certificate to its root. TLS accepts six CAs between the two.
+const MAX_CHAIN: usize = 8;
 
 /// Checks that `certificate` was issued, through `authorities` (in any order), by one of `roots`,
 /// and that all of them are valid at `now_ms`.

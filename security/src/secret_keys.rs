@@ -164,7 +164,7 @@ impl KeyStore {
     /// Creates a store with an initial key set.
     pub fn new(keys: SecretKeys) -> Self {
         let store = Self::default();
-        store.replace(keys);
+        store.update(keys);
         store
     }
 
@@ -173,9 +173,13 @@ impl KeyStore {
         self.keys.read().clone()
     }
 
-    /// Replaces the key set.
-    pub fn replace(&self, keys: SecretKeys) {
-        *self.keys.write() = Arc::new(keys);
+    /// Replaces the key set, unless its newest key is older than the current one: an SCM that lags has sent it.
+    pub fn update(&self, keys: SecretKeys) {
+        let newest = |keys: &SecretKeys| keys.by_id.values().map(|key| key.created_ms).max();
+        let mut current = self.keys.write();
+        if newest(&keys) >= newest(&current) {
+            *current = Arc::new(keys);
+        }
     }
 }
 
@@ -233,6 +237,18 @@ mod tests {
         }
         assert_eq!(keys.list().len(), 9);
         assert!(keys.current(30 * DAY).is_none());
+    }
+
+    #[test]
+    fn keys_from_an_scm_that_lags_do_not_replace_newer_ones() {
+        let rng = SeededRng::new(1);
+        let old = SecretKeys::new([key_created_at(0, &rng)]);
+        let new = old.rotated(key_created_at(DAY, &rng), DAY);
+        let store = KeyStore::new(old.clone());
+        for keys in [new.clone(), old, SecretKeys::default()] {
+            store.update(keys);
+            assert_eq!(*store.keys(), new);
+        }
     }
 
     #[test]

@@ -18,6 +18,17 @@ use crate::identity::{Role, Subject};
 
 /// Deadline of a signing request, including failover between SCMs.
 const DEADLINE: Duration = Duration::from_secs(30);
+/// Longest pause between rounds through the SCMs. Short, so that a call resumes soon after an election.
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
+
+/// Returns the retry policy for calls to SCM that give up after `deadline`.
+pub fn scm_policy(deadline: Duration) -> FailoverPolicy {
+    FailoverPolicy {
+        deadline,
+        max_backoff: MAX_BACKOFF,
+        ..FailoverPolicy::default()
+    }
+}
 
 /// The parameters of a certificate request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +74,16 @@ impl Signer {
         wanted: &CertificateSpec,
         identity: ClientIdentity,
     ) -> Result<Credentials, SignError> {
+        self.sign_at(wanted, "", identity).await
+    }
+
+    /// Like [`Self::sign`], for the sub-CA of a new SCM with this Raft address.
+    pub async fn sign_at(
+        &self,
+        wanted: &CertificateSpec,
+        raft_address: &str,
+        identity: ClientIdentity,
+    ) -> Result<Credentials, SignError> {
         let host = wanted.hosts.first().cloned().unwrap_or_default();
         let subject = Subject {
             role: wanted.role,
@@ -79,6 +100,7 @@ impl Signer {
             node_uuid: wanted.id.clone(),
             host,
             valid_ms: u64::try_from(valid).unwrap_or(u64::MAX),
+            raft_address: raft_address.to_owned(),
         };
         let response = self.call(request, identity).await?;
         let authorities = response.ca_chain_pem.iter().map(|pem| from_pem(pem));
@@ -94,13 +116,10 @@ impl Signer {
         request: SignCertificateRequest,
         identity: ClientIdentity,
     ) -> Result<SignCertificateResponse, SignError> {
-        let channels = Channels::new(self.net.clone(), identity);
-        let policy = FailoverPolicy {
-            deadline: DEADLINE,
-            ..FailoverPolicy::default()
-        };
+        let channels = Arc::new(Channels::new(self.net.clone(), identity));
         let (clock, rng) = (self.clock.clone(), self.rng.clone());
-        let failover = Failover::new(self.scm.clone(), clock, rng, policy);
+        let failover = Failover::new(self.scm.clone(), clock, rng, scm_policy(DEADLINE))
+            .with_liveness(channels.clone());
         let attempt = |server: String| {
             let (channel, request) = (channels.get(&server), request.clone());
             async move {

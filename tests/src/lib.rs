@@ -22,6 +22,7 @@ pub mod ports;
 pub mod power;
 pub mod refused;
 pub mod s3;
+pub mod scms;
 pub mod shared;
 pub mod shell;
 mod site;

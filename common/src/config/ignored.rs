@@ -242,7 +242,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.scm.heartbeat.rpc-timeout",
     "ozone.scm.http-bind-host",
     "ozone.scm.https-address",
-    "ozone.scm.info.wait.duration",
     "ozone.scm.network.topology.schema.file",
     "ozone.scm.pipeline.allocated.timeout",
     "ozone.scm.pipeline.creation.ratis.three",

@@ -29,7 +29,8 @@ use crate::node::Node;
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial backoff after a failed call; doubles with each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Short, because a restarted SCM may become the leader and then needs all registrations.
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// Retry delay after an SCM rejected this datanode.
 const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Minimum time between warnings about an unreachable SCM.

@@ -70,10 +70,8 @@ impl Scm {
         request: &BlockRequest,
     ) -> Result<Vec<AllocatedBlock>, ScmError> {
         self.log.require_leader()?;
-        if self.safemode.is_on() {
-            return Err(ScmError::SafeMode {
-                reason: self.safemode.reason(),
-            });
+        if let Some(reason) = self.safe_mode_reason() {
+            return Err(ScmError::SafeMode { reason });
         }
         let limit = self.settings.container_size;
         if request.size == 0
@@ -115,6 +113,7 @@ impl Scm {
         let deadline = self.clock.monotonic() + PIPELINE_WAIT_TIMEOUT;
         loop {
             passes.borrow_and_update();
+            self.log.require_leader()?;
             let open = self.open_pipelines(request.replication);
             if !open.is_empty() {
                 return Ok(choose::candidates(open, &request.excluded));

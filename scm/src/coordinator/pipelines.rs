@@ -185,7 +185,7 @@ impl Coordinator {
     }
 
     fn queue_create(&self, pipeline: &Pipeline, member: DatanodeId, now: Duration) {
-        let young = self.scm.clock.wall_ms().saturating_sub(pipeline.changed_ms)
+        let young = self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms)
             < crate::pipeline::transition::CREATION_TIMEOUT_MS;
         if !young || self.scm.nodes.age(member, now).is_none() {
             return;

@@ -51,13 +51,13 @@ impl Worker for BlockDeletion {
     }
 
     async fn work(&mut self, _: &CancellationToken) -> Result<Next, WorkError> {
-        if self.scm.log.serving_term().is_none() || self.scm.safemode.is_on() {
+        if self.scm.log.serving_term().is_none() || self.scm.in_safe_mode() {
             self.cursor = 0;
             return Ok(Next::WhenWoken);
         }
         match self.round().await {
             Ok(next) => Ok(next),
-            Err(ScmError::NotLeader { .. } | ScmError::ShuttingDown) => Ok(Next::WhenWoken),
+            Err(ScmError::NotLeader | ScmError::ShuttingDown) => Ok(Next::WhenWoken),
             Err(error) => Err(error.into()),
         }
     }

@@ -108,6 +108,7 @@ mod tests {
             scm_id: Uuid::nil(),
             group: Uuid::nil(),
             c_time: 77,
+            is_primary: true,
             layout_version: LAYOUT_VERSION,
         }
     }

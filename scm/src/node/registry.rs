@@ -220,6 +220,24 @@ impl Nodes {
         changed
     }
 
+    /// Prepares for a new term as the leader. Drops the commands of earlier terms, whose reasons may no longer hold.
+    ///
+    /// If all datanodes seem silent, this SCM was probably cut off from them. Their timeouts then start again.
+    pub(crate) fn begin_term(&self, now: Duration) {
+        let mut state = self.state.write();
+        let cut_off = state
+            .nodes
+            .values()
+            .all(|node| node.health != Health::Healthy);
+        for node in state.nodes.values_mut() {
+            node.queue.reset();
+            if cut_off {
+                node.registered = node.registered.filter(|_| node.health != Health::Dead);
+                (node.last_heartbeat, node.health) = (now, Health::Healthy);
+            }
+        }
+    }
+
     /// Queues a command. Returns false if the datanode is unknown or dead, or if the command is a duplicate.
     pub(crate) fn queue_command(
         &self,
@@ -431,6 +449,27 @@ mod tests {
         assert!(nodes.views()[0].is_usable());
         nodes.refresh(at(21));
         assert_eq!(nodes.heartbeat(node_id(1), vec![], at(22)), None);
+    }
+
+    #[test]
+    fn a_new_leader_restarts_the_timeouts_only_if_all_datanodes_are_silent() {
+        let nodes = nodes();
+        let at = Duration::from_secs;
+        register(&nodes, 1, vec![], at(0));
+        register(&nodes, 2, vec![], at(9));
+        assert_eq!(nodes.refresh(at(10)), [(node_id(1), Health::Dead)]);
+        nodes.begin_term(at(10));
+        assert_eq!(nodes.views()[0].health, Health::Dead);
+        assert_eq!(nodes.refresh(at(19)), [(node_id(2), Health::Dead)]);
+        nodes.begin_term(at(19));
+        assert!(nodes.refresh(at(20)).is_empty());
+        assert!(
+            nodes
+                .views()
+                .iter()
+                .all(|node| node.health == Health::Healthy)
+        );
+        assert_eq!(nodes.heartbeat(node_id(1), vec![], at(20)), None);
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub(crate) mod remove_deleted_blocks;
 pub(crate) mod remove_pipeline;
 pub(crate) mod rotate_secret_key;
 pub(crate) mod sequence_range;
+pub(crate) mod set_safe_mode;
 pub(crate) mod store_certificate;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -31,12 +32,13 @@ pub(crate) use remove_deleted_blocks::RemoveDeletedBlocks;
 pub(crate) use remove_pipeline::RemovePipeline;
 pub(crate) use rotate_secret_key::RotateSecretKey;
 pub(crate) use sequence_range::SequenceRange;
+pub(crate) use set_safe_mode::SetSafeMode;
 pub(crate) use store_certificate::StoreCertificate;
 
 use crate::model::{Change, QueueError, View};
 
-/// Version of the commands that this software writes. A newer entry stops the state machine.
-pub(crate) const COMMAND_VERSION: u32 = 2;
+/// Newest version of commands that this software applies. A newer entry stops the state machine.
+pub(crate) const COMMAND_VERSION: u32 = 3;
 
 /// Names of the counters in `sequenceId`.
 pub(crate) mod sequence {
@@ -54,7 +56,10 @@ pub(crate) mod sequence {
 pub(crate) struct Entry {
     #[prost(uint32, tag = "1")]
     pub(crate) version: u32,
-    #[prost(oneof = "Command", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(
+        oneof = "Command",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+    )]
     pub(crate) command: Option<Command>,
 }
 
@@ -87,6 +92,8 @@ pub(crate) enum Command {
     StoreCertificate(StoreCertificate),
     #[prost(message, tag = "14")]
     AddCopies(AddCopies),
+    #[prost(message, tag = "15")]
+    SetSafeMode(SetSafeMode),
 }
 
 impl Command {
@@ -106,6 +113,15 @@ impl Command {
             Self::RotateSecretKey(op) => op,
             Self::StoreCertificate(op) => op,
             Self::AddCopies(op) => op,
+            Self::SetSafeMode(op) => op,
+        }
+    }
+
+    /// Returns the version that a member's software needs to apply the command.
+    pub(crate) fn version(&self) -> u32 {
+        match self {
+            Self::SetSafeMode(_) => 3,
+            _ => 2,
         }
     }
 }

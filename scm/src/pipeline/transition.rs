@@ -59,8 +59,9 @@ impl PipelineView<'_> {
         self.age_ms() < CREATION_TIMEOUT_MS
     }
 
+    /// A change far in the future counts as old: a clock has jumped, and must not extend the timeouts.
     fn age_ms(&self) -> u64 {
-        self.now_ms.saturating_sub(self.pipeline.changed_ms)
+        self.now_ms.abs_diff(self.pipeline.changed_ms)
     }
 
     fn count(&self, is: impl Fn(&MemberStatus) -> bool) -> usize {
@@ -184,6 +185,21 @@ mod tests {
             busy: false,
             now_ms,
         })
+    }
+
+    #[test]
+    fn a_clock_that_went_back_does_not_extend_the_creation_timeout() {
+        let members = [LED, Unreported, Unreported];
+        let mut pipeline = pipeline(PipelineState::PipelineAllocated, &members);
+        pipeline.changed_ms = 3_600_000;
+        assert!(closes(decide(&PipelineView {
+            pipeline: &pipeline,
+            members: &members,
+            close_request: None,
+            replaceable: false,
+            busy: false,
+            now_ms: 0,
+        })));
     }
 
     fn closes(decision: Decision) -> bool {

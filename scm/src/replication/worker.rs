@@ -45,6 +45,8 @@ pub(crate) struct Replicator {
     last_retry: Duration,
     /// Monotonic time of the last check of all containers.
     last_sweep: Option<Duration>,
+    /// The term that the other fields belong to.
+    term: Option<u64>,
 }
 
 #[async_trait]
@@ -54,8 +56,16 @@ impl Worker for Replicator {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        if self.scm.log.serving_term().is_none() || self.scm.safemode.is_on() {
+        let term = self.scm.log.serving_term();
+        if term.is_none() || self.scm.in_safe_mode() {
             return Ok(Next::WhenWoken);
+        }
+        if self.term != term {
+            // The tasks of an earlier term may never have been sent.
+            *self = Self {
+                term,
+                ..Self::new(self.scm.clone())
+            };
         }
         let now = self.scm.clock.monotonic();
         let interval = self.scm.settings.replication_interval;
@@ -93,7 +103,7 @@ impl Worker for Replicator {
         match result {
             Ok(()) if self.postponed.is_empty() => Ok(Next::After(interval)),
             Ok(()) => Ok(Next::After(interval.min(RETRY_DELAY))),
-            Err(ScmError::NotLeader { .. } | ScmError::ShuttingDown) => Ok(Next::WhenWoken),
+            Err(ScmError::NotLeader | ScmError::ShuttingDown) => Ok(Next::WhenWoken),
             Err(error) => Err(error.into()),
         }
     }
@@ -108,6 +118,7 @@ impl Replicator {
             postponed: BTreeSet::new(),
             last_retry: Duration::ZERO,
             last_sweep: None,
+            term: None,
         }
     }
 

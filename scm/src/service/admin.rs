@@ -1,12 +1,15 @@
-//! `ScmAdminService`: status and container commands for operators.
+//! `ScmAdminService`: status, container, safe mode and membership commands for operators.
 
 use std::sync::Arc;
 
 use ozone_common::ids::ContainerId;
 use ozone_proto::scm::scm_admin_service_server::ScmAdminService;
 use ozone_proto::scm::{
-    CloseContainerRequest, CloseContainerResponse, DatanodeUsage, ListContainersRequest,
-    ListContainersResponse, StatusRequest, StatusResponse,
+    CloseContainerRequest, CloseContainerResponse, CompareReplicasRequest, CompareReplicasResponse,
+    DatanodeUsage, DecommissionScmRequest, DecommissionScmResponse, GetRolesRequest,
+    GetRolesResponse, GetSafeModeRequest, GetSafeModeResponse, ListContainersRequest,
+    ListContainersResponse, SetSafeModeRequest, SetSafeModeResponse, StatusRequest, StatusResponse,
+    TransferLeadershipRequest, TransferLeadershipResponse,
 };
 use ozone_security::identity::Role;
 use tonic::{Request, Response, Status};
@@ -14,6 +17,7 @@ use tonic::{Request, Response, Status};
 use super::status;
 use crate::container::{Container, LifeCycleState, id_from_wire};
 use crate::error::ScmError;
+use crate::ops::{Command, SetSafeMode};
 use crate::scm::Scm;
 use crate::transport::require;
 
@@ -64,6 +68,57 @@ impl ScmAdminService for AdminService {
         closed.map_err(|error| status(&self.0, &error))?;
         Ok(Response::new(CloseContainerResponse {}))
     }
+
+    async fn get_safe_mode(
+        &self,
+        request: Request<GetSafeModeRequest>,
+    ) -> Result<Response<GetSafeModeResponse>, Status> {
+        self.admit_administrator(&request)?;
+        self.reply(self.safe_mode(request.get_ref().local))
+    }
+
+    async fn set_safe_mode(
+        &self,
+        request: Request<SetSafeModeRequest>,
+    ) -> Result<Response<SetSafeModeResponse>, Status> {
+        self.admit_administrator(&request)?;
+        let changed = self.change_safe_mode(request.get_ref().on).await;
+        self.reply(changed.map(|()| SetSafeModeResponse {}))
+    }
+
+    async fn get_roles(
+        &self,
+        request: Request<GetRolesRequest>,
+    ) -> Result<Response<GetRolesResponse>, Status> {
+        self.admit_administrator(&request)?;
+        self.reply(self.0.roles().map(|members| GetRolesResponse { members }))
+    }
+
+    async fn transfer_leadership(
+        &self,
+        request: Request<TransferLeadershipRequest>,
+    ) -> Result<Response<TransferLeadershipResponse>, Status> {
+        self.admit_administrator(&request)?;
+        let done = self.0.transfer_leadership(&request.get_ref().scm).await;
+        self.reply(done.map(|()| TransferLeadershipResponse {}))
+    }
+
+    async fn decommission_scm(
+        &self,
+        request: Request<DecommissionScmRequest>,
+    ) -> Result<Response<DecommissionScmResponse>, Status> {
+        self.admit_administrator(&request)?;
+        let done = self.0.decommission(&request.get_ref().scm).await;
+        self.reply(done.map(|()| DecommissionScmResponse {}))
+    }
+
+    async fn compare_replicas(
+        &self,
+        request: Request<CompareReplicasRequest>,
+    ) -> Result<Response<CompareReplicasResponse>, Status> {
+        self.admit_administrator(&request)?;
+        self.reply(self.0.compare_replicas().await)
+    }
 }
 
 /// The roles that may call this service.
@@ -74,7 +129,7 @@ impl AdminService {
         require(request, &self.0.identity, ROLES).map(|_| ())
     }
 
-    /// Authorizes a mutating call. Clients must be administrators.
+    /// Authorizes a call for which clients must be administrators.
     fn admit_administrator<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let caller = require(request, &self.0.identity, ROLES)?;
         let administrators = &self.0.settings.administrators;
@@ -86,6 +141,35 @@ impl AdminService {
             }
             _ => Ok(()),
         }
+    }
+
+    fn reply<T>(&self, outcome: Result<T, ScmError>) -> Result<Response<T>, Status> {
+        outcome
+            .map(Response::new)
+            .map_err(|error| status(&self.0, &error))
+    }
+
+    fn safe_mode(&self, local: bool) -> Result<GetSafeModeResponse, ScmError> {
+        if !local {
+            self.0.log.require_leader()?;
+        }
+        Ok(GetSafeModeResponse {
+            on: self.0.in_safe_mode(),
+            rules: self.0.safe_mode_rules(),
+        })
+    }
+
+    async fn change_safe_mode(&self, on: bool) -> Result<(), ScmError> {
+        self.0
+            .log
+            .propose(Command::SetSafeMode(SetSafeMode { on }))
+            .await?;
+        tracing::warn!(on, "an administrator has set safe mode");
+        if !on {
+            self.0.safemode.force_exit();
+            self.0.resume_workers();
+        }
+        Ok(())
     }
 
     async fn close(&self, id: i64) -> Result<(), ScmError> {
@@ -126,8 +210,8 @@ impl AdminService {
             });
         StatusResponse {
             leader: scm.log.serving_term().is_some(),
-            safe_mode: scm.safemode.is_on(),
-            safe_mode_reason: scm.safemode.reason(),
+            safe_mode: scm.in_safe_mode(),
+            safe_mode_reason: scm.safe_mode_reason().unwrap_or_default(),
             cluster_id: scm.identity.cluster_id.clone(),
             datanodes: datanodes.collect(),
             pipelines: pipelines.iter().map(|p| scm.pipeline_to_wire(p)).collect(),

@@ -72,7 +72,7 @@ impl ScmBlockLocationProtocolService for BlockService {
                 response.success = Some(false);
                 response.status = error.status() as i32;
                 response.message = Some(error.to_string());
-                if matches!(error, ScmError::NotLeader { .. }) {
+                if matches!(error, ScmError::NotLeader) {
                     response.leader_scm_node_id = self.0.leader_hint();
                 }
             }
@@ -202,22 +202,20 @@ impl BlockService {
 
     fn info(&self) -> GetScmInfoResponseProto {
         let scm = &self.0;
-        let status = scm.log.group().status();
-        let leader = status.leadership.leader.map(|peer| peer.id);
-        let role = |peer: &ozone_raft::Peer| {
-            let role = if leader == Some(peer.id) {
-                "LEADER"
-            } else {
-                "FOLLOWER"
-            };
-            format!("{}:{role}:{}", peer.address, peer.id)
+        let role = |member: ozone_raft::Member| {
+            format!(
+                "{}:{}:{}",
+                member.info.address,
+                member.role.as_str(),
+                member.id
+            )
         };
         GetScmInfoResponseProto {
             cluster_id: scm.identity.cluster_id.clone(),
             scm_id: scm.identity.scm_id.to_string(),
-            peer_roles: status.members.iter().map(role).collect(),
+            peer_roles: scm.log.group().members().into_iter().map(role).collect(),
             c_time: Some(scm.identity.c_time_wire()),
-            safe_mode: Some(scm.safemode.is_on()),
+            safe_mode: Some(scm.in_safe_mode()),
         }
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod admin;
 pub(crate) mod block;
 pub(crate) mod datanode;
+mod members;
 pub(crate) mod security;
 
 use ozone_rpc::failover::not_leader;
@@ -14,7 +15,7 @@ use crate::scm::Scm;
 /// Converts an error to a gRPC status. A not-leader error includes the leader's address.
 fn status(scm: &Scm, error: &ScmError) -> Status {
     match error {
-        ScmError::NotLeader { .. } => not_leader(scm.leader_hint().as_deref()),
+        ScmError::NotLeader => not_leader(scm.leader_hint().as_deref()),
         other => other.grpc(),
     }
 }

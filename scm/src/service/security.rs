@@ -1,11 +1,12 @@
-//! `ScmSecurityService`: the keys that sign block tokens, and certificates.
+//! `ScmSecurityService` and `ScmPeerService`: the keys that sign block tokens, and certificates.
 
 use std::sync::Arc;
 
+use ozone_proto::scm::scm_peer_service_server::ScmPeerService;
 use ozone_proto::scm::scm_security_service_server::ScmSecurityService;
 use ozone_proto::scm::{
     GetCaCertificatesRequest, GetCaCertificatesResponse, GetSecretKeysRequest,
-    GetSecretKeysResponse, SignCertificateRequest, SignCertificateResponse,
+    GetSecretKeysResponse, SignCertificateRequest, SignCertificateResponse, SignWithRootRequest,
 };
 use ozone_security::identity::Role;
 use tonic::{Request, Response, Status};
@@ -48,6 +49,19 @@ impl ScmSecurityService for SecurityService {
         Ok(Response::new(GetCaCertificatesResponse {
             certificates_pem,
         }))
+    }
+}
+
+#[tonic::async_trait]
+impl ScmPeerService for SecurityService {
+    async fn sign_with_root(
+        &self,
+        request: Request<SignWithRootRequest>,
+    ) -> Result<Response<SignCertificateResponse>, Status> {
+        require(&request, &self.0.identity, &[Role::Scm])?;
+        let SignWithRootRequest { request, serial } = request.into_inner();
+        let signed = self.0.sign_with_root(&request.unwrap_or_default(), serial);
+        signed.map(Response::new).map_err(|error| error.grpc())
     }
 }
 

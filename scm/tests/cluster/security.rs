@@ -96,7 +96,7 @@ async fn certificates_chain_to_the_root_and_have_consecutive_serials() {
             node_type: "OM".to_owned(),
             node_uuid: "om-uuid".to_owned(),
             host: "om1".to_owned(),
-            valid_ms: 0,
+            ..Default::default()
         };
         let signed = security
             .sign_certificate(request)

@@ -19,3 +19,4 @@ mod reclaim;
 mod security;
 mod shutdown;
 mod startup;
+mod three_scms;

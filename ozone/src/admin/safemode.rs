@@ -1,0 +1,152 @@
+//! `ozone admin safemode`. Options and output are those of Apache Ozone, which has no `enter`.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use ozone_common::config::{Config, scm_addresses, scm_nodes};
+use ozone_proto::scm::GetSafeModeResponse;
+use ozone_scm::AdminError;
+
+use super::scm::{DEADLINE, Target, connect};
+use crate::daemon::text;
+use crate::output;
+
+const IN: &str = "SCM is in safe mode.";
+const OUT: &str = "SCM is out of safe mode.";
+/// Interval between the checks of `wait`.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long `wait` and `status --all` wait for one reply.
+const SHORT_DEADLINE: Duration = Duration::from_secs(3);
+
+/// Arguments of `ozone admin safemode`.
+#[derive(Args)]
+pub(super) struct SafeModeArgs {
+    #[command(flatten)]
+    target: Target,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Prints whether the leader, or the SCM of --scm, is in safe mode.
+    Status {
+        /// Also prints each exit rule.
+        #[arg(long)]
+        verbose: bool,
+        /// Prints the status of every configured SCM.
+        #[arg(short, long, conflicts_with = "scm")]
+        all: bool,
+    },
+    /// Waits until SCM is out of safe mode. Exits with 1 after the timeout.
+    Wait {
+        /// Timeout in seconds.
+        #[arg(short, long, default_value_t = 30, value_name = "SECONDS")]
+        timeout: u32,
+    },
+    /// Makes all SCMs leave safe mode, even if their exit rules are not met.
+    Exit,
+    /// Makes all SCMs enter safe mode until `exit`: they allocate, delete and replicate no blocks.
+    Enter,
+}
+
+pub(super) async fn run(args: SafeModeArgs, config: Config) -> Result<ExitCode, String> {
+    let config = args.target.select(config)?;
+    let address = args.target.scm.as_deref();
+    let client = || connect(&config, address, DEADLINE);
+    match args.command {
+        Command::Status { verbose, all: true } => status_of_all(&config, verbose).await?,
+        Command::Status {
+            verbose,
+            all: false,
+        } => {
+            let status = client()
+                .await?
+                .safe_mode(address.is_some())
+                .await
+                .map_err(text)?;
+            output::line(if status.on { IN } else { OUT })?;
+            print_rules(&status, verbose)?;
+        }
+        Command::Wait { timeout } => {
+            return wait(&config, address, Duration::from_secs(timeout.into())).await;
+        }
+        Command::Exit => {
+            client().await?.set_safe_mode(false).await.map_err(text)?;
+            output::line("SCM exit safe mode successfully.")?;
+        }
+        Command::Enter => {
+            client().await?.set_safe_mode(true).await.map_err(text)?;
+            output::line(IN)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_rules(status: &GetSafeModeResponse, verbose: bool) -> Result<(), String> {
+    let mut rules = status.rules.iter().filter(|_| verbose);
+    rules.try_for_each(|rule| {
+        output::line(format_args!(
+            "validated:{}, {}, {}",
+            rule.validated, rule.name, rule.text
+        ))
+    })
+}
+
+async fn status_of_all(config: &Config, verbose: bool) -> Result<(), String> {
+    let addresses = scm_addresses(config, "ozone.scm.client.address").map_err(text)?;
+    for (node, address) in scm_nodes(config).map_err(text)?.iter().zip(addresses) {
+        let client = connect(config, Some(&address), SHORT_DEADLINE).await?;
+        let name = format!("{address} [{}]", node.id);
+        match client.safe_mode(true).await {
+            Ok(status) => {
+                let state = if status.on { "in" } else { "out of" };
+                output::line(format_args!("{name}: {state} safe mode"))?;
+                print_rules(&status, verbose)?;
+            }
+            Err(error @ AdminError::Unavailable(_)) => {
+                output::line(format_args!("{name}: ERROR: {error}"))?
+            }
+            Err(error) => return Err(text(error)),
+        }
+    }
+    Ok(())
+}
+
+async fn wait(
+    config: &Config,
+    address: Option<&str>,
+    timeout: Duration,
+) -> Result<ExitCode, String> {
+    let end = Instant::now() + timeout;
+    let client = connect(
+        config,
+        address,
+        timeout.clamp(RETRY_INTERVAL, SHORT_DEADLINE),
+    )
+    .await?;
+    loop {
+        let state = match client.safe_mode(address.is_some()).await {
+            Ok(status) if status.on => IN.to_owned(),
+            Ok(_) => return output::line(OUT).map(|()| ExitCode::SUCCESS),
+            Err(error @ AdminError::Unavailable(_)) => {
+                format!("SCM is not available (yet?). Error is {error}.")
+            }
+            Err(error) => return Err(text(error)),
+        };
+        let left = end.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            output::line(format_args!("{state} No more retries."))?;
+            eprintln!(
+                "ozone: safe mode has not ended within {timeout:?}: see `ozone admin safemode status --verbose`"
+            );
+            return Ok(ExitCode::FAILURE);
+        }
+        output::line(format_args!(
+            "{state} Will retry in 1 sec. Remaining time (sec): {}",
+            left.as_secs()
+        ))?;
+        tokio::time::sleep(RETRY_INTERVAL.min(left)).await;
+    }
+}

@@ -1,0 +1,197 @@
+//! Issues certificates on request. The leader takes the serial number from a replicated counter, and stores the
+//! certificate through Raft.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use ozone_proto::scm::scm_peer_service_client::ScmPeerServiceClient;
+use ozone_proto::scm::{SignCertificateRequest, SignCertificateResponse, SignWithRootRequest};
+use ozone_security::ca::{CertificateAuthority, Grant};
+use ozone_security::credentials::to_pem;
+use ozone_security::identity::Role;
+
+use super::{Authority, FIRST_SUB_SERIAL, primary_of, subject};
+use crate::error::ScmError;
+use crate::ops::{Command, SequenceRange, StoreCertificate, sequence};
+use crate::scm::Scm;
+
+/// How long the leader waits for the SCM that holds the root key.
+const ROOT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Decodes a PEM certificate signing request to DER.
+fn request_der(pem_text: &str) -> Result<Vec<u8>, ScmError> {
+    let parsed = pem::parse(pem_text);
+    let parsed = parsed.map_err(|e| ScmError::BadRequest(format!("signing request: {e}")))?;
+    match parsed.tag() {
+        "CERTIFICATE REQUEST" => Ok(parsed.into_contents()),
+        other => Err(ScmError::BadRequest(format!(
+            "expected a PEM block of type CERTIFICATE REQUEST, got {other}"
+        ))),
+    }
+}
+
+fn role_of(request: &SignCertificateRequest) -> Result<Role, ScmError> {
+    Role::of_node_type(&request.node_type).ok_or_else(|| {
+        let requested = &request.node_type;
+        ScmError::BadRequest(format!(
+            "invalid node type {requested:?}: expected OM, DATANODE, SCM, CLIENT or JOIN"
+        ))
+    })
+}
+
+impl Scm {
+    /// Issues a certificate and stores it through Raft.
+    pub(crate) async fn sign_certificate(
+        &self,
+        request: SignCertificateRequest,
+    ) -> Result<SignCertificateResponse, ScmError> {
+        self.log.require_leader()?;
+        let (authority, role) = (self.authority()?, role_of(&request)?);
+        // A malformed request uses no serial number.
+        request_der(&request.csr_pem)?;
+        let range = SequenceRange {
+            name: sequence::CERTIFICATE_ID.to_owned(),
+            count: 1,
+        };
+        let serial = FIRST_SUB_SERIAL + self.log.propose(Command::SequenceRange(range)).await?;
+        let response = match (role, &authority.root) {
+            (Role::ScmSub, Some(root)) => self.sign(root, &request, serial)?,
+            (Role::ScmSub, None) => self.sign_without_root(&request, serial).await?,
+            _ => self.sign(&authority.sub, &request, serial)?,
+        };
+        let store = Command::StoreCertificate(StoreCertificate {
+            serial: serial.to_be_bytes().to_vec(),
+            pem: response.certificate_pem.clone(),
+            node_type: request.node_type,
+            node_uuid: request.node_uuid,
+            at_ms: self.clock.wall_ms(),
+        });
+        self.log.propose(store).await?;
+        Ok(response)
+    }
+
+    /// Signs a sub-CA for the leader, if this SCM holds the root key.
+    pub(crate) fn sign_with_root(
+        &self,
+        request: &SignCertificateRequest,
+        serial: u64,
+    ) -> Result<SignCertificateResponse, ScmError> {
+        if role_of(request)? != Role::ScmSub {
+            return Err(ScmError::BadRequest(
+                "the root CA signs only the sub-CAs of SCMs".to_owned(),
+            ));
+        }
+        let root = self.authority()?.root.as_ref();
+        let root = root
+            .ok_or_else(|| ScmError::NotFound("this SCM does not hold the root key".to_owned()))?;
+        self.sign(root, request, serial)
+    }
+
+    /// Has a sub-CA signed by the member that holds the root key. If the primary has left the group or is being
+    /// replaced, the key is gone, and the leader's sub-CA signs instead.
+    async fn sign_without_root(
+        &self,
+        request: &SignCertificateRequest,
+        serial: u64,
+    ) -> Result<SignCertificateResponse, ScmError> {
+        let mut others = self.log.group().members();
+        others.retain(|member| {
+            member.id != self.identity.scm_id && member.info.address != request.raft_address
+        });
+        let forwarded = SignWithRootRequest {
+            request: Some(request.clone()),
+            serial,
+        };
+        let calls = others
+            .iter()
+            .map(|member| self.request_root(&member.info.client_address, forwarded.clone()));
+        let mut calls: FuturesUnordered<_> = calls.collect();
+        while let Some(reply) = calls.next().await {
+            if let Some(response) = reply {
+                return Ok(response);
+            }
+        }
+        let sub = &self.authority()?.sub;
+        let primary = primary_of(sub.credentials());
+        if let Some(primary) = others
+            .iter()
+            .find(|member| member.id.to_string() == primary)
+        {
+            return Err(ScmError::Authority(format!(
+                "the primary SCM at {} has not signed with the root key: start it, or decommission it if the key is lost",
+                primary.info.address
+            )));
+        }
+        tracing::warn!(
+            serial,
+            "no SCM holds the root key: this SCM's sub-CA signs the new sub-CA"
+        );
+        self.sign(sub, request, serial)
+    }
+
+    async fn request_root(
+        &self,
+        address: &str,
+        request: SignWithRootRequest,
+    ) -> Option<SignCertificateResponse> {
+        let mut client = ScmPeerServiceClient::new(self.channels.get(address).ok()?);
+        tokio::select! {
+            reply = client.sign_with_root(request) => reply.ok().map(tonic::Response::into_inner),
+            () = self.clock.sleep(ROOT_TIMEOUT) => None,
+        }
+    }
+
+    fn sign(
+        &self,
+        issuer: &CertificateAuthority,
+        request: &SignCertificateRequest,
+        serial: u64,
+    ) -> Result<SignCertificateResponse, ScmError> {
+        let (role, policy) = (role_of(request)?, self.authority()?.policy);
+        let longest = match role {
+            // The operator chooses the lifetime of a join bundle, up to the CA lifetime.
+            Role::ScmSub | Role::Join => policy.authority,
+            _ => policy.server,
+        };
+        let grant = Grant {
+            subject: subject(
+                role,
+                request.host.clone(),
+                request.node_uuid.clone(),
+                &self.identity,
+            ),
+            serial,
+            now_ms: self.clock.wall_ms(),
+            lifetime: match request.valid_ms {
+                0 => longest,
+                requested => longest.min(Duration::from_millis(requested)),
+            },
+            trust_level: policy.trust_level,
+        };
+        let csr = request_der(&request.csr_pem)?;
+        let issued = match role {
+            Role::ScmSub => issuer.sign_sub(&csr, &grant),
+            _ => issuer.sign_request(&csr, &grant),
+        };
+        let issued = issued.map_err(|error| ScmError::Authority(error.to_string()))?;
+        Ok(SignCertificateResponse {
+            certificate_pem: to_pem(&issued.certificate),
+            ca_chain_pem: issued.authorities.iter().map(to_pem).collect(),
+            serial: serial.to_string(),
+        })
+    }
+
+    fn authority(&self) -> Result<&Authority, ScmError> {
+        let none = || ScmError::Authority("this SCM has no sub-CA: restore scm/sub-ca".to_owned());
+        self.authority.as_ref().ok_or_else(none)
+    }
+
+    /// Returns the CA chain as PEM, or an empty list if this SCM has no CA.
+    pub(crate) fn authority_certificates(&self) -> Vec<String> {
+        self.authority
+            .as_ref()
+            .map(Authority::chain)
+            .unwrap_or_default()
+    }
+}

@@ -1,0 +1,154 @@
+//! Calls to the running SCMs, for administrators and for an SCM that joins.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::config::scm_addresses;
+use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
+use ozone_proto::scm::{
+    CompareReplicasRequest, CompareReplicasResponse, DecommissionScmRequest, GetRolesRequest,
+    GetSafeModeRequest, GetSafeModeResponse, ScmMember, SetSafeModeRequest,
+    TransferLeadershipRequest,
+};
+use ozone_rpc::channel::{Channels, ClientIdentity};
+use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy, StatusError};
+use ozone_security::settings::{ClientIdentityError, client_identity};
+use ozone_security::signer::scm_policy;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+use crate::server::ScmOptions;
+
+/// Sends calls to the first SCM that accepts them.
+pub(crate) struct Caller {
+    channels: Arc<Channels>,
+    failover: Failover,
+}
+
+impl Caller {
+    pub(crate) fn new(
+        options: &ScmOptions,
+        servers: Vec<String>,
+        identity: ClientIdentity,
+        deadline: Duration,
+    ) -> Self {
+        let channels = Arc::new(Channels::new(options.net.clone(), identity));
+        let (clock, rng) = (options.clock.clone(), options.rng.clone());
+        let policy = FailoverPolicy {
+            attempt: deadline,
+            ..scm_policy(deadline)
+        };
+        let failover = Failover::new(servers, clock, rng, policy).with_liveness(channels.clone());
+        Self { channels, failover }
+    }
+
+    pub(crate) async fn call<T, R>(
+        &self,
+        send: impl Fn(Channel) -> R,
+    ) -> Result<T, FailoverError<StatusError>>
+    where
+        R: Future<Output = Result<T, Status>>,
+    {
+        let attempt = |server: String| {
+            let sent = self.channels.get(&server).map(&send);
+            async move {
+                let sent =
+                    sent.map_err(|error| StatusError(Status::invalid_argument(error.to_string())))?;
+                sent.await.map_err(StatusError)
+            }
+        };
+        self.failover.call(attempt).await
+    }
+}
+
+/// An administrator's call failed.
+#[derive(Debug, thiserror::Error)]
+pub enum AdminError {
+    /// The configuration or the caller's certificate is unusable.
+    #[error(transparent)]
+    Identity(#[from] ClientIdentityError),
+    /// SCM refused the request.
+    #[error("{0}")]
+    Refused(String),
+    /// No leader replied before the deadline.
+    #[error("{0}: check that a quorum of SCMs runs, and that ozone.scm.client.address is correct")]
+    Unavailable(String),
+}
+
+/// The client of `ozone admin safemode` and `ozone admin scm`.
+pub struct AdminClient(Caller);
+
+impl AdminClient {
+    /// Creates a client of the SCM at `address`, or of all configured SCMs. Each call gives up after `deadline`. Blocking.
+    pub fn new(
+        options: &ScmOptions,
+        address: Option<String>,
+        deadline: Duration,
+    ) -> Result<Self, AdminError> {
+        let servers = match address {
+            Some(address) => vec![address],
+            None => scm_addresses(&options.config, "ozone.scm.client.address")
+                .map_err(ClientIdentityError::from)?,
+        };
+        let identity = client_identity(&options.config)?;
+        Ok(Self(Caller::new(options, servers, identity, deadline)))
+    }
+
+    async fn call<T, R>(
+        &self,
+        send: impl Fn(ScmAdminServiceClient<Channel>) -> R,
+    ) -> Result<T, AdminError>
+    where
+        R: Future<Output = Result<Response<T>, Status>>,
+    {
+        match self
+            .0
+            .call(|channel| send(ScmAdminServiceClient::new(channel)))
+            .await
+        {
+            Ok(response) => Ok(response.into_inner()),
+            Err(FailoverError::Refused(error)) => Err(AdminError::Refused(error.to_string())),
+            Err(error) => Err(AdminError::Unavailable(error.to_string())),
+        }
+    }
+
+    /// Returns the leader's safe mode, or with `local` that of the first SCM that replies.
+    pub async fn safe_mode(&self, local: bool) -> Result<GetSafeModeResponse, AdminError> {
+        self.call(|mut scm| async move { scm.get_safe_mode(GetSafeModeRequest { local }).await })
+            .await
+    }
+
+    /// Makes all SCMs enter or leave safe mode.
+    pub async fn set_safe_mode(&self, on: bool) -> Result<(), AdminError> {
+        let call =
+            self.call(|mut scm| async move { scm.set_safe_mode(SetSafeModeRequest { on }).await });
+        call.await.map(drop)
+    }
+
+    /// Returns the members, according to the leader.
+    pub async fn roles(&self) -> Result<Vec<ScmMember>, AdminError> {
+        let call = self.call(|mut scm| async move { scm.get_roles(GetRolesRequest {}).await });
+        Ok(call.await?.members)
+    }
+
+    /// Makes the SCM with this UUID or node id the leader. An empty `to` selects a follower.
+    pub async fn transfer(&self, to: &str) -> Result<(), AdminError> {
+        let request = &TransferLeadershipRequest { scm: to.to_owned() };
+        let call =
+            self.call(|mut scm| async move { scm.transfer_leadership(request.clone()).await });
+        call.await.map(drop)
+    }
+
+    /// Removes the SCM with this UUID or node id from the group.
+    pub async fn decommission(&self, id: &str) -> Result<(), AdminError> {
+        let request = &DecommissionScmRequest { scm: id.to_owned() };
+        let call = self.call(|mut scm| async move { scm.decommission_scm(request.clone()).await });
+        call.await.map(drop)
+    }
+
+    /// Returns the checksums of all members at one log index.
+    pub async fn compare_replicas(&self) -> Result<CompareReplicasResponse, AdminError> {
+        self.call(|mut scm| async move { scm.compare_replicas(CompareReplicasRequest {}).await })
+            .await
+    }
+}

@@ -1,0 +1,105 @@
+//! The administrators' commands on the Raft group. Only the leader serves them.
+
+use ozone_proto::scm::{CompareReplicasResponse, ScmMember, ScmReplica, ScmTableChecksum};
+use ozone_raft::{Member, MemberRole, RaftError, TableChecksum};
+
+use crate::error::ScmError;
+use crate::scm::Scm;
+
+fn to_wire(member: &Member) -> ScmMember {
+    ScmMember {
+        scm_id: member.id.to_string(),
+        node_id: member.info.name.clone(),
+        raft_address: member.info.address.clone(),
+        role: member.role.as_str().to_owned(),
+    }
+}
+
+fn refusal(error: RaftError) -> ScmError {
+    match error {
+        RaftError::Members(reason) => ScmError::Refused(reason),
+        other => other.into(),
+    }
+}
+
+impl Scm {
+    pub(super) fn roles(&self) -> Result<Vec<ScmMember>, ScmError> {
+        self.log.require_leader()?;
+        Ok(self.log.group().members().iter().map(to_wire).collect())
+    }
+
+    /// Finds a member by its UUID or node id.
+    fn member(&self, id: &str) -> Result<Member, ScmError> {
+        let mut members = self.log.group().members().into_iter();
+        let found = members.find(|member| {
+            !id.is_empty() && (member.id.to_string() == id || member.info.name == id)
+        });
+        found.ok_or_else(|| {
+            ScmError::NotFound(format!(
+                "no SCM has the id {id:?}: see `ozone admin scm roles`"
+            ))
+        })
+    }
+
+    /// Transfers the leadership to `to`, or to a random follower if `to` is empty.
+    pub(super) async fn transfer_leadership(&self, to: &str) -> Result<(), ScmError> {
+        self.log.require_leader()?;
+        let group = self.log.group();
+        let mut candidates = match to.is_empty() {
+            true => group.members(),
+            false => vec![self.member(to)?],
+        };
+        if !to.is_empty()
+            && candidates
+                .iter()
+                .any(|member| member.role == MemberRole::Leader)
+        {
+            return Ok(());
+        }
+        candidates
+            .retain(|member| member.role == MemberRole::Follower && group.is_available(member.id));
+        let pick = self.rng.u64().checked_rem(candidates.len() as u64);
+        let Some(chosen) = pick.and_then(|at| candidates.get(usize::try_from(at).ok()?)) else {
+            let wanted = if to.is_empty() { "any follower" } else { to };
+            return Err(ScmError::Refused(format!(
+                "cannot transfer the leadership to {wanted}: it must run, vote and be up to date"
+            )));
+        };
+        group.transfer_leadership(chosen.id).await.map_err(refusal)
+    }
+
+    pub(super) async fn decommission(&self, id: &str) -> Result<(), ScmError> {
+        self.log.require_leader()?;
+        let member = self.member(id)?;
+        if member.role == MemberRole::Leader {
+            let reason = "Cannot remove current leader: run `ozone admin scm transfer` first";
+            return Err(ScmError::Refused(reason.to_owned()));
+        }
+        self.log
+            .group()
+            .remove_member(member.id)
+            .await
+            .map_err(refusal)?;
+        tracing::info!(scm = %member.id, name = member.info.name, "decommissioned an SCM");
+        Ok(())
+    }
+
+    pub(super) async fn compare_replicas(&self) -> Result<CompareReplicasResponse, ScmError> {
+        self.log.require_leader()?;
+        let comparison = self.log.group().compare_replicas().await?;
+        let (index, equal) = (comparison.index, comparison.agrees());
+        let table = |TableChecksum { name, rows, crc32c }| ScmTableChecksum { name, rows, crc32c };
+        let replicas = comparison
+            .replicas
+            .into_iter()
+            .map(|(member, tables)| ScmReplica {
+                member: Some(to_wire(&member)),
+                tables: tables.into_iter().flatten().map(table).collect(),
+            });
+        Ok(CompareReplicasResponse {
+            index,
+            equal,
+            replicas: replicas.collect(),
+        })
+    }
+}

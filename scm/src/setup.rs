@@ -1,0 +1,264 @@
+//! Formats SCMs: `--init` creates a cluster on the primary, and `--bootstrap` prepares another SCM to join it.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use ozone_common::clock::{Clock, SystemClock};
+use ozone_common::config::Config;
+use ozone_common::disk::{Disk, RealDisk};
+use ozone_common::rng::OsRng;
+use ozone_common::version_file::VersionFile;
+use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
+use ozone_proto::hdds::block::{
+    GetScmInfoRequestProto, GetScmInfoResponseProto, ScmBlockLocationRequest, Type,
+    scm_block_location_request::Body as Request, scm_block_location_response::Body as Reply,
+};
+use ozone_rpc::channel::{Channels, ClientIdentity};
+use ozone_rpc::failover::{Classify, Verdict};
+use ozone_security::credentials::{CredentialError, Credentials};
+use ozone_security::identity::Role;
+use ozone_security::live::LiveCredentials;
+use ozone_security::settings::{SecuritySettings, local_hostname};
+use ozone_security::signer::{CertificateSpec, Signer};
+use ozone_security::tls::client_config;
+use tonic::Status;
+use tonic::transport::Channel;
+
+use crate::authority::{Authority, CertificatePolicy};
+use crate::client::Caller;
+use crate::error::StartError;
+use crate::layout::{Environment, Identity, Layout, NewScm, format, prepare};
+use crate::members::Members;
+use crate::server::{ScmOptions, blocking};
+
+const BLOCK_KEY: &str = "ozone.scm.block.client.address";
+/// How long `--init` waits for another SCM to show that a cluster exists.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Formats the primary SCM for the cluster `cluster_id` (`CID-<uuid>`), or for a new cluster. Keeps directories that are
+/// already formatted, and fails if they belong to another cluster. Blocking.
+pub fn init(config: &Config, cluster_id: Option<&str>) -> Result<Identity, StartError> {
+    let clock = SystemClock::new();
+    let env = Environment {
+        disk: &RealDisk,
+        clock: &clock,
+        rng: &OsRng,
+    };
+    let (layout, identity) = format(config, cluster_id, &env)?;
+    let policy = CertificatePolicy::from_config(config)?;
+    if identity.is_primary {
+        Authority::create(&layout.authority, &identity, policy, clock.wall_ms())?;
+    }
+    record_serial(&layout, policy, &RealDisk)?;
+    Ok(identity)
+}
+
+/// Like [`init`], but refuses to create a cluster while another configured SCM runs. Returns `None`, and has no effect,
+/// if `ozone.scm.primordial.node.id` names another SCM.
+pub async fn init_if_primary(
+    options: &ScmOptions,
+    cluster_id: Option<String>,
+) -> Result<Option<Identity>, StartError> {
+    let local = Local::read(options).await?;
+    if local.members.is_primordial(&options.config)? == Some(false) {
+        return Ok(None);
+    }
+    if local.identity.is_none()
+        && let Some(address) = find_running(options, &local.members).await?
+    {
+        return Err(StartError::ClusterExists { address });
+    }
+    let config = options.config.clone();
+    blocking(move || init(&config, cluster_id.as_deref()))
+        .await
+        .map(Some)
+}
+
+/// Like [`bootstrap`], but returns `None`, and has no effect, on the SCM that `ozone.scm.primordial.node.id` names. That
+/// SCM is bootstrapped only if it has lost its disk while the others run.
+pub async fn bootstrap_unless_primary(
+    options: &ScmOptions,
+) -> Result<Option<Identity>, StartError> {
+    let local = Local::read(options).await?;
+    let is_primordial = local.members.is_primordial(&options.config)? == Some(true);
+    if is_primordial
+        && (local.identity.is_some() || find_running(options, &local.members).await?.is_none())
+    {
+        return Ok(None);
+    }
+    bootstrap(options).await.map(Some)
+}
+
+/// Formats an SCM for the cluster of the running SCMs, under a new id, and obtains its sub-CA. The SCM joins the Raft
+/// group when it starts. Idempotent: a formatted SCM is kept, and needs no other to run.
+pub async fn bootstrap(options: &ScmOptions) -> Result<Identity, StartError> {
+    let Local {
+        members,
+        layout,
+        identity,
+    } = Local::read(options).await?;
+    if let Some(identity) = identity {
+        return Ok(identity);
+    }
+    if !members.is_replicated() {
+        return Err(StartError::NoOtherScm);
+    }
+    let config = &options.config;
+    let security = SecuritySettings::from_config(config)?;
+    let credentials = blocking(move || join_identity(&security)).await?;
+    let wait = config.get_duration("ozone.scm.info.wait.duration")?;
+    let caller = Caller::new(
+        options,
+        members.others(config, BLOCK_KEY)?,
+        credentials.clone(),
+        wait,
+    );
+    let info = caller.call(scm_info).await;
+    let info = info.map_err(|error| StartError::NoCluster {
+        reason: error.to_string(),
+    })?;
+
+    let (checked, cluster_id) = (layout.clone(), info.cluster_id.clone());
+    if let Some(path) = blocking(move || checked.find_state(&cluster_id)).await? {
+        return Err(StartError::Leftover { path });
+    }
+    let scm_id = options.rng.uuid();
+    let sub = request_sub_authority(options, &members, scm_id.to_string(), credentials).await?;
+    let (policy, disk) = (
+        CertificatePolicy::from_config(config)?,
+        options.disk.clone(),
+    );
+    blocking(move || {
+        let primary = Authority::save_sub(&layout.authority, &sub)?;
+        let c_time = u64::try_from(info.c_time()).unwrap_or(0);
+        // `VERSION` comes last: until it exists, another run starts from the beginning.
+        let new = NewScm {
+            cluster_id: info.cluster_id,
+            c_time,
+            scm_id,
+            primary,
+        };
+        let identity = new.write(&layout, disk.as_ref())?;
+        record_serial(&layout, policy, disk.as_ref())?;
+        Ok(identity)
+    })
+    .await
+}
+
+/// This SCM's place in the configuration, and its directories.
+struct Local {
+    members: Members,
+    layout: Layout,
+    /// `None` unless the directories are formatted.
+    identity: Option<Identity>,
+}
+
+impl Local {
+    async fn read(options: &ScmOptions) -> Result<Self, StartError> {
+        let options = options.clone();
+        blocking(move || {
+            let members = Members::find(&options.config)?;
+            let layout = prepare(&options.config, &members)?;
+            let identity = layout.find_identity(options.disk.as_ref())?;
+            Ok(Self {
+                members,
+                layout,
+                identity,
+            })
+        })
+        .await
+    }
+}
+
+/// Writes the serial number of the sub-CA to `VERSION`. Blocking.
+fn record_serial(
+    layout: &Layout,
+    policy: CertificatePolicy,
+    disk: &dyn Disk,
+) -> Result<(), StartError> {
+    if let Some(authority) = Authority::load(&layout.authority, policy)? {
+        VersionFile::set_extra(
+            disk,
+            &layout.version,
+            "scmCertSerialId",
+            &authority.serial()?,
+        )?;
+    }
+    Ok(())
+}
+
+/// Returns the identity for a new SCM's calls: with TLS, its join file. Blocking.
+fn join_identity(security: &SecuritySettings) -> Result<ClientIdentity, StartError> {
+    if !security.tls {
+        return Ok(ClientIdentity::Plaintext);
+    }
+    let path = security.join.as_ref().ok_or(StartError::NoJoinFile)?;
+    let live = Credentials::load_bundle(path).and_then(LiveCredentials::new);
+    let tls = live.and_then(|live| client_config(&live));
+    tls.map(ClientIdentity::Tls)
+        .map_err(|error: CredentialError| StartError::Tls(error.to_string()))
+}
+
+async fn request_sub_authority(
+    options: &ScmOptions,
+    members: &Members,
+    id: String,
+    credentials: ClientIdentity,
+) -> Result<Credentials, StartError> {
+    let signer = Signer {
+        scm: members.others(&options.config, "ozone.scm.security.service.address")?,
+        net: options.net.clone(),
+        clock: options.clock.clone(),
+        rng: options.rng.clone(),
+    };
+    let wanted = CertificateSpec {
+        role: Role::ScmSub,
+        id,
+        hosts: vec![local_hostname()],
+        valid: None,
+    };
+    Ok(signer
+        .sign_at(&wanted, &members.ratis().to_string(), credentials)
+        .await?)
+}
+
+/// Returns the address of another SCM that runs. Needs no credentials: a TLS listener's refusal is a reply too.
+async fn find_running(
+    options: &ScmOptions,
+    members: &Members,
+) -> Result<Option<String>, StartError> {
+    let channels = Channels::new(options.net.clone(), ClientIdentity::Plaintext);
+    let probe = async |address: String| {
+        let channel = channels.get(&address).ok()?;
+        let reply = tokio::select! {
+            reply = scm_info(channel) => reply,
+            () = options.clock.sleep(PROBE_TIMEOUT) => return None,
+        };
+        let runs = reply
+            .err()
+            .is_none_or(|status| status.verdict() == Verdict::Untrusted);
+        runs.then_some(address)
+    };
+    let others = members.others(&options.config, BLOCK_KEY)?;
+    Ok(join_all(others.into_iter().map(probe))
+        .await
+        .into_iter()
+        .flatten()
+        .next())
+}
+
+async fn scm_info(channel: Channel) -> Result<GetScmInfoResponseProto, Status> {
+    let request = ScmBlockLocationRequest {
+        cmd_type: Type::GetScmInfo.into(),
+        body: Some(Request::GetScmInfoRequest(GetScmInfoRequestProto::default())),
+        ..ScmBlockLocationRequest::default()
+    };
+    let response = ScmBlockLocationProtocolServiceClient::new(channel)
+        .send(request)
+        .await?
+        .into_inner();
+    match response.body {
+        Some(Reply::GetScmInfoResponse(info)) => Ok(info),
+        _ => Err(Status::internal(response.message.unwrap_or_default())),
+    }
+}
