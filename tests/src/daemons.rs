@@ -37,6 +37,8 @@ pub enum Daemon {
     Mount,
     /// `ozone om`.
     Om,
+    /// `ozone om` as a member of a service ([`Daemons::configure_oms`]), counted from 1.
+    OmNode(usize),
     /// `ozone datanode`, counted from 1.
     Datanode(usize),
     /// `ozone scm`.
@@ -48,6 +50,7 @@ impl fmt::Display for Daemon {
         match self {
             Self::Mount => f.write_str("mount"),
             Self::Om => f.write_str("om"),
+            Self::OmNode(n) => write!(f, "om{n}"),
             Self::Datanode(n) => write!(f, "datanode-{n}"),
             Self::Scm => f.write_str("scm"),
         }
@@ -237,6 +240,7 @@ impl Daemons {
         match daemon {
             Daemon::Scm => self.command(&["scm"]),
             Daemon::Om => self.command(&["om"]),
+            Daemon::OmNode(n) => self.om_command(n, &[]),
             Daemon::Datanode(n) => {
                 let mut command = self.command(&["datanode"]);
                 for (key, value) in &self.datanodes[n - 1] {
@@ -260,6 +264,11 @@ impl Daemons {
 
     /// Starts one process and does not wait.
     pub fn spawn(&mut self, daemon: Daemon) {
+        self.spawn_with(daemon, &[]);
+    }
+
+    /// Like [`spawn`](Self::spawn), with further arguments.
+    pub fn spawn_with(&mut self, daemon: Daemon, args: &[&str]) {
         assert!(
             !self.running.contains_key(&daemon),
             "{daemon} is already running"
@@ -279,6 +288,7 @@ impl Daemons {
                 .env("OZONE_LOGLEVEL", REQUEST_LOG_FILTER);
         }
         let child = command
+            .args(args)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -340,6 +350,7 @@ impl Daemons {
         let address = match daemon {
             Daemon::Scm => self.property("ozone.scm.http-address"),
             Daemon::Om => self.property("ozone.om.http-address"),
+            Daemon::OmNode(n) => self.om_property("ozone.om.http-address", n),
             Daemon::Datanode(n) => &self.datanodes[n - 1][0].1,
             Daemon::Mount => panic!("a mount has no HTTP server"),
         };

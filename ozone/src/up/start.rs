@@ -54,7 +54,12 @@ impl Servers {
         config: &Config,
         (ports, counts): (&Ports, Counts),
     ) -> Result<Config, String> {
-        self.scms.push(start_scm(dir, config).await?);
+        for node in 0..counts.scms {
+            self.scms.push(start_scm(dir, config, node).await?);
+        }
+        for scm in &self.scms {
+            scm.wait_ready().await.map_err(|e| e.to_string())?;
+        }
         let config = with_certificates(dir, config).await?;
         for node in 0..counts.datanodes {
             self.datanodes
@@ -143,13 +148,13 @@ fn with_dirs(config: &Config, base: &Path, keys: &[(&str, &str)]) -> Result<Conf
     config.with(pairs).map_err(|e| e.to_string())
 }
 
-fn scm_config(dir: &Path, config: &Config) -> Result<Config, String> {
+fn scm_config(dir: &Path, config: &Config, node: u16) -> Result<Config, String> {
     let keys = [
         ("ozone.scm.db.dirs", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
         ("ozone.scm.ratis.storage.dir", "scm-ha"),
     ];
-    with_dirs(config, &dir.join("scm"), &keys)
+    member_config(dir, config, ("scm", node), &keys)
 }
 
 /// With security enabled, issues a join certificate and a client certificate for the current user, at every start.
@@ -157,7 +162,7 @@ async fn with_certificates(dir: &Path, config: &Config) -> Result<Config, String
     if !tls_enabled(config).map_err(|e| e.to_string())? {
         return Ok(config.clone());
     }
-    let options = ScmOptions::new(scm_config(dir, config)?);
+    let options = ScmOptions::new(scm_config(dir, config, 0)?);
     let user = Caller::of_process().user;
     let servers = ["OM", "DATANODE"].map(str::to_owned).to_vec();
     let mut pairs = Vec::new();
@@ -180,17 +185,16 @@ async fn with_certificates(dir: &Path, config: &Config) -> Result<Config, String
     config.with(pairs).map_err(|e| e.to_string())
 }
 
-async fn start_scm(dir: &Path, config: &Config) -> Result<ScmServer, String> {
-    let config = scm_config(dir, config)?;
-    let initial = config.clone();
-    blocking(move || ozone_scm::init(&initial, None))
-        .await?
-        .map_err(|e| e.to_string())?;
-    let scm = ScmServer::start(ScmOptions::new(config))
-        .await
-        .map_err(|e| e.to_string())?;
-    scm.wait_ready().await.map_err(|e| e.to_string())?;
-    Ok(scm)
+/// Formats an SCM if necessary, and starts it. The first one is the primary, and must be running for the others.
+async fn start_scm(dir: &Path, config: &Config, node: u16) -> Result<ScmServer, String> {
+    let options = ScmOptions::new(scm_config(dir, config, node)?);
+    let config = options.config.clone();
+    let formatted = match node {
+        0 => blocking(move || ozone_scm::init(&config, None)).await?,
+        _ => ozone_scm::bootstrap(&options).await,
+    };
+    formatted.map_err(|e| e.to_string())?;
+    ScmServer::start(options).await.map_err(|e| e.to_string())
 }
 
 /// Returns the directory name of the datanode with this zero-based index.

@@ -19,3 +19,5 @@ mod reclaim;
 mod security;
 mod shutdown;
 mod startup;
+mod three_oms;
+mod three_scms;

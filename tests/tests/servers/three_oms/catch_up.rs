@@ -1,0 +1,136 @@
+//! OMs that are new, were down for long, or lost their disk. `KEYS` and `SNAPSHOTS` set the size of the namespace.
+
+use std::collections::HashMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Instant;
+
+use ozone_tests::content::number;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, Daemons};
+
+use super::{TIMEOUT, counter, start};
+
+/// Makes the leader purge its log early, so that a member needs a checkpoint.
+const SHORT_LOG: [(&str, &str); 1] = [("ozone.om.ratis.log.purge.gap", "100")];
+
+fn write_keys(cluster: &Daemons, prefix: &str, count: usize) {
+    cluster.succeed(&["freon", "ockg", "-n", &count.to_string(), "-t", "32", "-s", "100", "-p", prefix]);
+}
+
+/// Writes keys in rounds, with a snapshot after each.
+fn fill(cluster: &Daemons) {
+    let (keys, snapshots) = (number("KEYS", 1500), number("SNAPSHOTS", 3));
+    for n in 0..snapshots {
+        write_keys(cluster, &format!("round{n}"), keys / snapshots);
+        cluster.succeed(&["sh", "snapshot", "create", "vol1/bucket1", &format!("snap{n}")]);
+    }
+}
+
+/// Collects the size and the number of names of each SST file, by inode.
+fn sst_files(dir: &Path, found: &mut HashMap<u64, (u64, u64)>) {
+    // RocksDB may remove a file at any time.
+    for entry in fs::read_dir(dir).unwrap().flatten() {
+        match entry.metadata() {
+            Ok(about) if about.is_dir() => sst_files(&entry.path(), found),
+            Ok(about) if entry.path().extension().is_some_and(|end| end == "sst") => {
+                found.entry(about.ino()).or_insert((about.len(), 0)).1 += 1;
+            }
+            _ => {}
+        }
+    }
+}
+
+fn sent(cluster: &Daemons, sources: &[usize]) -> u64 {
+    sources.iter().map(|om| counter(cluster, *om, "raft_checkpoint_sent_bytes_total")).sum()
+}
+
+/// Makes `om` the leader, and reads a key of the first snapshot from it.
+fn assert_serves_snapshots(cluster: &Daemons, om: usize) {
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(&["admin", "om", "transfer", "-n", &format!("om{om}")]);
+        output.status.success().then_some(()).ok_or_else(|| format!("{output:?}"))
+    });
+    cluster.succeed(&["sh", "key", "info", "vol1/bucket1/.snapshot/snap0/round0/7"]);
+}
+
+/// Returns the numbers of files and of missing files in an OM's log lines about checkpoints.
+fn transfers(cluster: &Daemons, om: usize) -> Vec<(u64, u64)> {
+    let field = |line: &str, name: &str| line.split(name).nth(1)?.split(' ').next()?.parse().ok();
+    let log = cluster.log(Daemon::OmNode(om));
+    let lines = log.lines().filter(|line| line.contains("receiving a checkpoint"));
+    lines.map(|line| (field(line, "files=").unwrap(), field(line, "missing=").unwrap())).collect()
+}
+
+#[test]
+fn a_new_om_gets_each_shared_file_once_even_if_it_is_killed_meanwhile() {
+    let mut cluster = start(&SHORT_LOG, 2);
+    fill(&cluster);
+    cluster.configure_oms(3..=3);
+    let started = Instant::now();
+    cluster.spawn_with(Daemon::OmNode(3), &["--bootstrap"]);
+    // Polls without a pause, because a small transfer takes milliseconds.
+    let data = cluster.om_dir(3);
+    let has_file = |dir: &str| fs::read_dir(data.join(dir)).is_ok_and(|mut files| files.next().is_some());
+    while !has_file("db.checkpoints/received") && !has_file("om.db/snapshots") {
+        cluster.assert_running();
+        assert!(started.elapsed() < TIMEOUT, "no checkpoint arrives");
+    }
+    cluster.kill9(Daemon::OmNode(3));
+    let interrupted = !has_file("om.db/snapshots");
+    cluster.spawn(Daemon::OmNode(3));
+    cluster.wait_for_voters(3);
+    let (seconds, bytes) = (started.elapsed().as_secs_f64(), sent(&cluster, &[1, 2]));
+    let mut files = HashMap::new();
+    sst_files(&data.join("om.db"), &mut files);
+    let distinct: u64 = files.values().map(|(size, _)| size).sum();
+    let linked: u64 = files.values().map(|(size, names)| size * names).sum();
+    let transfers = transfers(&cluster, 3);
+    println!("joined in {seconds:.1} s; sent {bytes} bytes; SST files: {distinct} bytes, {linked} with each link counted");
+    println!("interrupted: {interrupted}; files and missing files of each transfer: {transfers:?}");
+    assert!(linked > distinct, "snapshots share files on the new OM too");
+    assert!(transfers[0].1 < transfers[0].0, "shared files are requested once");
+    cluster.assert_equal_oms();
+    assert_serves_snapshots(&cluster, 3);
+}
+
+#[test]
+fn an_om_that_lags_again_gets_only_the_files_that_it_lacks() {
+    let mut cluster = start(&SHORT_LOG, 3);
+    let leader = cluster.om_leader();
+    let lagging = leader % 3 + 1;
+    cluster.kill9(Daemon::OmNode(lagging));
+    fill(&cluster);
+    cluster.start_one(Daemon::OmNode(lagging));
+    cluster.assert_equal_oms();
+    cluster.kill9(Daemon::OmNode(lagging));
+    write_keys(&cluster, "later", 400);
+    cluster.start_one(Daemon::OmNode(lagging));
+    cluster.assert_equal_oms();
+    let transfers = transfers(&cluster, lagging);
+    let (first, last) = (transfers[0], transfers[transfers.len() - 1]);
+    // After an election, the source is another OM with other files.
+    if cluster.om_leader() == leader {
+        assert!(transfers.len() > 1 && last.1 < first.1, "{transfers:?}");
+    }
+    assert_serves_snapshots(&cluster, lagging);
+}
+
+#[test]
+fn an_om_that_lost_its_disk_is_replaced_and_a_half_lost_one_is_refused() {
+    let mut cluster = start(&SHORT_LOG, 3);
+    fill(&cluster);
+    for om in 1..=3 {
+        cluster.kill9(Daemon::OmNode(om));
+        fs::remove_dir_all(cluster.om_dir(om).join("ratis")).unwrap();
+        let refused = cluster.om_command(om, &[]).output().unwrap();
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("--bootstrap"), "{refused:?}");
+        fs::remove_dir_all(cluster.om_dir(om)).unwrap();
+        cluster.spawn_with(Daemon::OmNode(om), &["--bootstrap"]);
+        wait_for(TIMEOUT, || cluster.ready(Daemon::OmNode(om)));
+        cluster.wait_for_voters(3);
+    }
+    cluster.assert_equal_oms();
+    assert_serves_snapshots(&cluster, 1);
+}
