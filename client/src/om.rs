@@ -88,7 +88,7 @@ impl OmClient {
         let shared = Shared {
             calls: CallIds::new(&*config.rng),
             channels: channels.clone(),
-            followers: config.follower_reads.then(Followers::default),
+            followers: config.follower_reads.then(|| Followers::new(&*config.rng)),
             members: Mutex::default(),
             local: config.local_om.clone(),
             failover: Failover::new(config.om.clone(), clock.clone(), rng, policy)

@@ -1,8 +1,7 @@
-//! Values that follow from the membership and that every request needs. They are computed at most once a second.
-
-use std::time::Duration;
+//! Values that follow from the membership and that every request needs. Each is computed once per membership.
 
 use ozone_proto::om::Status;
+use ozone_raft::LogPosition;
 use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 
@@ -10,17 +9,16 @@ use crate::error::{OmError, Result};
 use crate::layout::{FIRST_LAYOUT, LAYOUT_VERSION};
 use crate::replica::Replica;
 
-const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A value, and the monotonic time at which it expires.
+/// A value, and the membership that it follows from.
 #[derive(Default)]
-struct Cached<T>(Mutex<(T, Duration)>);
+struct Cached<T>(Mutex<(T, Option<LogPosition>)>);
 
 impl<T: Clone> Cached<T> {
-    fn get(&self, now: Duration, compute: impl FnOnce() -> T) -> T {
+    fn get(&self, replica: &Replica, compute: impl FnOnce() -> T) -> T {
+        let current = replica.group.membership_position();
         let mut cached = self.0.lock();
-        if now >= cached.1 {
-            *cached = (compute(), now + REFRESH_INTERVAL);
+        if current != cached.1 {
+            *cached = (compute(), current);
         }
         cached.0.clone()
     }
@@ -33,7 +31,7 @@ pub(crate) struct ClientAddresses(Cached<Option<AsciiMetadataValue>>);
 impl ClientAddresses {
     /// Returns `None` for a single OM.
     pub(crate) fn get(&self, replica: &Replica) -> Option<AsciiMetadataValue> {
-        self.0.get(replica.now(), || {
+        self.0.get(replica, || {
             let members = replica.group.members().into_iter();
             let addresses: Vec<_> = members.map(|member| member.info.client_address).collect();
             addresses
@@ -59,7 +57,7 @@ impl CommonLayout {
                 .into_iter()
                 .map(|member| member.info.layout_version)
         };
-        self.0.get(replica.now(), || common(layouts()))
+        self.0.get(replica, || common(layouts()))
     }
 
     /// Refuses a command that needs a newer layout than some member supports.

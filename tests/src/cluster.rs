@@ -63,6 +63,8 @@ pub struct Cluster {
     options: ClusterOptions,
     temp: TempDir,
     dir: PathBuf,
+    /// Further arguments of `ozone up`.
+    args: Vec<String>,
     running: Option<Running>,
 }
 
@@ -94,6 +96,7 @@ impl Cluster {
             options,
             temp,
             dir,
+            args: Vec::new(),
             running: None,
         }
     }
@@ -156,10 +159,15 @@ impl Cluster {
         self.options.sets.push(pair.to_owned());
     }
 
+    /// Sets further arguments of `ozone up` from the next start on.
+    pub fn set_args(&mut self, args: &[&str]) {
+        self.args = args.iter().map(|arg| (*arg).to_owned()).collect();
+    }
+
     /// The command that starts this cluster.
     pub fn up(&self) -> Command {
         let mut command = Command::new(binary());
-        command.arg("up").arg("--auto-ports");
+        command.arg("up").arg("--auto-ports").args(&self.args);
         command.arg("--dir").arg(&self.dir);
         command.arg("--mount").arg(self.mountpoint());
         command

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ozone_common::rng::Rng;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use parking_lot::Mutex;
@@ -16,11 +17,18 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const EXCLUDE_TIME: Duration = Duration::from_secs(5);
 
 /// The rotation of reads over the OMs.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Followers {
     turn: AtomicUsize,
     /// By address: the monotonic time until which it is skipped.
     excluded: Mutex<HashMap<String, Duration>>,
+}
+
+impl Followers {
+    /// Starts at a random OM, so that clients with a single read spread too.
+    pub(super) fn new(rng: &dyn Rng) -> Self {
+        Self { turn: AtomicUsize::new(rng.below(1 << 16) as usize), excluded: Mutex::default() }
+    }
 }
 
 impl Shared {

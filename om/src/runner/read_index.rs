@@ -12,7 +12,7 @@ use crate::snapshots;
 use crate::targets::RequestTargets;
 
 /// How long the other reads of a batch wait for the recalls of one. A slower read is repeated at the leader.
-const RECALL_TIMEOUT: Duration = Duration::from_millis(20);
+const RECALL_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Runner {
     /// Returns the index from which a follower may serve the reads. Their buckets stay undelegated for a lease period.

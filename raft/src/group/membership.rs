@@ -9,8 +9,8 @@ use openraft::async_runtime::WatchReceiver;
 use uuid::Uuid;
 
 use super::Group;
-use crate::types::{MemberId, StoredMembership};
-use crate::{MemberInfo, Peer, RaftError, Result};
+use crate::types::{MemberId, StoredMembership, position};
+use crate::{LogPosition, MemberInfo, Peer, RaftError, Result};
 
 /// A member that lacks at most this many entries counts as caught up.
 const CAUGHT_UP_ENTRIES: u64 = 5_000;
@@ -63,6 +63,11 @@ impl Group {
             .borrow_watched()
             .membership_config
             .clone()
+    }
+
+    /// Returns the position of the entry that has set the [members](Self::members).
+    pub fn membership_position(&self) -> Option<LogPosition> {
+        self.membership().log_id().as_ref().map(position)
     }
 
     /// Returns the voters and learners, sorted by name.

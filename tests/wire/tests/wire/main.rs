@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod certificates;
+mod diverged_om;
 mod expensive_requests;
 mod fuzz;
 mod incremental;
