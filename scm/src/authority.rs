@@ -123,7 +123,11 @@ impl Authority {
     pub(crate) fn load(base: &Path, policy: CertificatePolicy) -> Result<Option<Self>, StartError> {
         let dirs = Dirs::below(base);
         let root = load(&dirs.root)?;
-        Ok(load(&dirs.sub)?.map(|sub| Self { sub, root, policy }))
+        Ok(load(&dirs.sub)?.map(|sub| {
+            // An earlier `--init` may have left the root of another cluster.
+            let root = root.filter(|root| root.credentials().root() == sub.credentials().root());
+            Self { sub, root, policy }
+        }))
     }
 
     /// Returns the serial number of the sub-CA certificate.

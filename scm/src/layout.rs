@@ -135,7 +135,7 @@ impl Layout {
     }
 
     /// Returns the database or the Raft log of this cluster, if one of them exists. Blocking.
-    pub(crate) fn find_state(&self, cluster_id: &str) -> Result<Option<PathBuf>, StartError> {
+    fn find_state(&self, cluster_id: &str) -> Result<Option<PathBuf>, StartError> {
         let log = self.ratis.join(group_of(cluster_id)?.to_string());
         Ok([self.db.clone(), log].into_iter().find(|dir| dir.exists()))
     }
@@ -146,14 +146,31 @@ impl Layout {
         disk: &dyn Disk,
         identity: &Identity,
     ) -> Result<(), StartError> {
-        let file = VersionFile::read(disk, &self.version)?;
-        let was_member = file.is_some_and(|file| file.extra.contains_key(MEMBER_PROPERTY));
-        match was_member && self.find_state(&identity.cluster_id)?.is_none() {
+        match self.was_member(disk)? && self.find_state(&identity.cluster_id)?.is_none() {
             true => Err(StartError::StateLost {
                 dir: self.version.clone(),
             }),
             false => Ok(()),
         }
+    }
+
+    /// Fails if the directories belong to another cluster, or hold the state of an SCM without its id. Blocking.
+    pub(crate) fn check_may_join(
+        &self,
+        disk: &dyn Disk,
+        cluster_id: &str,
+    ) -> Result<(), StartError> {
+        if let Some(file) = VersionFile::read(disk, &self.version)? {
+            return Ok(file.check(&self.version, NodeType::Scm, cluster_id, LAYOUT_VERSION)?);
+        }
+        self.find_state(cluster_id)?
+            .map_or(Ok(()), |path| Err(StartError::Leftover { path }))
+    }
+
+    /// Whether this SCM has run as one of several. Blocking.
+    pub(crate) fn was_member(&self, disk: &dyn Disk) -> Result<bool, StartError> {
+        let file = VersionFile::read(disk, &self.version)?;
+        Ok(file.is_some_and(|file| file.extra.contains_key(MEMBER_PROPERTY)))
     }
 
     /// Records that this SCM has a log in a group of several. Blocking.

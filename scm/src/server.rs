@@ -1,5 +1,7 @@
 //! Starts and stops an SCM.
 
+mod group;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +14,7 @@ use ozone_common::http::{Health, HttpServer, health_check};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
 use ozone_common::worker::Workers;
-use ozone_raft::{
-    ChannelConnect, Group, GroupConfig, HostConfig, MemberInfo, MemberRole, Peer, RaftError,
-    RaftHost, RaftOptions, ServiceConfig,
-};
+use ozone_raft::{ChannelConnect, HostConfig, MemberRole, RaftError, RaftHost};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::server::ServerHandle;
 use ozone_security::guard::Guard;
@@ -39,7 +38,6 @@ use crate::log::Log;
 use crate::members::Members;
 use crate::node::Nodes;
 use crate::node::uptime::Uptime;
-use crate::ops::COMMAND_VERSION;
 use crate::pipeline::reports::PipelineReports;
 use crate::replication::{self, Replicator};
 use crate::safemode::SafeMode;
@@ -251,7 +249,7 @@ impl ScmServer {
         ratis: SocketAddr,
         channels: Channels,
     ) -> Result<Arc<Scm>, StartError> {
-        let group = open_group(options, &opened, host, ratis).await?;
+        let group = group::open(options, &opened, host, ratis).await?;
         let StartupState {
             settings,
             identity,
@@ -320,9 +318,10 @@ impl ScmServer {
         self.scm.log.group().failed().await
     }
 
-    /// Stops accepting calls, drains calls in flight, stops the workers, and closes the log and the database.
+    /// Hands over the leadership, drains calls in flight, stops the workers, and closes the log and the database.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            self.scm.log.group().step_down().await;
             let stopping = self
                 .listeners
                 .into_iter()
@@ -336,63 +335,6 @@ impl ScmServer {
             self.http.shutdown().await;
         })
     }
-}
-
-/// Opens the Raft group. The primary founds it alone, and any other SCM joins it. `ratis` is the bound Raft address.
-async fn open_group(
-    options: &ScmOptions,
-    opened: &StartupState,
-    host: &Arc<RaftHost>,
-    ratis: SocketAddr,
-) -> Result<Arc<Group>, StartError> {
-    let StartupState {
-        members,
-        identity,
-        layout,
-        ..
-    } = opened;
-    let address = match members.is_replicated() {
-        true => members.ratis().to_string(),
-        false => ratis.to_string(),
-    };
-    let founder = identity.is_primary.then(|| Peer {
-        id: identity.scm_id,
-        address: address.clone(),
-    });
-    let config = GroupConfig {
-        group_id: identity.group,
-        storage_dir: layout.ratis.clone(),
-        members: founder.into_iter().collect(),
-        options: RaftOptions {
-            disk: options.disk.clone(),
-            ..RaftOptions::service()
-        },
-    };
-    let group = host.open_group(config, opened.store.clone()).await;
-    let group = group.map_err(|error| match error {
-        source @ RaftError::LogLost { .. } => StartError::Log {
-            key: members.key(&options.config, "ozone.scm.ratis.storage.dir"),
-            source,
-        },
-        other => other.into(),
-    })?;
-    if members.is_replicated() {
-        let (layout, disk) = (layout.clone(), options.disk.clone());
-        blocking(move || layout.mark_member(disk.as_ref())).await?;
-    }
-    group.maintain(ServiceConfig {
-        own: MemberInfo {
-            name: members.name().to_owned(),
-            address,
-            client_address: members
-                .advertised(&options.config, "ozone.scm.block.client.address")?,
-            layout_version: COMMAND_VERSION,
-        },
-        others: members.other_ratis(),
-        may_found: false,
-        checksum_interval: options.config.get_duration("ozone.scm.checksum.interval")?,
-    });
-    Ok(group)
 }
 
 fn start_workers(scm: &Arc<Scm>) {

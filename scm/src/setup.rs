@@ -13,8 +13,7 @@ use ozone_proto::hdds::block::{
     GetScmInfoRequestProto, GetScmInfoResponseProto, ScmBlockLocationRequest, Type,
     scm_block_location_request::Body as Request, scm_block_location_response::Body as Reply,
 };
-use ozone_rpc::channel::{Channels, ClientIdentity};
-use ozone_rpc::failover::{Classify, Verdict};
+use ozone_rpc::channel::ClientIdentity;
 use ozone_security::credentials::{CredentialError, Credentials};
 use ozone_security::identity::Role;
 use ozone_security::live::LiveCredentials;
@@ -46,7 +45,8 @@ pub fn init(config: &Config, cluster_id: Option<&str>) -> Result<Identity, Start
     };
     let (layout, identity) = format(config, cluster_id, &env)?;
     let policy = CertificatePolicy::from_config(config)?;
-    if identity.is_primary {
+    // The other SCMs would not trust a second root.
+    if identity.is_primary && !layout.was_member(&RealDisk)? {
         Authority::create(&layout.authority, &identity, policy, clock.wall_ms())?;
     }
     record_serial(&layout, policy, &RealDisk)?;
@@ -82,7 +82,7 @@ pub async fn bootstrap_unless_primary(
     let local = Local::read(options).await?;
     let is_primordial = local.members.is_primordial(&options.config)? == Some(true);
     if is_primordial
-        && (local.identity.is_some() || find_running(options, &local.members).await?.is_none())
+        && (local.formatted().is_some() || find_running(options, &local.members).await?.is_none())
     {
         return Ok(None);
     }
@@ -90,16 +90,18 @@ pub async fn bootstrap_unless_primary(
 }
 
 /// Formats an SCM for the cluster of the running SCMs, under a new id, and obtains its sub-CA. The SCM joins the Raft
-/// group when it starts. Idempotent: a formatted SCM is kept, and needs no other to run.
+/// group when it starts. Idempotent: a formatted SCM keeps its id, and needs no other SCM unless it has lost its sub-CA.
 pub async fn bootstrap(options: &ScmOptions) -> Result<Identity, StartError> {
+    let local = Local::read(options).await?;
+    if let Some(identity) = local.formatted() {
+        return Ok(identity.clone());
+    }
     let Local {
         members,
         layout,
         identity,
-    } = Local::read(options).await?;
-    if let Some(identity) = identity {
-        return Ok(identity);
-    }
+        ..
+    } = local;
     if !members.is_replicated() {
         return Err(StartError::NoOtherScm);
     }
@@ -118,27 +120,27 @@ pub async fn bootstrap(options: &ScmOptions) -> Result<Identity, StartError> {
         reason: error.to_string(),
     })?;
 
-    let (checked, cluster_id) = (layout.clone(), info.cluster_id.clone());
-    if let Some(path) = blocking(move || checked.find_state(&cluster_id)).await? {
-        return Err(StartError::Leftover { path });
-    }
-    let scm_id = options.rng.uuid();
-    let sub = request_sub_authority(options, &members, scm_id.to_string(), credentials).await?;
-    let (policy, disk) = (
-        CertificatePolicy::from_config(config)?,
+    let (checked, cluster_id, disk) = (
+        layout.clone(),
+        info.cluster_id.clone(),
         options.disk.clone(),
     );
+    blocking(move || checked.check_may_join(disk.as_ref(), &cluster_id)).await?;
+    let scm_id = identity
+        .as_ref()
+        .map_or_else(|| options.rng.uuid(), |known| known.scm_id);
+    let sub = request_sub_authority(options, &members, scm_id.to_string(), credentials).await?;
+    let policy = CertificatePolicy::from_config(config)?;
+    let disk = options.disk.clone();
     blocking(move || {
-        let primary = Authority::save_sub(&layout.authority, &sub)?;
-        let c_time = u64::try_from(info.c_time()).unwrap_or(0);
-        // `VERSION` comes last: until it exists, another run starts from the beginning.
         let new = NewScm {
+            primary: Authority::save_sub(&layout.authority, &sub)?,
+            c_time: u64::try_from(info.c_time()).unwrap_or(0),
             cluster_id: info.cluster_id,
-            c_time,
             scm_id,
-            primary,
         };
-        let identity = new.write(&layout, disk.as_ref())?;
+        // `VERSION` comes last: until it exists, another run starts from the beginning.
+        let identity = identity.map_or_else(|| new.write(&layout, disk.as_ref()), Ok)?;
         record_serial(&layout, policy, disk.as_ref())?;
         Ok(identity)
     })
@@ -151,22 +153,29 @@ struct Local {
     layout: Layout,
     /// `None` unless the directories are formatted.
     identity: Option<Identity>,
+    has_authority: bool,
 }
 
 impl Local {
     async fn read(options: &ScmOptions) -> Result<Self, StartError> {
-        let options = options.clone();
+        let ScmOptions { config, disk, .. } = options.clone();
         blocking(move || {
-            let members = Members::find(&options.config)?;
-            let layout = prepare(&options.config, &members)?;
-            let identity = layout.find_identity(options.disk.as_ref())?;
+            let members = Members::find(&config)?;
+            let layout = prepare(&config, &members)?;
+            let policy = CertificatePolicy::from_config(&config)?;
             Ok(Self {
+                identity: layout.find_identity(disk.as_ref())?,
+                has_authority: Authority::load(&layout.authority, policy)?.is_some(),
                 members,
                 layout,
-                identity,
             })
         })
         .await
+    }
+
+    /// Returns the identity if the SCM has both that and a sub-CA.
+    fn formatted(&self) -> Option<&Identity> {
+        self.identity.as_ref().filter(|_| self.has_authority)
     }
 }
 
@@ -222,29 +231,21 @@ async fn request_sub_authority(
         .await?)
 }
 
-/// Returns the address of another SCM that runs. Needs no credentials: a TLS listener's refusal is a reply too.
+/// Returns the address of another SCM that accepts connections. That needs no credentials, and finds a paused SCM too.
 async fn find_running(
     options: &ScmOptions,
     members: &Members,
 ) -> Result<Option<String>, StartError> {
-    let channels = Channels::new(options.net.clone(), ClientIdentity::Plaintext);
     let probe = async |address: String| {
-        let channel = channels.get(&address).ok()?;
-        let reply = tokio::select! {
-            reply = scm_info(channel) => reply,
-            () = options.clock.sleep(PROBE_TIMEOUT) => return None,
+        let accepts = tokio::select! {
+            connected = options.net.connect(&address) => connected.is_ok(),
+            () = options.clock.sleep(PROBE_TIMEOUT) => false,
         };
-        let runs = reply
-            .err()
-            .is_none_or(|status| status.verdict() == Verdict::Untrusted);
-        runs.then_some(address)
+        accepts.then_some(address)
     };
     let others = members.others(&options.config, BLOCK_KEY)?;
-    Ok(join_all(others.into_iter().map(probe))
-        .await
-        .into_iter()
-        .flatten()
-        .next())
+    let found = join_all(others.into_iter().map(probe)).await;
+    Ok(found.into_iter().flatten().next())
 }
 
 async fn scm_info(channel: Channel) -> Result<GetScmInfoResponseProto, Status> {

@@ -50,7 +50,7 @@ impl OwnCertificate {
     ) -> Result<Arc<LiveCredentials>, StartError> {
         let fail = |reason: String| StartError::Tls(reason);
         let authority = authority.ok_or_else(|| {
-            fail("this SCM has no sub-CA to issue its TLS certificate".to_owned())
+            fail("this SCM has no sub-CA to issue its TLS certificate: restore scm/sub-ca, or run `ozone scm --bootstrap`".to_owned())
         })?;
         if !authority.is_authenticated() {
             let reason = "this SCM was bootstrapped while security was off: decommission it with security off, \

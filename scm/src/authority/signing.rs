@@ -183,7 +183,12 @@ impl Scm {
     }
 
     fn authority(&self) -> Result<&Authority, ScmError> {
-        let none = || ScmError::Authority("this SCM has no sub-CA: restore scm/sub-ca".to_owned());
+        let none = || {
+            ScmError::Authority(
+                "this SCM has no sub-CA: restore scm/sub-ca, or run `ozone scm --bootstrap`"
+                    .to_owned(),
+            )
+        };
         self.authority.as_ref().ok_or_else(none)
     }
 

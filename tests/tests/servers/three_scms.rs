@@ -238,8 +238,11 @@ fn with_a_primordial_node_all_scms_run_the_same_commands() {
         assert_eq!(cluster.dir(n).join("scm/ca").exists(), n == 2);
         cluster.start(n);
     }
+    // An SCM that has lost only its keys gets a new sub-CA, and keeps its id.
     let id = cluster.version(3, "scmUuid");
+    fs::remove_dir_all(cluster.dir(3).join("scm/sub-ca")).unwrap();
     cluster.succeed(3, &["scm", "--bootstrap"]);
+    assert!(cluster.dir(3).join("scm/sub-ca/keys/private.pem").exists());
     assert_eq!(cluster.version(3, "scmUuid"), id);
     assert_eq!(
         cluster.version(3, "primaryScmNodeId"),

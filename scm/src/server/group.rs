@@ -1,0 +1,69 @@
+//! Opens SCM's Raft group.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use ozone_raft::{
+    Group, GroupConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions, ServiceConfig,
+};
+
+use super::{ScmOptions, StartupState, blocking};
+use crate::error::StartError;
+use crate::ops::COMMAND_VERSION;
+
+/// Opens the Raft group. The primary founds it alone, and any other SCM joins it. `ratis` is the bound Raft address.
+pub(super) async fn open(
+    options: &ScmOptions,
+    opened: &StartupState,
+    host: &Arc<RaftHost>,
+    ratis: SocketAddr,
+) -> Result<Arc<Group>, StartError> {
+    let StartupState {
+        members,
+        identity,
+        layout,
+        ..
+    } = opened;
+    let address = match members.is_replicated() {
+        true => members.ratis().to_string(),
+        false => ratis.to_string(),
+    };
+    let founder = identity.is_primary.then(|| Peer {
+        id: identity.scm_id,
+        address: address.clone(),
+    });
+    let config = GroupConfig {
+        group_id: identity.group,
+        storage_dir: layout.ratis.clone(),
+        members: founder.into_iter().collect(),
+        options: RaftOptions {
+            disk: options.disk.clone(),
+            ..RaftOptions::service()
+        },
+    };
+    let group = host.open_group(config, opened.store.clone()).await;
+    let group = group.map_err(|error| match error {
+        source @ RaftError::LogLost { .. } => StartError::Log {
+            key: members.key(&options.config, "ozone.scm.ratis.storage.dir"),
+            source,
+        },
+        other => other.into(),
+    })?;
+    if members.is_replicated() {
+        let (layout, disk) = (layout.clone(), options.disk.clone());
+        blocking(move || layout.mark_member(disk.as_ref())).await?;
+    }
+    group.maintain(ServiceConfig {
+        own: MemberInfo {
+            name: members.name().to_owned(),
+            address,
+            client_address: members
+                .advertised(&options.config, "ozone.scm.block.client.address")?,
+            layout_version: COMMAND_VERSION,
+        },
+        others: members.other_ratis(),
+        may_found: false,
+        checksum_interval: options.config.get_duration("ozone.scm.checksum.interval")?,
+    });
+    Ok(group)
+}
