@@ -366,7 +366,8 @@ impl OmServer {
             self.client.shutdown(SHUTDOWN_GRACE).await;
             self.service.serving.clear();
             self.host.shutdown().await;
-            self.raft.shutdown(SHUTDOWN_GRACE).await;
+            // The other OMs keep their streams open, and the group is closed.
+            self.raft.shutdown(Duration::ZERO).await;
             self.http.shutdown().await;
             if let Err(error) = self.metrics.save().await {
                 tracing::warn!(%error, "cannot save the key count to omMetrics");

@@ -27,7 +27,10 @@ pub(super) struct Followers {
 impl Followers {
     /// Starts at a random OM, so that clients with a single read spread too.
     pub(super) fn new(rng: &dyn Rng) -> Self {
-        Self { turn: AtomicUsize::new(rng.below(1 << 16) as usize), excluded: Mutex::default() }
+        Self {
+            turn: AtomicUsize::new(rng.below(1 << 16) as usize),
+            excluded: Mutex::default(),
+        }
     }
 }
 

@@ -64,10 +64,16 @@ impl Group {
         let is_successor =
             |member: &Member| member.role == MemberRole::Follower && self.is_available(member.id);
         let successor = self.members().into_iter().find(is_successor);
-        if let Some(successor) = successor.filter(|_| self.is_leader())
-            && let Err(cause) = self.transfer_leadership(successor.id).await
-        {
-            tracing::warn!(%cause, "cannot hand over the leadership: the others will elect a leader");
+        let Some(successor) = successor.filter(|_| self.is_leader()) else {
+            return;
+        };
+        // The successor may be stopping too.
+        let transfer = timeout(
+            self.options.election_max,
+            self.transfer_leadership(successor.id),
+        );
+        if !matches!(transfer.await, Ok(Ok(()))) {
+            tracing::info!("no member has taken over the leadership");
         }
     }
 
