@@ -115,7 +115,10 @@ fn main() -> ExitCode {
     if mount_helper::is_invoked(&line) {
         return mount_helper::run(line);
     }
-    let args = Args::parse_from(admin::expand_options(escape_fs_args(line)));
+    let mut sets = leading_sets(&line);
+    let mut args = Args::parse_from(admin::expand_options(escape_fs_args(line)));
+    sets.append(&mut args.sets);
+    args.sets = sets;
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -126,6 +129,19 @@ fn main() -> ExitCode {
     let code = runtime.block_on(run(args));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     exit_now(code)
+}
+
+/// Returns the values of `--set` before the subcommand. clap drops them if there are others after it.
+fn leading_sets(words: &[OsString]) -> Vec<String> {
+    let own = Args::command();
+    let is_command = |word: &OsString| own.find_subcommand(word).is_some();
+    let leading = Args::try_parse_from(
+        words
+            .iter()
+            .take(1)
+            .chain(words.iter().skip(1).take_while(|word| !is_command(word))),
+    );
+    leading.map(|args| args.sets).unwrap_or_default()
 }
 
 /// Inserts `--` after `fs`. Hadoop's options have a single dash, so clap would otherwise parse them as its own.

@@ -110,6 +110,7 @@ pub struct ScmServer {
     host: Arc<RaftHost>,
     addresses: Addresses,
     listeners: Vec<ServerHandle>,
+    ratis: ServerHandle,
     http: HttpServer,
     leadership: JoinHandle<()>,
 }
@@ -215,8 +216,7 @@ impl ScmServer {
         let listeners = Listeners::bind(&context, &options.config, &members).await?;
         let http = start_http(&options, &scm, &members).await?;
         let addresses = listeners.addresses(ratis_address, http.address());
-        let mut serving = listeners.serve(&scm);
-        serving.push(ratis);
+        let serving = listeners.serve(&scm);
         let leadership = tokio::spawn(leadership::track(scm.clone()));
         start_workers(&scm);
         if let Some((own, live)) = renewal {
@@ -237,6 +237,7 @@ impl ScmServer {
             host,
             addresses,
             listeners: serving,
+            ratis,
             http,
             leadership,
         })
@@ -332,6 +333,8 @@ impl ScmServer {
             // The task was aborted, so its result is irrelevant.
             let _ = self.leadership.await;
             self.host.shutdown().await;
+            // The other SCMs keep their streams open, and the group is closed.
+            self.ratis.shutdown(Duration::ZERO).await;
             self.http.shutdown().await;
         })
     }
