@@ -233,7 +233,9 @@ async fn start(
     blocking(move || {
         let session = Session::new(fuse, &path, &config(&options)).and_then(|session| {
             let notify_threads = NotifyThreads::start(&session)?;
-            busy_poll.set_device(session.as_fd().try_clone_to_owned()?);
+            if !options.busy_poll.is_zero() {
+                busy_poll.enable(session.as_fd().try_clone_to_owned()?);
+            }
             Ok((session.spawn()?, notify_threads))
         });
         let session = session.map_err(|error| refused(&path, error))?;

@@ -42,6 +42,7 @@ mod generated {
 pub mod acl;
 pub mod address;
 pub mod bucket;
+mod commit;
 mod lock;
 mod verbs;
 

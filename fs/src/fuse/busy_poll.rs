@@ -62,8 +62,8 @@ impl BusyPoll {
         }
     }
 
-    /// Enables polling.
-    pub(crate) fn set_device(&self, device: OwnedFd) {
+    /// Enables polling. Until then, requests take no lock here.
+    pub(crate) fn enable(&self, device: OwnedFd) {
         self.device.get_or_init(|| device);
     }
 
@@ -93,8 +93,10 @@ impl BusyPoll {
 
     /// Called before a request that keeps its reader busy, so that others serve the requests that arrive meanwhile.
     pub(super) fn before_bulk_request(&self) {
-        self.policy.lock().credits = 0;
-        self.unpark.notify_all();
+        if self.device.get().is_some() {
+            self.policy.lock().credits = 0;
+            self.unpark.notify_all();
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream;
 use nix::errno::Errno;
-use ozone_client::FileWriter;
+use ozone_client::{ClientError, FileWriter};
 use ozone_common::request::carry;
 
 use crate::data::{Commit, FileData};
@@ -34,6 +34,17 @@ pub(crate) const WRITE_BACK_AGE: Duration = Duration::from_secs(1);
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// Maximum number of concurrent flushes.
 pub(super) const FLUSH_CONCURRENCY: usize = 8;
+
+/// Makes `pieces` and all earlier data of `writer` durable, and returns their extents.
+pub(crate) async fn store(
+    writer: &mut FileWriter,
+    pieces: Vec<Piece>,
+) -> std::result::Result<Vec<wire::Extent>, ClientError> {
+    for (offset, bytes) in pieces {
+        writer.write(offset, bytes).await?;
+    }
+    writer.flush().await
+}
 /// Initial and maximum backoff after a failed flush.
 pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_secs(5));
@@ -278,11 +289,7 @@ impl Vfs {
         writer: &mut Option<FileWriter>,
         pieces: Vec<Piece>,
     ) -> Result<Vec<wire::Extent>> {
-        let writer = self.writer(inode, writer).await?;
-        for (offset, bytes) in pieces {
-            writer.write(offset, bytes).await?;
-        }
-        let extents = writer.flush().await?;
+        let extents = store(self.writer(inode, writer).await?, pieces).await?;
         if extents
             .iter()
             .any(|e| matches!(e.source, Some(Source::Block(_))))

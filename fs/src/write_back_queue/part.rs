@@ -43,7 +43,7 @@ pub(crate) struct Part {
     pub(crate) cancelled: bool,
     /// Receives the outcome, if a task waits for it.
     pub(crate) reply: Option<oneshot::Sender<Result<wire::Inode>>>,
-    /// Its extents replace the inline ones of a commit.
+    /// Supplies the extents of a commit.
     pub(crate) upload: Option<Upload>,
     /// Estimated size.
     pub(crate) bytes: usize,
@@ -80,10 +80,8 @@ impl Part {
     /// Returns the change to send under `session`. Waits for the upload.
     pub(crate) async fn change_to_send(&mut self, session: u64) -> BatchPart {
         let mut part = self.change.clone();
-        if let (Some(upload), Some(Change::Commit(commit))) = (&mut self.upload, &mut part.change)
-            && let Some(extents) = upload.extents(session).await
-        {
-            commit.extents = extents;
+        if let (Some(upload), Some(Change::Commit(commit))) = (&mut self.upload, &mut part.change) {
+            commit.extents = upload.extents(session).await;
         }
         part
     }

@@ -1,19 +1,19 @@
 //! The upload of queued content that is too large to be stored inline.
 //!
-//! It starts at `close`, and the batch waits for it. The part keeps the bytes, and sends them inline if the upload
+//! It starts at `close`, and the batch waits for it. The upload keeps the bytes, and returns them inline if it
 //! fails. Acknowledged content therefore needs no datanode, and a hanging one delays the queue only for [`TIMEOUT`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ozone_client::FileWriter;
+use ozone_client::{FileWriter, inline_extents};
 use ozone_common::request::carry;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::vfs::dirty::Piece;
-use crate::vfs::flush::WRITE_BACK_AGE;
+use crate::vfs::flush::{WRITE_BACK_AGE, store};
 use crate::wire::Extent;
 
 /// A change waits this long in the queue anyway, unless a program or another client asks for it.
@@ -25,6 +25,7 @@ type Stored = (Vec<Extent>, FileWriter);
 /// An upload under one session. Dropping it releases the blocks.
 pub(crate) struct Upload {
     session: u64,
+    pieces: Vec<Piece>,
     running: Option<AbortOnDropHandle<Option<Stored>>>,
     stored: Option<Stored>,
 }
@@ -37,15 +38,10 @@ impl Upload {
         pieces: Vec<Piece>,
         failed: Arc<AtomicBool>,
     ) -> Self {
-        let store = async move {
-            for (offset, bytes) in pieces {
-                writer.write(offset, bytes).await?;
-            }
-            Ok::<_, ozone_client::ClientError>((writer.flush().await?, writer))
-        };
+        let to_send = pieces.clone();
         let bounded = async move {
-            let error = match tokio::time::timeout(TIMEOUT, store).await {
-                Ok(Ok(stored)) => return Some(stored),
+            let error = match tokio::time::timeout(TIMEOUT, store(&mut writer, to_send)).await {
+                Ok(Ok(extents)) => return Some((extents, writer)),
                 Ok(Err(error)) => error.to_string(),
                 Err(elapsed) => elapsed.to_string(),
             };
@@ -59,21 +55,24 @@ impl Upload {
         };
         Self {
             session,
+            pieces,
             running: Some(AbortOnDropHandle::new(runtime.spawn(carry(bounded)))),
             stored: None,
         }
     }
 
-    /// Waits for the end of the upload. Returns `None` if it failed, or if its blocks do not belong to `session`.
-    pub(super) async fn extents(&mut self, session: u64) -> Option<Vec<Extent>> {
+    /// Waits for the end of the upload. Returns inline extents if it failed, or if its blocks do not belong to `session`.
+    pub(super) async fn extents(&mut self, session: u64) -> Vec<Extent> {
         if let Some(running) = self.running.take() {
             self.stored = running.await.ok().flatten();
         }
-        let (extents, _) = self.stored.as_ref()?;
-        if session != self.session {
-            tracing::info!("an upload has expired with its session: the OM stores the file");
-            return None;
+        match &self.stored {
+            Some((extents, _)) if session == self.session => return extents.clone(),
+            Some(_) => {
+                tracing::info!("an upload has expired with its session: the OM stores the file")
+            }
+            None => {}
         }
-        Some(extents.clone())
+        inline_extents(self.pieces.clone())
     }
 }

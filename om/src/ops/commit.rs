@@ -26,8 +26,6 @@ use crate::{block_refs, fencing, inline_packing, limits, tables};
 
 /// Bytes that a key or a part may carry inline.
 const MAX_INLINE: usize = 64 << 10;
-/// Likewise for a commit. A mount needs that much for content that it has acknowledged, and no datanode accepts.
-const MAX_COMMIT_INLINE: usize = 1 << 20;
 /// Maximum number of inline values in one command. An inline id is the log index followed by a 16-bit counter.
 const MAX_VALUES: u64 = 1 << 16;
 
@@ -122,7 +120,7 @@ pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitRes
     let size = limits::file_size(request.size)?;
     let file = FileId::of(dir, &row);
     let extents = positioned(request, row.size);
-    let extents = store_with_limit(apply, file, &extents, MAX_COMMIT_INLINE)?;
+    let extents = store_with_limit(apply, file, &extents, CommitRequest::MAX_INLINE)?;
     let reach = extents.iter().map(crate::extents::end).max().unwrap_or(0);
     inline_packing::queue::add(apply, dir, &location.name, &row, &extents)?;
     let holes = request

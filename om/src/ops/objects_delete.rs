@@ -3,15 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use ozone_proto::om::{DeleteObjectsRequest, DeleteObjectsResponse, KeyArgs};
+use ozone_proto::om::{DeleteObjectsRequest, DeleteObjectsResponse};
 
 use super::key_delete::{Object, prune};
 use crate::apply::Apply;
 use crate::error::{Result, refuse};
-use crate::namespace;
 use crate::operation::{
     Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
 };
+use crate::{key_path, namespace};
 
 /// Maximum number of keys, as in S3.
 const MAX_KEYS: usize = 1000;
@@ -49,15 +49,19 @@ impl WriteOperation for DeleteObjectsRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        let mut args = KeyArgs {
-            volume_name: self.volume_name.clone(),
-            bucket_name: self.bucket_name.clone(),
-            ..Default::default()
-        };
+        let (volume, name) = (self.volume_name.clone(), self.bucket_name.clone());
+        let bucket = ctx
+            .leader
+            .read_cached(move |rows| namespace::bucket(rows, &volume, &name));
+        let root = namespace::bucket_root(&bucket.await?);
         self.holders.clear();
         for key in &self.keys {
-            args.key_name.clone_from(key);
-            let removed = ctx.leader.key(&args).await?;
+            let key = key.clone();
+            let removed = ctx.leader.read_cached(move |rows| {
+                let found = key_path::resolve(rows, &root, &key)?;
+                Ok(found.map(|(_, _, found)| found.row.object_id))
+            });
+            let removed = removed.await?;
             self.holders
                 .push(ctx.begin_unlink(removed).unwrap_or_default());
             tokio::task::coop::consume_budget().await;

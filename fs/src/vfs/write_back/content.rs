@@ -17,8 +17,8 @@ use crate::wire::batch_part::Change;
 use crate::wire::{self, CommitRequest, InodeKind};
 use crate::write_back_queue::{Part, Upload};
 
-/// Most bytes that a close queues: as the first content of a file (the OM's limit), and as a later change.
-const MAX_FIRST_BYTES: usize = 1 << 20;
+/// Most bytes that a close queues: as the first content of a file, and as a later change.
+const MAX_FIRST_BYTES: usize = CommitRequest::MAX_INLINE;
 const MAX_LATER_BYTES: usize = 16 << 10;
 /// More queued bytes than this go to datanodes.
 const MAX_INLINE_BYTES: usize = 64 << 10;
@@ -82,38 +82,36 @@ impl Vfs {
                 return Some(());
             };
             let pieces = buffer.queue_commit(limit, queued_at.epoch)?;
-            let upload = self.start_upload(inode, &pieces);
+            let bytes: usize = pieces.iter().map(|(_, data)| data.len()).sum();
+            let (extents, upload) = match bytes > MAX_INLINE_BYTES {
+                true => (Vec::new(), Some(self.start_upload(inode, pieces))),
+                false => (inline_extents(pieces), None),
+            };
             let commit = CommitRequest {
-                extents: inline_extents(pieces),
+                extents,
                 mtime_ns: times.mtime_ns,
                 fencing_token: Some(buffer.fencing_token),
                 session: session.unwrap_or_default(),
                 ..Default::default()
             };
             drop(buffer);
+            let part = self.commit_part(inode, &commit);
             queue.push(Part {
                 queued_at,
+                bytes: part.bytes + upload.as_ref().map_or(0, |_| bytes),
                 upload,
-                ..self.commit_part(inode, &commit)
+                ..part
             });
             Some(())
         });
         queued.is_some()
     }
 
-    fn start_upload(&self, inode: &Inode, pieces: &[Piece]) -> Option<Upload> {
-        let bytes: usize = pieces.iter().map(|(_, data)| data.len()).sum();
-        (bytes > MAX_INLINE_BYTES).then(|| {
-            let session = self.current_session();
-            let writer = self.client.data().writer(inode.parent(), &session);
-            let failed = self.upload_failed.clone();
-            Upload::start(
-                &self.runtime,
-                (session.id(), writer),
-                pieces.to_vec(),
-                failed,
-            )
-        })
+    fn start_upload(&self, inode: &Inode, pieces: Vec<Piece>) -> Upload {
+        let session = self.current_session();
+        let writer = self.client.data().writer(inode.parent(), &session);
+        let failed = self.upload_failed.clone();
+        Upload::start(&self.runtime, (session.id(), writer), pieces, failed)
     }
 
     /// Applies the times of a commit to the cached row, and returns the part to queue.
