@@ -339,7 +339,7 @@ impl Cluster {
 }
 
 /// Creates the temporary directory of a cluster. With `KEEP_DATA` set, it outlives the test.
-pub(crate) fn cluster_dir(prefix: &str) -> TempDir {
+pub fn cluster_dir(prefix: &str) -> TempDir {
     let mut dir = TempDir::with_prefix(prefix).expect("a temporary directory");
     if std::env::var_os("KEEP_DATA").is_some() {
         dir.disable_cleanup(true);

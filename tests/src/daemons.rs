@@ -16,10 +16,10 @@ use tempfile::TempDir;
 
 use crate::cluster::{assert_fuse, binary, cluster_dir, pause};
 use crate::http;
-use crate::panics::assert_no_panic;
+use crate::panics::assert_no_panic_in;
 use crate::ports::free_ports;
 use crate::refused::Refused;
-use crate::site::{DATANODE_PORTS, SITE_PORTS, datanode_properties, site_properties};
+use crate::site::{self, DATANODE_PORTS, SITE_PORTS, datanode_properties, site_properties};
 use crate::wait::wait_for;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -152,15 +152,7 @@ impl Daemons {
     }
 
     fn write_site(&self) {
-        let properties: String = self
-            .site
-            .iter()
-            .map(|(key, value)| {
-                format!("  <property><name>{key}</name><value>{value}</value></property>\n")
-            })
-            .collect();
-        let text = format!("<configuration>\n{properties}</configuration>\n");
-        fs::write(self.site_file(), text).expect("the site file");
+        site::write(&self.site_file(), &self.site);
     }
 
     /// The path of the shared site file.
@@ -443,15 +435,7 @@ impl Drop for Daemons {
         }
         // Fails harmlessly if nothing is mounted.
         let _ = umount2(&self.mountpoint(), MntFlags::MNT_DETACH);
-        for log in fs::read_dir(self.dir().join("logs"))
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
-            assert_no_panic(&String::from_utf8_lossy(
-                &fs::read(log.path()).unwrap_or_default(),
-            ));
-        }
+        assert_no_panic_in(&self.dir().join("logs"));
     }
 }
 

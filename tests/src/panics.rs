@@ -2,6 +2,9 @@
 //!
 //! A failed assertion in a server usually ends only one task, and a retry by the client would hide it.
 
+use std::fs;
+use std::path::Path;
+
 /// Lines of a panic's message and backtrace to report.
 const LINES: usize = 30;
 
@@ -13,6 +16,14 @@ pub(crate) fn assert_no_panic(output: &str) {
     };
     eprintln!("{report}");
     assert!(std::thread::panicking(), "a server has panicked");
+}
+
+/// The same for all logs in a directory.
+pub fn assert_no_panic_in(logs: &Path) {
+    for log in fs::read_dir(logs).into_iter().flatten().flatten() {
+        let output = fs::read(log.path()).unwrap_or_default();
+        assert_no_panic(&String::from_utf8_lossy(&output));
+    }
 }
 
 fn first_panic(output: &str) -> Option<String> {

@@ -24,12 +24,21 @@ pub(crate) const DATANODE_PORTS: &[(&str, &str)] = &[
     ("hdds.container.ratis.server.port", ""),
 ];
 /// Short intervals, so that failure detection takes seconds.
-const SHORT_INTERVALS: &[(&str, &str)] = &[
+pub const SHORT_INTERVALS: &[(&str, &str)] = &[
     ("hdds.heartbeat.interval", "500ms"),
     ("ozone.scm.stale.node.interval", "3s"),
     ("ozone.scm.dead.node.interval", "10s"),
     ("ozone.scm.heartbeat.thread.interval", "500ms"),
 ];
+
+/// Writes a site file.
+pub fn write(file: &Path, site: &BTreeMap<String, String>) {
+    let property =
+        |(key, value)| format!("  <property><name>{key}</name><value>{value}</value></property>\n");
+    let properties: String = site.iter().map(property).collect();
+    let text = format!("<configuration>\n{properties}</configuration>\n");
+    std::fs::write(file, text).expect("the site file");
+}
 
 /// Properties that all processes share.
 pub(crate) fn site_properties(

@@ -1,22 +1,17 @@
 //! The cluster under test, with its mounts and S3 gateway, and the faults that are injected into it.
 
-use std::fs::{self, File};
-use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::path::Path;
 
-use nix::mount::{MntFlags, umount2};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use ozone_tests::daemons::is_mounted;
+use nix::sys::signal::Signal;
 use ozone_tests::ports::free_ports;
-use ozone_tests::s3::S3;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
 use crate::TIMEOUT;
 use crate::client::Root;
+use crate::process::{Mount, Process, send_signal};
 use crate::remote::{BUCKET, Remote};
+use crate::round::{Effect, UnderTest};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Target {
@@ -40,72 +35,16 @@ impl Fault {
     }
 }
 
-/// A process that is killed when it is dropped.
-struct Process(Child);
-
-impl Process {
-    fn start(daemons: &Daemons, name: &str, arguments: &[&str]) -> Self {
-        let log = File::create(daemons.dir().join(format!("logs/{name}.log"))).unwrap();
-        let mut command = daemons.command(arguments);
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log);
-        Self(command.spawn().unwrap())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-struct Mount {
-    process: Process,
-    number: usize,
-    path: PathBuf,
-}
-
-impl Mount {
-    /// Each start uses a new mount point, so that the number identifies the process that served a call.
-    fn start(daemons: &Daemons, number: usize) -> Self {
-        let name = format!("mount-{number}");
-        let path = daemons.dir().join(&name);
-        fs::create_dir(&path).unwrap();
-        let arguments = [
-            "mount",
-            daemons.property("ozone.om.address"),
-            path.to_str().unwrap(),
-        ];
-        let process = Process::start(daemons, &name, &arguments);
-        let mount = Self {
-            process,
-            number,
-            path,
-        };
-        wait_for(TIMEOUT, || {
-            is_mounted(&mount.path)
-                .then_some(())
-                .ok_or(format!("{name} is not mounted"))
-        });
-        mount
-    }
-}
-
-impl Drop for Mount {
-    fn drop(&mut self) {
-        let _ = self.process.0.kill();
-        let _ = umount2(&self.path, MntFlags::MNT_DETACH);
-    }
+fn mount(daemons: &Daemons, number: usize) -> Mount {
+    let command = daemons.command(&["mount", daemons.property("ozone.om.address")]);
+    Mount::start(command, daemons.dir(), number)
 }
 
 pub(crate) struct Fixture {
     mounts: Vec<Mount>,
     gateway: Process,
     daemons: Daemons,
-    pub(crate) remote: Remote,
+    remote: Remote,
 }
 
 impl Fixture {
@@ -116,51 +55,57 @@ impl Fixture {
         daemons.set("ozone.s3g.http-address", &endpoint);
         daemons.start_servers();
         daemons.succeed(&["fs", "-mkdir", "-p", &format!("/s3v/{BUCKET}")]);
-        let secret = daemons.succeed(&["s3", "getsecret", "-u", "root"]);
-        let secret = secret
-            .lines()
-            .find_map(|line| line.strip_prefix("awsSecret="));
-        let gateway = Process::start(&daemons, "s3g", &["s3g"]);
-        wait_for(TIMEOUT, || {
-            TcpStream::connect(&endpoint).map_err(|error| format!("gateway: {error}"))
-        });
-        let s3 = S3 {
-            endpoint,
-            id: "root".to_owned(),
-            secret: secret.unwrap().to_owned(),
-        };
         Self {
-            mounts: (0..mounts)
-                .map(|number| Mount::start(&daemons, number))
-                .collect(),
-            gateway,
-            remote: Remote {
-                s3,
-                site_file: daemons.site_file(),
-            },
+            gateway: Process::start(daemons.command(&["s3g"]), daemons.dir(), "s3g"),
+            remote: Remote::connect(endpoint, daemons.site_file()),
+            mounts: (0..mounts).map(|number| mount(&daemons, number)).collect(),
             daemons,
         }
     }
 
-    /// The bucket in each mount.
-    pub(crate) fn roots(&self) -> Vec<Root> {
-        let root = |mount: &Mount| Root {
-            mount: mount.number,
-            path: mount.path.join("s3v").join(BUCKET),
-        };
-        self.mounts.iter().map(root).collect()
+    pub(crate) fn dir(&self) -> &Path {
+        self.daemons.dir()
     }
 
-    pub(crate) fn inject(&mut self, fault: Fault) {
-        match fault {
-            Fault::Stop(target) => self.signal(target, Signal::SIGSTOP),
-            Fault::Kill(Target::Server(daemon)) => self.daemons.kill9(daemon),
-            Fault::Kill(mount) => self.signal(mount, Signal::SIGKILL),
+    fn signal(&self, target: Target, signal: Signal) {
+        match target {
+            Target::Server(daemon) => send_signal(self.daemons.pid(daemon), signal),
+            Target::Mount(index) => self.mounts[index].process.signal(signal),
+        }
+    }
+}
+
+impl UnderTest for Fixture {
+    type Fault = Fault;
+
+    fn roots(&self) -> Vec<Root> {
+        self.mounts.iter().map(|mount| mount.root(BUCKET)).collect()
+    }
+
+    fn remote(&self) -> Remote {
+        self.remote.clone()
+    }
+
+    fn effect(fault: Fault) -> Effect {
+        match fault.target() {
+            Target::Server(Daemon::Om) if matches!(fault, Fault::Kill(_)) => Effect::NewTerm,
+            Target::Server(Daemon::Om) | Target::Mount(_) => Effect::LeasesExpire,
+            Target::Server(_) => Effect::None,
+        }
+    }
+
+    fn inject(&mut self, faults: &[Fault]) {
+        for &fault in faults {
+            match fault {
+                Fault::Stop(target) => self.signal(target, Signal::SIGSTOP),
+                Fault::Kill(Target::Server(daemon)) => self.daemons.kill9(daemon),
+                Fault::Kill(mount) => self.signal(mount, Signal::SIGKILL),
+            }
         }
     }
 
     /// Continues or restarts the targets. Panics if any other process has ended.
-    pub(crate) fn heal(&mut self, faults: &[Fault]) {
+    fn heal(&mut self, faults: &[Fault]) {
         // One target may need another to become ready, so all servers run before the first wait.
         for &fault in faults {
             match fault {
@@ -177,33 +122,13 @@ impl Fixture {
         for &fault in faults {
             if let Fault::Kill(Target::Mount(index)) = fault {
                 let number = self.mounts[index].number + self.mounts.len();
-                self.mounts[index] = Mount::start(&self.daemons, number);
+                self.mounts[index] = mount(&self.daemons, number);
             }
         }
         self.daemons.assert_running();
         let mounts = self.mounts.iter_mut().map(|mount| &mut mount.process);
-        for process in mounts.chain([&mut self.gateway]) {
-            assert_eq!(
-                process.0.try_wait().unwrap(),
-                None,
-                "a mount or the gateway has ended"
-            );
-        }
-    }
-
-    fn signal(&self, target: Target, signal: Signal) {
-        let pid = match target {
-            Target::Server(daemon) => self.daemons.pid(daemon),
-            Target::Mount(index) => self.mounts[index].process.0.id(),
-        };
-        kill(Pid::from_raw(pid.try_into().unwrap()), signal).unwrap();
-    }
-
-    /// Copies the logs of all processes.
-    pub(crate) fn save_logs(&self, to: &Path) {
-        for log in fs::read_dir(self.daemons.dir().join("logs")).unwrap() {
-            let log = log.unwrap();
-            fs::copy(log.path(), to.join(log.file_name())).unwrap();
-        }
+        mounts
+            .chain([&mut self.gateway])
+            .for_each(Process::assert_runs);
     }
 }

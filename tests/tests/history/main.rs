@@ -5,8 +5,10 @@
 
 mod check;
 mod client;
+mod failover;
 mod fixture;
 mod plan;
+mod process;
 mod remote;
 mod round;
 mod worker;
@@ -14,6 +16,7 @@ mod workloads;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ozone_tests::content::{number, rng};
@@ -23,6 +26,7 @@ use check::{History, Verdict};
 use client::Root;
 use fixture::Fixture;
 use plan::{Plan, Planner};
+use round::UnderTest;
 use worker::Worker;
 use workloads::Workload;
 
@@ -42,16 +46,10 @@ fn errors(history: &History) -> BTreeMap<&str, usize> {
 }
 
 /// Keeps the history and the logs of a round that failed.
-fn save(fixture: &Fixture, history: &History) {
-    let dir = tempfile::Builder::new()
-        .prefix("ozone-history-")
-        .tempdir()
-        .unwrap()
-        .keep();
+fn save(cluster: &Path, history: &History) {
     let lines: Vec<_> = history.events.iter().map(ToString::to_string).collect();
-    std::fs::write(dir.join("history"), lines.join("\n")).unwrap();
-    fixture.save_logs(&dir);
-    println!("the history and the logs are in {}", dir.display());
+    let file = process::save_logs(cluster).join("history");
+    std::fs::write(file, lines.join("\n")).unwrap();
 }
 
 #[test]
@@ -77,7 +75,7 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
             )
         };
         let history = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-            save(&fixture, &History::default());
+            save(fixture.dir(), &History::default());
             resume_unwind(panic)
         });
         let (calls, errors) = (history.events.len(), errors(&history));
@@ -96,7 +94,7 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
                     "  VIOLATION (lease fault at {:?}): {counterexample}",
                     history.lease_fault
                 );
-                save(&fixture, &history);
+                save(fixture.dir(), &history);
                 violations += 1;
                 if violations >= number("VIOLATIONS", 1) {
                     break;
@@ -125,7 +123,7 @@ fn a_local_directory_has_no_violations() {
             mount: 0,
             path: dir.path().to_owned(),
         };
-        let history = round::run(&plan, vec![root], None, &mut workers, &mut rng);
+        let history = round::run::<Fixture>(&plan, vec![root], None, &mut workers, &mut rng);
         assert_eq!(errors(&history), BTreeMap::new(), "{workload:?}");
         if let Verdict::Violation(counterexample) = history.check() {
             panic!("{workload:?}: {counterexample}");

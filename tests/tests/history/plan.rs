@@ -27,23 +27,23 @@ const FAULTS: [&str; 12] = [
 ];
 
 #[derive(Debug)]
-pub(crate) struct Plan {
+pub(crate) struct Plan<F> {
     pub(crate) workload: Workload,
     /// This mount works alone until the faults begin, so that it gets the bucket delegation and buffers.
     pub(crate) alone: Option<usize>,
-    pub(crate) faults: Vec<Fault>,
+    pub(crate) faults: Vec<F>,
     pub(crate) outage: Duration,
 }
 
 /// Deals all its cards in random order before it repeats one, so that a short run has each.
-struct Deck<T> {
+pub(crate) struct Deck<T> {
     all: Vec<T>,
     left: Vec<T>,
 }
 
 impl<T: Copy + std::fmt::Debug> Deck<T> {
     /// The cards that the environment variable lists, or all of them.
-    fn selected(variable: &str, cards: &[T]) -> Self {
+    pub(crate) fn selected(variable: &str, cards: &[T]) -> Self {
         let named = |name: &str| {
             let found = cards.iter().find(|card| {
                 format!("{card:?}")
@@ -60,12 +60,16 @@ impl<T: Copy + std::fmt::Debug> Deck<T> {
         }
     }
 
-    fn draw(&mut self, rng: &mut StdRng) -> T {
+    pub(crate) fn draw(&mut self, rng: &mut StdRng) -> T {
         if self.left.is_empty() {
             self.left.clone_from(&self.all);
             self.left.shuffle(rng);
         }
         self.left.pop().unwrap()
+    }
+
+    pub(crate) fn cards(&self) -> &[T] {
+        &self.all
     }
 }
 
@@ -84,7 +88,7 @@ impl Planner {
         }
     }
 
-    pub(crate) fn plan(&mut self, rng: &mut StdRng) -> Plan {
+    pub(crate) fn plan(&mut self, rng: &mut StdRng) -> Plan<Fault> {
         let (name, mount) = (self.faults.draw(rng), rng.random_range(0..self.mounts));
         let mut faults = Vec::from_iter(fault(name, mount, rng));
         if !faults.is_empty() && rng.random_bool(0.3) {

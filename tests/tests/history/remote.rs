@@ -1,12 +1,15 @@
 //! The interfaces without a mount: S3 and `ozone fs`.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use ozone_tests::cluster::binary;
 use ozone_tests::s3::{Request, Response, S3};
+use ozone_tests::wait::wait_for;
 
+use crate::TIMEOUT;
 use crate::check::Via;
 use crate::check::model::{Outcome, Run};
 
@@ -17,9 +20,36 @@ pub(crate) const BUCKET: &str = "history";
 pub(crate) struct Remote {
     pub(crate) s3: S3,
     pub(crate) site_file: PathBuf,
+    pub(crate) bucket: &'static str,
 }
 
 impl Remote {
+    /// Gets a secret, and waits for the gateway at `endpoint`.
+    pub(crate) fn connect(endpoint: String, site_file: PathBuf) -> Self {
+        let mut command = ozone(&site_file);
+        let output = command
+            .args(["s3", "getsecret", "-u", "root"])
+            .output()
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        let secret = text
+            .lines()
+            .find_map(|line| line.strip_prefix("awsSecret="));
+        wait_for(TIMEOUT, || {
+            TcpStream::connect(&endpoint).map_err(|error| format!("gateway: {error}"))
+        });
+        let s3 = S3 {
+            endpoint,
+            id: "root".to_owned(),
+            secret: secret.unwrap_or_else(|| panic!("{output:?}")).to_owned(),
+        };
+        Self {
+            s3,
+            site_file,
+            bucket: BUCKET,
+        }
+    }
+
     pub(crate) fn request(
         &self,
         method: &'static str,
@@ -29,7 +59,7 @@ impl Remote {
     ) -> Result<Response, Outcome> {
         let mut request = Request {
             method,
-            path: format!("/{BUCKET}/{path}"),
+            path: format!("/{}/{path}", self.bucket),
             query: Vec::new(),
             headers: Vec::from_iter(
                 header.map(|(name, value)| (name.to_owned(), value.to_owned())),
@@ -62,12 +92,14 @@ impl Remote {
         paths: &[&str],
         input: &[u8],
     ) -> Result<Vec<u8>, Outcome> {
-        let mut child = Command::new(binary())
-            .arg("--conf")
-            .arg(&self.site_file)
+        let mut child = ozone(&self.site_file)
             .arg("fs")
             .args(command.split(' '))
-            .args(paths.iter().map(|path| format!("/s3v/{BUCKET}/{path}")))
+            .args(
+                paths
+                    .iter()
+                    .map(|path| format!("/s3v/{}/{path}", self.bucket)),
+            )
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -91,6 +123,13 @@ impl Remote {
             _ => self.shell("-cat", &[path], &[]),
         }
     }
+}
+
+/// The `ozone` command with a site file.
+pub(crate) fn ozone(site_file: &Path) -> Command {
+    let mut command = Command::new(binary());
+    command.arg("--conf").arg(site_file);
+    command
 }
 
 /// The outcome of a change.

@@ -6,7 +6,6 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ozone_tests::Daemon;
 use ozone_tests::wait::wait_for;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -15,8 +14,8 @@ use crate::TIMEOUT;
 use crate::check::model::{Op, Outcome};
 use crate::check::{Event, History, Via};
 use crate::client::{Client, Root, Shared};
-use crate::fixture::{Fault, Fixture, Target};
 use crate::plan::Plan;
+use crate::remote::Remote;
 use crate::worker::Worker;
 use crate::workloads::{INITIAL, Program};
 
@@ -29,6 +28,27 @@ const CALM: Duration = Duration::from_millis(600);
 const ALONE: Duration = Duration::from_millis(2400);
 /// A client stops after this many changes with an unknown result: each multiplies the cost of the search.
 const MAX_UNKNOWN: usize = 2;
+
+/// The worst consequence of a fault for leases.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Effect {
+    None,
+    LeasesExpire,
+    /// The OM's leader may lose its soft state.
+    NewTerm,
+}
+
+/// A cluster with mounts, and its faults.
+pub(crate) trait UnderTest {
+    type Fault: Copy;
+
+    /// The bucket in each mount.
+    fn roots(&self) -> Vec<Root>;
+    fn remote(&self) -> Remote;
+    fn effect(fault: Self::Fault) -> Effect;
+    fn inject(&mut self, faults: &[Self::Fault]);
+    fn heal(&mut self, faults: &[Self::Fault]);
+}
 
 struct Actor<'a> {
     client: Client<'a>,
@@ -137,9 +157,9 @@ fn tick(clients: &[SyncSender<()>], time: Duration) {
 }
 
 /// Sends the ticks, injects the faults and heals them. Returns the time at which the faults began.
-fn drive(
-    plan: &Plan,
-    fixture: &mut Fixture,
+fn drive<C: UnderTest>(
+    plan: &Plan<C::Fault>,
+    fixture: &mut C,
     shared: &Shared,
     clients: &[SyncSender<()>],
     rng: &mut StdRng,
@@ -156,9 +176,7 @@ fn drive(
     }
     thread::sleep(Duration::from_micros(rng.random_range(0..20_000)));
     let began = shared.start.elapsed();
-    for &fault in &plan.faults {
-        fixture.inject(fault);
-    }
+    fixture.inject(&plan.faults);
     tick(clients, plan.outage);
     fixture.heal(&plan.faults);
     *shared.roots.lock().unwrap() = fixture.roots();
@@ -167,10 +185,10 @@ fn drive(
 }
 
 /// Worker `n` uses root `n` modulo their number; there are two or more for each. Without a cluster there are no faults.
-pub(crate) fn run(
-    plan: &Plan,
+pub(crate) fn run<C: UnderTest>(
+    plan: &Plan<C::Fault>,
     roots: Vec<Root>,
-    fixture: Option<&mut Fixture>,
+    fixture: Option<&mut C>,
     workers: &mut [Worker],
     rng: &mut StdRng,
 ) -> History {
@@ -180,7 +198,7 @@ pub(crate) fn run(
         dir: set_up(&mut workers[first], &roots[first], &requests),
         start: Instant::now(),
         roots: Mutex::new(roots),
-        remote: fixture.as_ref().map(|fixture| fixture.remote.clone()),
+        remote: fixture.as_ref().map(|fixture| fixture.remote()),
         next_value: AtomicUsize::new(usize::from(INITIAL) + 1),
     };
     let mut interfaces: Vec<_> = workers
@@ -221,16 +239,11 @@ pub(crate) fn run(
     });
     let mut events: Vec<_> = actors.into_iter().flat_map(Actor::observe).collect();
     events.sort_by_key(|event| event.start);
-    let mut targets = plan.faults.iter().map(|fault| fault.target());
-    let hits_leases =
-        targets.any(|target| matches!(target, Target::Mount(_) | Target::Server(Daemon::Om)));
+    let effect = plan.faults.iter().copied().map(C::effect).max();
     History {
         initial,
         events,
-        lease_fault: began.filter(|_| hits_leases),
-        om_killed: began.filter(|_| {
-            plan.faults
-                .contains(&Fault::Kill(Target::Server(Daemon::Om)))
-        }),
+        lease_fault: began.filter(|_| effect >= Some(Effect::LeasesExpire)),
+        new_term: began.filter(|_| effect == Some(Effect::NewTerm)),
     }
 }

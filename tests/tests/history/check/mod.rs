@@ -74,8 +74,8 @@ pub(crate) struct History {
     pub(crate) events: Vec<Event>,
     /// When a mount or the OM was first stopped or killed.
     pub(crate) lease_fault: Option<Duration>,
-    /// When the OM was killed.
-    pub(crate) om_killed: Option<Duration>,
+    /// When the OM's leader was killed or replaced.
+    pub(crate) new_term: Option<Duration>,
 }
 
 #[derive(Debug, PartialEq, Eq)]

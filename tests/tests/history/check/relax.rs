@@ -26,7 +26,7 @@ pub(super) fn relax(history: &History) -> Vec<Event> {
     for read in events.iter_mut().filter(|e| on_mount(e)) {
         allow_cached_pages(read, &history.events, trouble);
     }
-    if let Some(killed) = history.om_killed {
+    if let Some(killed) = history.new_term {
         allow_late_writes(&mut events, &history.events, killed);
     }
     for event in events.iter_mut().filter(|e| e.failed()) {

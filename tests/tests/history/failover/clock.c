@@ -1,0 +1,25 @@
+/* A preloaded library that shifts the wall clock of a process by the hours in the first byte of $CLOCK_OFFSET_FILE.
+ * Monotonic clocks stay true, as they do when an operator sets the time.
+ *
+ * libfaketime deadlocks with jemalloc: each calls the other while it initialises. */
+#include <fcntl.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+static const volatile signed char *hours;
+
+__attribute__((constructor)) static void map_offset(void) {
+  int file = open(getenv("CLOCK_OFFSET_FILE"), O_RDONLY);
+  hours = mmap(NULL, 1, PROT_READ, MAP_SHARED, file, 0);
+  if (hours == MAP_FAILED) abort();
+  close(file);
+}
+
+int clock_gettime(clockid_t clock, struct timespec *time) {
+  int result = syscall(SYS_clock_gettime, clock, time);
+  if (result == 0 && hours && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) time->tv_sec += *hours * 3600;
+  return result;
+}

@@ -1,0 +1,95 @@
+//! A leading OM that is cut off together with some clients, while the others elect a new one.
+
+use std::process::{Child, Stdio};
+use std::thread;
+
+use ozone_tests::wait::wait_for;
+
+use super::cluster::{Cluster, Role, Server};
+use super::faults::Failure;
+use super::survival::{program, run};
+use crate::TIMEOUT;
+
+/// Starts `ozone fs` on the host of `om`, with that OM as its only address.
+fn shell_beside(cluster: &Cluster, om: Server, command: &str, path: &str) -> Child {
+    let url = format!("ofs://{}:9862/s3v/{path}", super::network::address(om.host));
+    let mut shell = cluster.command(&["fs", command, &url]);
+    shell.stdout(Stdio::piped()).stderr(Stdio::piped());
+    cluster.network.on(om.host, || shell.spawn().unwrap())
+}
+
+/// With `asleep`, the leader is also stopped until it has been replaced, and finds the requests when it wakes.
+fn cut_off_leader(cluster: &mut Cluster, asleep: bool) {
+    let old = cluster.leader(Role::Om);
+    let (inside, outside) = (cluster.mount(&[], Some(old)), cluster.mount(&[], None));
+    let [mut reader, mut writer, mut majority] = [&inside, &inside, &outside].map(program);
+    let dir = format!("bucket/{asleep}");
+    run(
+        &mut majority,
+        &format!("mkdir {dir}; mkdir {dir}/w; store {dir}/file 1 10"),
+    );
+    run(&mut writer, &format!("open dir {dir}/w RDONLY"));
+    assert_eq!(run(&mut reader, &format!("cat {dir}/file")), "1:10");
+
+    Failure::Isolate.begin(cluster, old);
+    let mut early = shell_beside(cluster, old, "-mkdir", &format!("{dir}/w/shell"));
+    let request = format!("mkdir {dir}/w/mount");
+    let write = thread::spawn(move || writer.call(&request).and_then(|_| writer.call("fsync dir")));
+    if asleep {
+        Failure::Stop.begin(cluster, old);
+    }
+    run(
+        &mut majority,
+        &format!(
+            "store {dir}/next 2 20; rename {dir}/next {dir}/file; open dir {dir} RDONLY; fsync dir"
+        ),
+    );
+    let request = format!("size {dir}/file");
+    let read = thread::spawn(move || reader.call(&request));
+    let mut late = shell_beside(cluster, old, "-cat", &format!("{dir}/file"));
+    if asleep {
+        Failure::Stop.end(cluster, old);
+    }
+
+    // The shells give up or keep trying. Either way they have asked the old leader.
+    let refused = cluster.requests(old, "");
+    wait_for(TIMEOUT, || {
+        match cluster.requests(old, "") > refused + 20 && !cluster.leads(old) {
+            true => Ok(()),
+            false => Err(format!("{old} still leads, or gets no requests")),
+        }
+    });
+    for shell in [&mut early, &mut late] {
+        let status = shell.try_wait().unwrap();
+        assert!(
+            !status.is_some_and(|status| status.success()),
+            "{old} has served a shell"
+        );
+    }
+    assert!(
+        !write.is_finished(),
+        "a write has ended: {:?}",
+        write.join()
+    );
+    assert!(!read.is_finished(), "a read has ended: {:?}", read.join());
+
+    Failure::Isolate.end(cluster, old);
+    assert_eq!(read.join().unwrap(), Ok("20".to_owned()));
+    assert_eq!(write.join().unwrap(), Ok(String::new()));
+    run(&mut majority, &format!("size {dir}/w/mount"));
+    if early.wait().unwrap().success() {
+        run(&mut majority, &format!("size {dir}/w/shell"));
+    }
+    let late = late.wait_with_output().unwrap();
+    assert!(!late.status.success() || late.stdout == [2; 20], "{late:?}");
+    cluster.await_health(old);
+}
+
+#[test]
+fn an_isolated_leader_serves_no_stale_read_and_acknowledges_no_write() {
+    let mut cluster = Cluster::start(&["bucket"]);
+    for asleep in [false, true] {
+        cut_off_leader(&mut cluster, asleep);
+    }
+    cluster.assert_equal_replicas();
+}

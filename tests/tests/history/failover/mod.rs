@@ -1,0 +1,12 @@
+//! Three OMs and three SCMs on a private network, whose leaders fail. docs/failover-tests.md has the options.
+
+mod clock;
+mod cluster;
+mod faults;
+mod isolation;
+mod ledger;
+mod load;
+mod network;
+mod pauses;
+mod rounds;
+mod survival;

@@ -1,0 +1,291 @@
+//! Leaders fail round after round, while the clients of the history checker and ledger clients work.
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ozone_tests::content::{number, rng};
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+
+use super::cluster::{Cluster, Role, Server};
+use super::faults::Failure;
+use super::ledger::Interface;
+use super::load::Load;
+use super::pauses::Pauses;
+use crate::check::Verdict;
+use crate::client::Root;
+use crate::plan::{Deck, Plan};
+use crate::process::Mount;
+use crate::remote::{BUCKET, Remote};
+use crate::round::{self, Effect, UnderTest};
+use crate::worker::Worker;
+use crate::workloads::Workload;
+use crate::{WORKERS, errors, save};
+
+/// The bucket of the ledger clients, and that of the one whose mount is alone and therefore buffers.
+const SHARED: &str = "shared";
+const ALONE: &str = "alone";
+/// The clients of the history checker: its workers, S3 and the shell.
+const CHECKED_CLIENTS: usize = WORKERS + 2;
+/// The time from one fault to the next in a run of some `MINUTES`.
+const PERIOD: Duration = Duration::from_secs(10);
+/// The shortest duration of a fault in such a run, and otherwise. A fault also lasts until all clients have recovered.
+const LONG_OUTAGE: Duration = Duration::from_secs(5);
+const SHORT_OUTAGE: Duration = Duration::from_secs(2);
+
+/// A failure and its target: the leader of the OMs, that of the SCMs, or both and a random datanode.
+const FAULTS: [&str; 18] = [
+    "kill-om",
+    "kill-scm",
+    "kill-all",
+    "stop-all",
+    "isolate-all",
+    "split-all",
+    "ahead-all",
+    "behind-all",
+    "stop-om",
+    "stop-scm",
+    "isolate-om",
+    "isolate-scm",
+    "split-om",
+    "split-scm",
+    "ahead-om",
+    "ahead-scm",
+    "behind-om",
+    "behind-scm",
+];
+/// A run without options has only the first faults.
+const QUICK_FAULTS: usize = 8;
+
+fn parse(fault: &str) -> (Failure, &str) {
+    let (failure, target) = fault.split_once('-').unwrap();
+    let failure = match failure {
+        "kill" => Failure::Kill,
+        "stop" => Failure::Stop,
+        "isolate" => Failure::Isolate,
+        "split" => Failure::Split,
+        "ahead" => Failure::Clock(1),
+        "behind" => Failure::Clock(-1),
+        other => panic!("{other} is no failure"),
+    };
+    (failure, target)
+}
+
+struct Stage {
+    load: Load,
+    /// Those of the history checker. The last one reads from followers.
+    mounts: Vec<Mount>,
+    alone: Mount,
+    remote: Remote,
+    cluster: Cluster,
+    /// The name of the current fault, and its start.
+    fault: (&'static str, Instant),
+    pauses: Pauses,
+}
+
+impl Stage {
+    fn start(rng: &mut StdRng) -> Self {
+        let mut cluster = Cluster::start(&[BUCKET, SHARED, ALONE]);
+        let last: &[&str] = if cluster.all(Role::Om).len() > 1 {
+            &["read=follower"]
+        } else {
+            &[]
+        };
+        let options = [&[], &[], last];
+        let mut stage = Self {
+            load: Load::default(),
+            mounts: options.map(|options| cluster.mount(options, None)).into(),
+            alone: cluster.mount(&[], None),
+            remote: cluster.start_gateway(),
+            cluster,
+            fault: ("", Instant::now()),
+            pauses: Pauses::default(),
+        };
+        for client in 0..number("CLIENTS", 14).saturating_sub(CHECKED_CLIENTS) {
+            stage.add_client(client, rng);
+        }
+        stage.load.await_progress(Instant::now());
+        stage
+    }
+
+    fn add_client(&mut self, client: usize, rng: &mut StdRng) {
+        let remote = Remote {
+            bucket: SHARED,
+            ..self.remote.clone()
+        };
+        let (kind, bucket, via) = match client % 6 {
+            0 => (ALONE, ALONE, Interface::mount(&self.alone.root(ALONE))),
+            1 => ("s3", SHARED, Interface::S3(remote)),
+            2 => ("shell", SHARED, Interface::Shell(remote)),
+            n => (
+                "mount",
+                SHARED,
+                Interface::mount(&self.mounts[n - 3].root(SHARED)),
+            ),
+        };
+        let name = format!("{kind}-{client}");
+        self.cluster
+            .succeed(&["fs", "-mkdir", &format!("/s3v/{bucket}/{name}")]);
+        self.load.add(name, via, rng);
+    }
+
+    /// The faults for a name such as `kill-om`.
+    fn faults(&self, name: &str, rng: &mut StdRng) -> Vec<(Failure, Server)> {
+        let (failure, target) = parse(name);
+        let leader = |role| self.cluster.leader(role);
+        let servers = match target {
+            "om" => vec![leader(Role::Om)],
+            "scm" => vec![leader(Role::Scm)],
+            _ => {
+                let datanode = *self.cluster.all(Role::Datanode).choose(rng).unwrap();
+                vec![leader(Role::Om), leader(Role::Scm), datanode]
+            }
+        };
+        servers
+            .into_iter()
+            .map(|server| (failure, server))
+            .collect()
+    }
+
+    /// Waits until all ledger clients have recovered from an event, and records their pause.
+    fn recover(&mut self, event: String, began: Instant, complete: Instant) {
+        self.load.await_progress(complete);
+        let (pause, client) = self.load.longest(began);
+        println!("  {event}: {client} paused for {pause:.2?}");
+        self.pauses.record(event, pause);
+    }
+
+    /// Stops the ledger clients, and compares their directories with the view of a new mount.
+    fn verify(&mut self) {
+        let (operations, clients) = std::mem::take(&mut self.load).finish();
+        let mount = self.cluster.mount(&[], None);
+        let mut views = [ALONE, SHARED].map(|bucket| Interface::mount(&mount.root(bucket)));
+        for (client, (ledger, mut own)) in clients.into_iter().enumerate() {
+            ledger
+                .verify(&mut views[usize::from(client % 6 != 0)])
+                .unwrap();
+            ledger.verify(&mut own).unwrap();
+        }
+        self.cluster.assert_equal_replicas();
+        println!("{operations} operations of ledger clients verified");
+    }
+}
+
+impl UnderTest for Stage {
+    type Fault = (Failure, Server);
+
+    fn roots(&self) -> Vec<Root> {
+        self.mounts.iter().map(|mount| mount.root(BUCKET)).collect()
+    }
+
+    fn remote(&self) -> Remote {
+        self.remote.clone()
+    }
+
+    fn effect((failure, server): Self::Fault) -> Effect {
+        match server.role == Role::Om && failure.deposes() {
+            true => Effect::NewTerm,
+            false => Effect::None,
+        }
+    }
+
+    fn inject(&mut self, faults: &[Self::Fault]) {
+        self.fault.1 = Instant::now();
+        for &(failure, server) in faults {
+            failure.begin(&mut self.cluster, server);
+        }
+    }
+
+    fn heal(&mut self, faults: &[Self::Fault]) {
+        let (name, mut began) = self.fault;
+        let is_tolerated = |(failure, server): &Self::Fault| {
+            !failure.deposes() || !self.cluster.peers(*server).is_empty()
+        };
+        if faults.iter().all(is_tolerated) {
+            for (failure, server) in faults {
+                if failure.deposes() && server.role != Role::Datanode {
+                    self.cluster.leader_among(&self.cluster.peers(*server));
+                }
+            }
+            self.recover(name.to_owned(), began, Instant::now());
+            began = Instant::now();
+        }
+        for &(failure, server) in faults {
+            failure.end(&mut self.cluster, server);
+        }
+        for &(_, server) in faults {
+            self.cluster.await_health(server);
+        }
+        self.recover(format!("{name}, its end"), began, Instant::now());
+    }
+}
+
+#[test]
+fn programs_only_pause_while_leaders_fail() {
+    let (mut rng, minutes) = (rng(), number("MINUTES", 0) as u64);
+    let is_quick = minutes == 0 && std::env::var_os("FAULTS").is_none();
+    let mut faults = Deck::selected(
+        "FAULTS",
+        &FAULTS[..if is_quick { QUICK_FAULTS } else { FAULTS.len() }],
+    );
+    let mut workloads = Deck::selected("WORKLOADS", &Workload::ALL);
+    let mut stage = Stage::start(&mut rng);
+    let mut workers = [(); WORKERS].map(|()| Worker::start());
+    let start = Instant::now();
+    let (mut rounds, mut explained) = (0, 0);
+    while rounds < number("ROUNDS", faults.cards().len())
+        || start.elapsed().as_secs() < 60 * minutes
+    {
+        rounds += 1;
+        let (name, began) = (faults.draw(&mut rng), Instant::now());
+        let plan = Plan {
+            workload: workloads.draw(&mut rng),
+            alone: rng.random_bool(0.2).then_some(0),
+            faults: stage.faults(name, &mut rng),
+            outage: if minutes > 0 {
+                LONG_OUTAGE
+            } else {
+                SHORT_OUTAGE
+            },
+        };
+        let now = time::OffsetDateTime::now_utc().time();
+        let servers: Vec<_> = plan
+            .faults
+            .iter()
+            .map(|(_, server)| server.to_string())
+            .collect();
+        println!(
+            "round {rounds} at {now}: {name} {servers:?}, {:?}",
+            plan.workload
+        );
+        stage.fault.0 = name;
+        let history = round::run(
+            &plan,
+            stage.roots(),
+            Some(&mut stage),
+            &mut workers,
+            &mut rng,
+        );
+        let (verdict, errors) = (history.check(), errors(&history));
+        if matches!(verdict, Verdict::Violation(_)) || !errors.is_empty() {
+            save(stage.cluster.dir(), &history);
+        }
+        match verdict {
+            Verdict::Linearizable(results) => explained += results,
+            Verdict::Undecided => println!("  undecided"),
+            Verdict::Violation(counterexample) => panic!("not linearizable: {counterexample}"),
+        }
+        assert_eq!(errors, BTreeMap::new(), "programs have seen errors");
+        if minutes > 0 {
+            thread::sleep(PERIOD.saturating_sub(began.elapsed()));
+        }
+    }
+    println!(
+        "{rounds} rounds, {explained} results explained\n{}",
+        stage.pauses
+    );
+    stage.verify();
+    assert!(explained > 0, "no result was checked");
+}
