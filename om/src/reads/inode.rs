@@ -2,16 +2,16 @@
 
 use ozone_common::checksum::crc32c;
 use ozone_proto::namespace::{
-    Extent, GetAttrRequest, GetAttrResponse, GetExtentsRequest, GetExtentsResponse, Inode,
-    InodeRef, InodeRow, LookupRequest, LookupResponse, OpenRequest, OpenResponse, extent::Source,
+    Extent, GetAttrRequest, GetAttrResponse, GetExtentsRequest, GetExtentsResponse, InodeRow,
+    LookupRequest, LookupResponse, OpenRequest, OpenResponse, extent::Source,
 };
 
 use super::snapshots;
 use crate::error::{Result, refuse};
 use crate::file_id::FileId;
-use crate::file_map;
 use crate::namespace::{self, Slot};
 use crate::rows::Rows;
+use crate::{file_map, unlink};
 
 /// Maximum number of extents in one reply.
 const MAX_EXTENTS: u32 = 10_000;
@@ -88,19 +88,29 @@ pub fn without_map(mut row: InodeRow) -> InodeRow {
 
 /// GetAttr: the attributes of an inode.
 pub fn get_attr(request: &GetAttrRequest, rows: &impl Rows) -> Result<GetAttrResponse> {
-    let inode = Some(attributes(request.r#ref.as_ref(), rows)?);
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let row = without_map(namespace::find(rows, location)?.row);
+    let inode = Some(namespace::inode(dir, &location.name, row));
     Ok(GetAttrResponse { inode })
 }
 
-fn attributes(location: Option<&InodeRef>, rows: &impl Rows) -> Result<Inode> {
-    let (location, dir) = namespace::ref_of(location)?;
-    let row = without_map(namespace::find(rows, location)?.row);
-    Ok(namespace::inode(dir, &location.name, row))
-}
-
 /// Open: the current attributes. The leader records the open separately.
+///
+/// An orphan that is kept only for other sessions is stale, because they may release it at any time.
 pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
-    let inode = Some(attributes(request.r#ref.as_ref(), rows)?);
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let found = namespace::find(rows, location)?;
+    if matches!(found.slot, Slot::Orphan(_))
+        && request.session != 0
+        && unlink::session_orphans(rows, request.session, location.object_id)?.is_empty()
+    {
+        return Err(refuse::stale(location.object_id));
+    }
+    let inode = Some(namespace::inode(
+        dir,
+        &location.name,
+        without_map(found.row),
+    ));
     Ok(OpenResponse { inode })
 }
 

@@ -358,6 +358,28 @@ fn an_unlinked_open_file_lives_until_its_session_ends() {
 }
 
 #[test]
+fn only_the_sessions_that_keep_an_orphan_can_open_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, keeper) = om.bucket();
+    let file = om.create(root, "f", InodeKind::File);
+    let keep = OpenHolders {
+        object_id: id(&file),
+        sessions: vec![keeper],
+    };
+    om.call(unlink(root, "f", false, Some(keep)));
+    let opens = |session| {
+        let request = OpenRequest {
+            r#ref: file.r#ref.clone(),
+            session,
+            write: false,
+        };
+        ozone_om::reads::inode::open(&request, &*om.state.store().unwrap()).is_ok()
+    };
+    assert!(opens(keeper) && !opens(keeper + 1));
+}
+
+#[test]
 fn a_scattered_map_equals_a_byte_array_and_leaves_no_reference_behind() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
