@@ -22,7 +22,10 @@ impl Daemons {
         cluster.start_one(Daemon::Scm);
         (1..=datanodes).for_each(|n| cluster.spawn(Daemon::Datanode(n)));
         for n in 1..=count {
-            let output = cluster.om_command(n, &["--init"]).output().expect("the binary starts");
+            let output = cluster
+                .om_command(n, &["--init"])
+                .output()
+                .expect("the binary starts");
             assert!(output.status.success(), "{output:?}");
             cluster.spawn(Daemon::OmNode(n));
         }
@@ -37,9 +40,18 @@ impl Daemons {
         self.set("ozone.om.service.ids", "oms");
         self.set("ozone.om.nodes.oms", &nodes.join(","));
         for (n, ports) in new.clone().zip(free_ports(3 * new.count()).chunks(3)) {
-            self.set(&format!("ozone.om.address.oms.om{n}"), &format!("127.0.0.1:{}", ports[0]));
-            self.set(&format!("ozone.om.http-address.oms.om{n}"), &format!("127.0.0.1:{}", ports[1]));
-            self.set(&format!("ozone.om.ratis.port.oms.om{n}"), &ports[2].to_string());
+            self.set(
+                &format!("ozone.om.address.oms.om{n}"),
+                &format!("127.0.0.1:{}", ports[0]),
+            );
+            self.set(
+                &format!("ozone.om.http-address.oms.om{n}"),
+                &format!("127.0.0.1:{}", ports[1]),
+            );
+            self.set(
+                &format!("ozone.om.ratis.port.oms.om{n}"),
+                &ports[2].to_string(),
+            );
         }
         // The mount gets one address only.
         let first = self.om_property("ozone.om.address", 1).to_owned();
@@ -72,10 +84,15 @@ impl Daemons {
             return Err(String::from_utf8_lossy(&output.stderr).into_owned());
         }
         let role = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
-            [node, ":", role, "(127.0.0.1)"] => (node[2..].parse().expect("a node id"), role.to_owned()),
+            [node, ":", role, "(127.0.0.1)"] => {
+                (node[2..].parse().expect("a node id"), role.to_owned())
+            }
             _ => panic!("{line:?} is not a role"),
         };
-        Ok(String::from_utf8_lossy(&output.stdout).lines().map(role).collect())
+        Ok(String::from_utf8_lossy(&output.stdout)
+            .lines()
+            .map(role)
+            .collect())
     }
 
     /// Waits for a leader, and returns its number.
@@ -100,9 +117,13 @@ impl Daemons {
     /// Waits until all OMs report their checksums, asserts that they are equal, and returns the report.
     pub fn assert_equal_oms(&self) -> Value {
         wait_for(TIMEOUT, || {
-            let report: Value = serde_json::from_str(&self.succeed(&["admin", "om", "checksum"])).expect("JSON");
+            let report: Value =
+                serde_json::from_str(&self.succeed(&["admin", "om", "checksum"])).expect("JSON");
             let members = report["members"].as_object().expect("members");
-            match members.values().all(|checksum| *checksum == report["checksum"]) {
+            match members
+                .values()
+                .all(|checksum| *checksum == report["checksum"])
+            {
                 true => Ok(report),
                 false => Err(format!("{members:?}")),
             }

@@ -111,23 +111,9 @@ impl Cluster {
             let ids: Vec<_> = members.iter().map(Server::to_string).collect();
             site.insert(format!("ozone.{name}.service.ids"), SERVICE.to_owned());
             site.insert(format!("ozone.{name}.nodes.{SERVICE}"), ids.join(","));
-            site.insert(
-                format!("ozone.{name}.http-address"),
-                format!("127.0.0.1:{HTTP_PORT}"),
-            );
             for member in members {
                 let key = |key| format!("ozone.{name}.{key}.{SERVICE}.{member}");
                 site.insert(key("address"), address(member.host));
-                if role == Role::Scm {
-                    for port in [
-                        "client.address",
-                        "block.client.address",
-                        "datanode.address",
-                        "security.service.address",
-                    ] {
-                        site.insert(key(port), address(member.host));
-                    }
-                }
                 site.insert(key("http-address"), format!("127.0.0.1:{HTTP_PORT}"));
             }
         }
@@ -313,7 +299,9 @@ impl Cluster {
     }
 
     pub(super) fn assert_equal_replicas(&self) {
-        self.succeed(&["admin", "om", "checksum"]);
+        for service in ["om", "scm"] {
+            self.succeed(&["admin", service, "checksum"]);
+        }
     }
 }
 

@@ -16,7 +16,18 @@ use super::{TIMEOUT, counter, start};
 const SHORT_LOG: [(&str, &str); 1] = [("ozone.om.ratis.log.purge.gap", "100")];
 
 fn write_keys(cluster: &Daemons, prefix: &str, count: usize) {
-    cluster.succeed(&["freon", "ockg", "-n", &count.to_string(), "-t", "32", "-s", "100", "-p", prefix]);
+    cluster.succeed(&[
+        "freon",
+        "ockg",
+        "-n",
+        &count.to_string(),
+        "-t",
+        "32",
+        "-s",
+        "100",
+        "-p",
+        prefix,
+    ]);
 }
 
 /// Writes keys in rounds, with a snapshot after each.
@@ -24,7 +35,13 @@ fn fill(cluster: &Daemons) {
     let (keys, snapshots) = (number("KEYS", 1500), number("SNAPSHOTS", 3));
     for n in 0..snapshots {
         write_keys(cluster, &format!("round{n}"), keys / snapshots);
-        cluster.succeed(&["sh", "snapshot", "create", "vol1/bucket1", &format!("snap{n}")]);
+        cluster.succeed(&[
+            "sh",
+            "snapshot",
+            "create",
+            "vol1/bucket1",
+            &format!("snap{n}"),
+        ]);
     }
 }
 
@@ -43,14 +60,21 @@ fn sst_files(dir: &Path, found: &mut HashMap<u64, (u64, u64)>) {
 }
 
 fn sent(cluster: &Daemons, sources: &[usize]) -> u64 {
-    sources.iter().map(|om| counter(cluster, *om, "raft_checkpoint_sent_bytes_total")).sum()
+    sources
+        .iter()
+        .map(|om| counter(cluster, *om, "raft_checkpoint_sent_bytes_total"))
+        .sum()
 }
 
 /// Makes `om` the leader, and reads a key of the first snapshot from it.
 fn assert_serves_snapshots(cluster: &Daemons, om: usize) {
     wait_for(TIMEOUT, || {
         let output = cluster.ozone(&["admin", "om", "transfer", "-n", &format!("om{om}")]);
-        output.status.success().then_some(()).ok_or_else(|| format!("{output:?}"))
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or_else(|| format!("{output:?}"))
     });
     cluster.succeed(&["sh", "key", "info", "vol1/bucket1/.snapshot/snap0/round0/7"]);
 }
@@ -59,8 +83,17 @@ fn assert_serves_snapshots(cluster: &Daemons, om: usize) {
 fn transfers(cluster: &Daemons, om: usize) -> Vec<(u64, u64)> {
     let field = |line: &str, name: &str| line.split(name).nth(1)?.split(' ').next()?.parse().ok();
     let log = cluster.log(Daemon::OmNode(om));
-    let lines = log.lines().filter(|line| line.contains("receiving a checkpoint"));
-    lines.map(|line| (field(line, "files=").unwrap(), field(line, "missing=").unwrap())).collect()
+    let lines = log
+        .lines()
+        .filter(|line| line.contains("receiving a checkpoint"));
+    lines
+        .map(|line| {
+            (
+                field(line, "files=").unwrap(),
+                field(line, "missing=").unwrap(),
+            )
+        })
+        .collect()
 }
 
 #[test]
@@ -72,7 +105,8 @@ fn a_new_om_gets_each_shared_file_once_even_if_it_is_killed_meanwhile() {
     cluster.spawn_with(Daemon::OmNode(3), &["--bootstrap"]);
     // Polls without a pause, because a small transfer takes milliseconds.
     let data = cluster.om_dir(3);
-    let has_file = |dir: &str| fs::read_dir(data.join(dir)).is_ok_and(|mut files| files.next().is_some());
+    let has_file =
+        |dir: &str| fs::read_dir(data.join(dir)).is_ok_and(|mut files| files.next().is_some());
     while !has_file("db.checkpoints/received") && !has_file("om.db/snapshots") {
         cluster.assert_running();
         assert!(started.elapsed() < TIMEOUT, "no checkpoint arrives");
@@ -87,10 +121,15 @@ fn a_new_om_gets_each_shared_file_once_even_if_it_is_killed_meanwhile() {
     let distinct: u64 = files.values().map(|(size, _)| size).sum();
     let linked: u64 = files.values().map(|(size, names)| size * names).sum();
     let transfers = transfers(&cluster, 3);
-    println!("joined in {seconds:.1} s; sent {bytes} bytes; SST files: {distinct} bytes, {linked} with each link counted");
+    println!(
+        "joined in {seconds:.1} s; sent {bytes} bytes; SST files: {distinct} bytes, {linked} with each link counted"
+    );
     println!("interrupted: {interrupted}; files and missing files of each transfer: {transfers:?}");
     assert!(linked > distinct, "snapshots share files on the new OM too");
-    assert!(transfers[0].1 < transfers[0].0, "shared files are requested once");
+    assert!(
+        transfers[0].1 < transfers[0].0,
+        "shared files are requested once"
+    );
     cluster.assert_equal_oms();
     assert_serves_snapshots(&cluster, 3);
 }
@@ -125,7 +164,10 @@ fn an_om_that_lost_its_disk_is_replaced_and_a_half_lost_one_is_refused() {
         cluster.kill9(Daemon::OmNode(om));
         fs::remove_dir_all(cluster.om_dir(om).join("ratis")).unwrap();
         let refused = cluster.om_command(om, &[]).output().unwrap();
-        assert!(String::from_utf8_lossy(&refused.stderr).contains("--bootstrap"), "{refused:?}");
+        assert!(
+            String::from_utf8_lossy(&refused.stderr).contains("--bootstrap"),
+            "{refused:?}"
+        );
         fs::remove_dir_all(cluster.om_dir(om)).unwrap();
         cluster.spawn_with(Daemon::OmNode(om), &["--bootstrap"]);
         wait_for(TIMEOUT, || cluster.ready(Daemon::OmNode(om)));

@@ -13,7 +13,9 @@ use super::{TIMEOUT, counter, start};
 const FOLLOWER_READS: [(&str, &str); 1] = [("ozone.client.follower.read.enabled", "true")];
 
 fn follower_reads(cluster: &Daemons) -> u64 {
-    (1..=3).map(|om| counter(cluster, om, "om_follower_reads_total")).sum()
+    (1..=3)
+        .map(|om| counter(cluster, om, "om_follower_reads_total"))
+        .sum()
 }
 
 #[test]
@@ -26,13 +28,21 @@ fn a_follower_shows_the_changes_that_a_mount_has_buffered() {
     wait_for(TIMEOUT, || {
         // The shell's first read goes to the first OM.
         cluster.ozone(&["admin", "om", "transfer", "-n", "om3"]);
-        await_delegation(cluster.http_port(Daemon::OmNode(cluster.om_leader())), &bucket);
+        await_delegation(
+            cluster.http_port(Daemon::OmNode(cluster.om_leader())),
+            &bucket,
+        );
         round += 1;
         let name = format!("file-{round}");
         fs::write(bucket.join(&name), &name).unwrap();
-        assert_eq!(cluster.succeed(&["sh", "key", "cat", &format!("vol/bucket/{name}")]), name);
+        assert_eq!(
+            cluster.succeed(&["sh", "key", "cat", &format!("vol/bucket/{name}")]),
+            name
+        );
         let served = follower_reads(&cluster);
-        (served >= 3).then_some(()).ok_or_else(|| format!("{served} reads by followers"))
+        (served >= 3)
+            .then_some(())
+            .ok_or_else(|| format!("{served} reads by followers"))
     });
 }
 
@@ -53,7 +63,11 @@ fn a_mount_reads_from_followers_and_goes_on_while_one_is_paused() {
     check(0..10);
     assert!(follower_reads(&cluster) > 0);
     let follower = Daemon::OmNode(if cluster.om_leader() == 3 { 2 } else { 3 });
-    kill(Pid::from_raw(cluster.pid(follower).try_into().unwrap()), Signal::SIGSTOP).unwrap();
+    kill(
+        Pid::from_raw(cluster.pid(follower).try_into().unwrap()),
+        Signal::SIGSTOP,
+    )
+    .unwrap();
     check(10..15);
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 45);
 }

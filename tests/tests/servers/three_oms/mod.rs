@@ -13,14 +13,20 @@ use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn start(properties: &[(&'static str, &'static str)], oms: usize) -> Daemons {
-    let options = DaemonOptions { properties: properties.to_vec(), ..DaemonOptions::single_replica() };
+    let options = DaemonOptions {
+        properties: properties.to_vec(),
+        ..DaemonOptions::single_replica()
+    };
     Daemons::with_oms(options, oms)
 }
 
 /// Returns the sum of an OM's counter.
 fn counter(cluster: &Daemons, om: usize, name: &str) -> u64 {
     let values = ozone_tests::metrics::values(cluster.http_port(Daemon::OmNode(om)), name, &[]);
-    values.iter().map(|value| value.parse::<u64>().unwrap()).sum()
+    values
+        .iter()
+        .map(|value| value.parse::<u64>().unwrap())
+        .sum()
 }
 
 fn refusal(cluster: &Daemons, args: &[&str]) -> String {
@@ -38,14 +44,18 @@ fn a_mount_with_one_address_outlives_the_death_of_each_om() {
         let node = format!("om{n}");
         wait_for(TIMEOUT, || {
             let output = cluster.ozone(&["admin", "om", "transfer", "-id", "oms", "-n", &node]);
-            let done = output.stdout == format!("Transfer leadership successfully to {node}.\n").as_bytes();
+            let done = output.stdout
+                == format!("Transfer leadership successfully to {node}.\n").as_bytes();
             done.then_some(()).ok_or_else(|| format!("{output:?}"))
         });
         fs::write(bucket.join(format!("before-{n}")), &node).unwrap();
         cluster.kill9(Daemon::OmNode(n));
         fs::write(bucket.join(format!("after-{n}")), &node).unwrap();
         for name in ["before", "after"] {
-            assert_eq!(cluster.succeed(&["sh", "key", "cat", &format!("vol/bucket/{name}-{n}")]), node);
+            assert_eq!(
+                cluster.succeed(&["sh", "key", "cat", &format!("vol/bucket/{name}-{n}")]),
+                node
+            );
         }
         cluster.start_one(Daemon::OmNode(n));
     }
@@ -64,7 +74,9 @@ fn a_rolling_restart_causes_no_error() {
         wait_for(TIMEOUT, || {
             assert_eq!(load.0.try_wait().unwrap(), None, "the load has failed");
             let index = cluster.assert_equal_oms()["appliedIndex"].as_u64().unwrap();
-            (index > before + 200).then_some(()).ok_or_else(|| format!("index {index}"))
+            (index > before + 200)
+                .then_some(())
+                .ok_or_else(|| format!("index {index}"))
         });
     }
 }
@@ -76,14 +88,40 @@ fn a_decommissioned_om_exits_and_stays_out() {
     assert!(unknown.contains("om1, om2, om3"), "{unknown}");
     let leader = cluster.om_leader();
     let node = format!("om{leader}");
-    let elsewhere = refusal(&cluster, &["admin", "om", "decommission", "-nodeid", &node, "-hostname", "other"]);
+    let elsewhere = refusal(
+        &cluster,
+        &[
+            "admin",
+            "om",
+            "decommission",
+            "-nodeid",
+            &node,
+            "-hostname",
+            "other",
+        ],
+    );
     assert!(elsewhere.contains("is on 127.0.0.1"), "{elsewhere}");
-    let done = cluster.succeed(&["admin", "om", "decommission", "-id=oms", "-nodeid", &node, "-hostname=127.0.0.1"]);
+    let done = cluster.succeed(&[
+        "admin",
+        "om",
+        "decommission",
+        "-id=oms",
+        "-nodeid",
+        &node,
+        "-hostname=127.0.0.1",
+    ]);
     assert_eq!(done, format!("Successfully decommissioned OM {node}\n"));
-    let status = wait_for(TIMEOUT, || cluster.ended(Daemon::OmNode(leader)).ok_or("it runs".to_owned()));
+    let status = wait_for(TIMEOUT, || {
+        cluster
+            .ended(Daemon::OmNode(leader))
+            .ok_or("it runs".to_owned())
+    });
     assert!(!status.success());
     let again = cluster.om_command(leader, &[]).output().unwrap();
-    assert!(String::from_utf8_lossy(&again.stderr).contains("decommissioned"), "{again:?}");
+    assert!(
+        String::from_utf8_lossy(&again.stderr).contains("decommissioned"),
+        "{again:?}"
+    );
     cluster.wait_for_voters(2);
     cluster.succeed(&["sh", "volume", "create", "/vol"]);
 }
@@ -97,14 +135,27 @@ fn ozone_up_grows_to_three_oms_and_three_scms() {
     cluster.add_args(&["--oms", "3", "--scms", "3"]);
     cluster.restart();
     let roles = |cluster: &Cluster, kind: &str| {
-        let scm = cluster.summary().iter().find_map(|line| line.trim().strip_prefix("SCM "));
-        let scm = format!("ozone.scm.client.address={}", scm.unwrap().split_whitespace().next().unwrap());
-        String::from_utf8(cluster.ozone(&["admin", kind, "roles", "--set", &scm]).stdout).unwrap()
+        let scm = cluster
+            .summary()
+            .iter()
+            .find_map(|line| line.trim().strip_prefix("SCM "));
+        let scm = format!(
+            "ozone.scm.client.address={}",
+            scm.unwrap().split_whitespace().next().unwrap()
+        );
+        String::from_utf8(
+            cluster
+                .ozone(&["admin", kind, "roles", "--set", &scm])
+                .stdout,
+        )
+        .unwrap()
     };
     for kind in ["om", "scm"] {
         wait_for(TIMEOUT, || {
             let roles = roles(&cluster, kind);
-            (roles.matches("FOLLOWER").count() == 2).then_some(()).ok_or(roles)
+            (roles.matches("FOLLOWER").count() == 2)
+                .then_some(())
+                .ok_or(roles)
         });
     }
     cluster.kill9();

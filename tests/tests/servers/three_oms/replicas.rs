@@ -64,9 +64,17 @@ fn the_checksums_stay_equal_through_random_operations_and_failovers() {
     for step in 1..=steps {
         let change = Change::random(&mut rng);
         let errno = |result: io::Result<()>| result.err().map(|error| error.raw_os_error());
-        assert_eq!(errno(change.apply(&tree)), errno(change.apply(&local)), "step {step}");
+        assert_eq!(
+            errno(change.apply(&tree)),
+            errno(change.apply(&local)),
+            "step {step}"
+        );
         if step % 25 == 0 {
-            cluster.ozone(&shell_command(&mut rng, &file).split(' ').collect::<Vec<_>>());
+            cluster.ozone(
+                &shell_command(&mut rng, &file)
+                    .split(' ')
+                    .collect::<Vec<_>>(),
+            );
         }
         if step % round == round / 2 {
             let leader = Daemon::OmNode(cluster.om_leader());
@@ -75,7 +83,10 @@ fn the_checksums_stay_equal_through_random_operations_and_failovers() {
         if let Some(om) = down.take_if(|_| step % round == 0) {
             cluster.start_one(om);
             let report = cluster.assert_equal_oms();
-            println!("step {step}, index {}: {}", report["appliedIndex"], report["members"]);
+            println!(
+                "step {step}, index {}: {}",
+                report["appliedIndex"], report["members"]
+            );
         }
     }
     compare(&local, &tree, "at the end");
