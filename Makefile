@@ -15,11 +15,12 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools build binaries test-binaries up dist check lint docs deny root test one soak bench
+.PHONY: help setup tools build binaries test-binaries up demo dist check lint docs deny root test one soak bench
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
 	@echo '             PROFILE=test   with assertions and incremental builds, while you change the code'
+	@echo 'make demo    run nine servers as separate processes, and kill the leaders during a copy'
 	@echo 'make test    set up, and run every check and test; needs root to mount test disks'
 	@echo 'make one     run selected cluster tests   (TEST="--test mount posix::")'
 	@echo '             OPTIMIZE=no   builds the servers without optimisation: the fastest way from a change to a test'
@@ -55,6 +56,9 @@ test-binaries: setup
 up: build
 	@mkdir -p "$(DIR)"; mkdir -p "$(MOUNT)" 2>/dev/null || true # ozone up cleans up a stale mount.
 	exec "$(BIN)" up --dir "$(DIR)/data" --mount "$(MOUNT)" $(ARGS)
+
+demo: build
+	@scripts/failover-demo.sh "$(BIN)"
 
 dist: build
 	@scripts/setup.sh dist
@@ -110,6 +114,8 @@ soak: root tools test-binaries
 	MEASURE=5 cargo test -p ozone-tests --test servers -- paused_datanode:: --test-threads=1 --nocapture
 	for whole in 0 3; do WHOLE=$$whole MEASURE=5 cargo test -p ozone-tests --test servers -- bad_disks::writers --nocapture || exit 1; done
 	MINUTES=$${MINUTES:-120} cargo test -p ozone-tests --test history -- histories --nocapture
+	KEYS=$${OM_KEYS:-1000000} SNAPSHOTS=20 STEPS=$${STEPS:-100000} cargo test -p ozone-tests --test servers -- \
+	  three_oms::catch_up::a_new_om three_oms::replicas --test-threads=1 --nocapture
 	cargo run -p ozone-lease-model -- --states $${STATES:-8000000}
 	for round in $$(seq $${REPEAT:-5}); do echo "soak: outages, round $$round"; \
 	  cargo test -p ozone-tests --test servers -- daemons:: full_disk:: reclaim:: --test-threads=1 || exit 1; done

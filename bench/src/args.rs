@@ -58,6 +58,8 @@ pub(crate) enum Part {
     Builds,
     /// Raft commits per second.
     Raft,
+    /// Three OMs against one.
+    Oms,
     /// Bucket snapshots.
     Snapshots,
     /// Objects through the S3 gateway.
@@ -102,7 +104,7 @@ pub(crate) struct RunArgs {
     /// Number of files in the large bucket of the snapshot benchmark
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     names: Option<u32>,
-    /// Number of small objects for 16 S3 clients; the single-client run uses an eighth as many
+    /// Number of small objects for 16 S3 clients; the single-client run uses an eighth as many, and the OMs four times as many
     #[arg(long, value_parser = clap::value_parser!(u32).range(16..))]
     objects: Option<u32>,
     /// MinIO binary to run on the same disk, for comparison with the S3 gateway

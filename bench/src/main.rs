@@ -10,6 +10,7 @@ mod error;
 mod machine;
 mod measure;
 mod memfs;
+mod oms;
 mod s3;
 mod snapshots;
 mod table;
@@ -84,6 +85,9 @@ fn bench(args: &RunArgs) -> Result<()> {
     }
     if args.wants(Part::Raft) {
         commits::run(&dir.path().join("raft"), sizes.raft_seconds)?;
+    }
+    if args.wants(Part::Oms) {
+        oms::run(&dir.path().join("oms"), &sizes)?;
     }
     if args.wants(Part::Snapshots) {
         let dir = dir.path().join("snapshots");

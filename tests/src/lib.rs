@@ -18,7 +18,6 @@ pub mod memory;
 pub mod metrics;
 mod oms;
 pub mod ozone_fs;
-mod panics;
 pub mod panics;
 pub mod ports;
 pub mod power;

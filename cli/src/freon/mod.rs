@@ -5,6 +5,7 @@
 
 mod ockg;
 mod ockv;
+mod omkg;
 mod report;
 mod runner;
 
@@ -41,6 +42,9 @@ enum Generator {
     /// Check that all keys have the same content as the first
     #[command(visible_alias = "ozone-client-key-validator")]
     Ockv(ockv::Ockv),
+    /// Create empty keys in the OM, without datanodes
+    #[command(visible_alias = "om-key-generator")]
+    Omkg(omkg::Omkg),
 }
 
 /// The bucket that a load test uses.
@@ -83,6 +87,7 @@ pub fn run_freon(args: FreonArgs, config: &Config) -> LocalBoxFuture<'_, ExitCod
         let outcome = match args.generator {
             Some(Generator::Ockg(ockg)) => ockg.run(&shell).await,
             Some(Generator::Ockv(ockv)) => ockv.run(&shell).await,
+            Some(Generator::Omkg(omkg)) => omkg.run(&shell).await,
             None => Err(missing::<FreonArgs>(None)),
         };
         shell.close().await;

@@ -97,7 +97,7 @@ impl Work {
 }
 
 /// Creates the volume and bucket if they do not exist.
-async fn ensure_bucket(objects: &Objects, target: &TargetBucket) -> Result<()> {
+pub(super) async fn ensure_bucket(objects: &Objects, target: &TargetBucket) -> Result<()> {
     let (volume, bucket) = (&target.volume, &target.bucket);
     ignore_status(
         Status::VolumeAlreadyExists,

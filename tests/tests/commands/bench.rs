@@ -85,18 +85,26 @@ fn s3_is_measured_without_any_other_store() {
 }
 
 #[test]
-fn raft_and_snapshots_are_measured() {
+fn raft_oms_and_snapshots_are_measured() {
     let dir = tempfile::tempdir().unwrap();
     let output = Command::new(binary().with_file_name("ozone-bench"))
         .arg("--dir")
         .arg(dir.path())
-        .args(["--only", "raft,snapshots", "--seconds", "1"])
+        .args([
+            "--only",
+            "raft,oms,snapshots",
+            "--seconds",
+            "1",
+            "--objects",
+            "16",
+        ])
         .args(["--names", "100", "--rounds", "1"])
         .output()
         .expect("ozone-bench starts: build it first: cargo build --workspace");
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}\n{errors}");
+    assert!(text.contains("CreateKey + CommitKey"), "{text}");
     for (members, groups, clients) in [(1, 1, 1), (1, 1, 64), (1, 8, 1), (1, 8, 64), (3, 1, 64)] {
         let row = [members, groups, clients].map(|n: u32| n.to_string());
         let words = text

@@ -1,4 +1,4 @@
-//! Runs the README's tour verbatim.
+//! Runs the README's tour verbatim, and its failover demo.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -70,4 +70,16 @@ fn the_readme_tour_runs_verbatim() {
             .collect();
         assert!(left.is_empty(), "{left:?}");
     }
+}
+
+#[test]
+fn the_failover_demo_completes_its_copy() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut demo = Command::new(root.join("scripts/failover-demo.sh"));
+    let output = demo.arg(binary()).arg(root.join("om")).output().unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && stdout.contains("files are equal"),
+        "{output:?}"
+    );
 }
