@@ -33,6 +33,7 @@ struct State {
     storage: HashMap<String, Vec<StorageReport>>,
     actions: HashMap<String, Vec<PipelineAction>>,
     next_command: i64,
+    term: u64,
 }
 
 #[derive(Clone)]
@@ -80,6 +81,16 @@ impl FakeScm {
 
     pub fn details(&self, uuid: Uuid) -> DatanodeDetailsProto {
         self.state.lock().datanodes[&uuid.to_string()].clone()
+    }
+
+    /// Sets the term in heartbeat responses.
+    pub fn set_term(&self, term: u64) {
+        self.state.lock().term = term;
+    }
+
+    /// Whether the datanode has reported the status of a command.
+    pub fn has_status(&self, id: i64) -> bool {
+        self.state.lock().statuses.contains_key(&id)
     }
 
     /// Queues a command for the next heartbeat of a datanode.
@@ -270,7 +281,7 @@ impl ScmDatanodeService for FakeScm {
     ) -> Result<Response<HeartbeatResponse>, Status> {
         let request = request.into_inner();
         let uuid = request.datanode_uuid;
-        let commands = {
+        let (term, commands) = {
             let mut state = self.state.lock();
             for status in request.command_status {
                 state.statuses.insert(status.id, status);
@@ -290,11 +301,11 @@ impl ScmDatanodeService for FakeScm {
             }
             state.storage.insert(uuid.clone(), request.storage);
             state.actions.insert(uuid.clone(), request.pipeline_actions);
-            state.commands.remove(&uuid).unwrap_or_default()
+            (state.term, state.commands.remove(&uuid).unwrap_or_default())
         };
         self.heartbeat_count.send_modify(|count| *count += 1);
         Ok(Response::new(HeartbeatResponse {
-            term: 1,
+            term,
             commands,
             next_heartbeat_ms: 50,
             ..Default::default()

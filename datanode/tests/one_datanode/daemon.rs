@@ -1,6 +1,8 @@
 //! Cluster membership and the HTTP endpoints.
 
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
+use ozone_proto::scm::DeleteBlocks;
+use ozone_proto::scm::command::Body;
 
 use crate::common;
 use crate::common::{FakeScm, data, http};
@@ -22,6 +24,30 @@ async fn an_scm_of_another_cluster_is_not_joined() {
         text.contains("CID-other") && text.contains(common::scm::CLUSTER),
         "{text}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_responsive_scms_get_heartbeats_and_only_the_newest_term_commands() {
+    let dir = tempfile::tempdir().unwrap();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (deposed, leader) = (FakeScm::start().await, FakeScm::start().await);
+    deposed.set_term(1);
+    leader.set_term(2);
+    let mut options = DatanodeOptions::new(common::config(dir.path(), &[]));
+    options.scm = vec![
+        silent.local_addr().unwrap().to_string(),
+        deposed.address(),
+        leader.address(),
+    ];
+    let datanode = DatanodeServer::start(options).await.unwrap();
+    let command = || Body::DeleteBlocks(DeleteBlocks::default());
+    assert!(leader.execute(datanode.uuid(), command()).await.success);
+
+    let stale = deposed.command(datanode.uuid(), command());
+    deposed.heartbeats(3).await;
+    deposed.set_term(3);
+    assert!(deposed.execute(datanode.uuid(), command()).await.success);
+    assert!(!deposed.has_status(stale));
 }
 
 #[tokio::test(flavor = "multi_thread")]
