@@ -6,8 +6,8 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Sends a GET request, and returns the whole response.
-pub fn response(port: u16, path: &str) -> Result<String, String> {
+/// Sends a GET request, and returns the status and the body.
+pub fn get(port: u16, path: &str) -> Result<(u16, String), String> {
     let text = |error: std::io::Error| format!("port {port}: {error}");
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).map_err(text)?;
@@ -16,12 +16,6 @@ pub fn response(port: u16, path: &str) -> Result<String, String> {
     stream.write_all(request.as_bytes()).map_err(text)?;
     let mut response = String::new();
     stream.read_to_string(&mut response).map_err(text)?;
-    Ok(response)
-}
-
-/// Sends a GET request, and returns the status and the body.
-pub fn get(port: u16, path: &str) -> Result<(u16, String), String> {
-    let response = response(port, path)?;
     let status = response.split(' ').nth(1).and_then(|s| s.parse().ok());
     let body = response.split_once("\r\n\r\n").map(|(_, body)| body);
     match (status, body) {

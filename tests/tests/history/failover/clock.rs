@@ -5,12 +5,6 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 
-use ozone_tests::http;
-use ozone_tests::wait::wait_for;
-
-use super::cluster::HTTP_PORT;
-use crate::TIMEOUT;
-
 const LIBRARY: &str = "clock.so";
 
 /// Compiles the library into the directory of a cluster.
@@ -35,27 +29,28 @@ impl Clock {
         Self(File::options().write(true).open(path).unwrap())
     }
 
-    /// Sets the offset, and waits until the server shows it. Call it on the server's host.
     pub(super) fn shift(&self, hours: i8) {
         self.0.write_all_at(&hours.to_ne_bytes(), 0).unwrap();
-        wait_for(TIMEOUT, || match shown_offset()? {
-            shown if shown == i64::from(hours).rem_euclid(24) => Ok(()),
-            shown => Err(format!(
-                "the clock is {shown} hours ahead instead of {hours}"
-            )),
-        });
     }
 }
 
-/// The lead of the `Date` header of this host's server, in whole hours modulo 24.
-fn shown_offset() -> Result<i64, String> {
-    let response = http::response(HTTP_PORT, "/health")?;
-    let date = response.lines().find(|line| line.starts_with("date: "));
-    let time = date
-        .and_then(|date| date.split(' ').nth(5))
-        .expect("a date");
-    let fields = time.split(':').map(|field| field.parse::<i64>().unwrap());
-    let seconds = fields.fold(0, |sum, field| sum * 60 + field);
-    let now = time::OffsetDateTime::now_utc().unix_timestamp();
-    Ok((seconds - now + 1800).rem_euclid(86_400) / 3600)
+#[test]
+fn a_server_sees_its_shifted_clock() {
+    let dir = tempfile::tempdir().unwrap();
+    build_library(dir.path());
+    let mut command = Command::new(ozone_tests::cluster::binary());
+    command
+        .args(["scm", "--init", "--set"])
+        .arg(format!("ozone.metadata.dirs={}", dir.path().display()));
+    Clock::preload(&mut command, dir.path(), "scm").shift(-1);
+    let an_hour_ago_ms = || (time::OffsetDateTime::now_utc().unix_timestamp() - 3600) * 1000;
+    let before = an_hour_ago_ms();
+    assert!(command.output().unwrap().status.success());
+    let version = fs::read_to_string(dir.path().join("scm/current/VERSION")).unwrap();
+    let created = version.lines().find_map(|line| line.strip_prefix("cTime="));
+    let created: i64 = created.unwrap().parse().unwrap();
+    assert!(
+        (before..an_hour_ago_ms() + 1000).contains(&created),
+        "{version}"
+    );
 }

@@ -20,7 +20,7 @@ use crate::process::{Mount, Process, save_logs};
 use crate::remote::{Remote, ozone};
 
 /// Every server has its HTTP port on the loopback interface of its host, so that no partition hides it.
-pub(super) const HTTP_PORT: u16 = 9800;
+const HTTP_PORT: u16 = 9800;
 const GATEWAY: &str = "127.0.0.1:9878";
 const SERVICE: &str = "ha";
 

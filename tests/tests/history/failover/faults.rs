@@ -45,11 +45,8 @@ impl Failure {
                     cluster.network.set_linked(server.host, peer.host, !failed);
                 }
             }
-            Self::Clock(hours) => {
-                let clock = &cluster.running[&server].clock;
-                let hours = if failed { hours } else { 0 };
-                cluster.network.on(server.host, || clock.shift(hours));
-            }
+            Self::Clock(hours) if failed => cluster.running[&server].clock.shift(hours),
+            Self::Clock(_) => cluster.running[&server].clock.shift(0),
         }
     }
 }
