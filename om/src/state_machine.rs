@@ -32,7 +32,7 @@ use crate::tables;
 
 /// The replicated state of the OM.
 pub struct OmState {
-    /// `None` only after a restore that failed half-way.
+    /// `None` during a restore, and after one that failed half-way.
     store: RwLock<Option<Arc<Store>>>,
     dir: PathBuf,
     cache: BlockCache,
@@ -64,10 +64,12 @@ impl OmState {
         })
     }
 
-    /// Returns the live database. Fails after an incomplete restore.
+    /// Returns the live database. Fails during a restore.
     pub fn store(&self) -> Result<Arc<Store>> {
         let store = self.store.read().clone();
-        store.ok_or_else(|| OmError::Storage("the database is closed: restart the OM".into()))
+        store.ok_or_else(|| {
+            OmError::Storage("the database is being replaced by a checkpoint".into())
+        })
     }
 
     /// Returns the request's reply from the retry cache. Refuses a call below its client's low-water mark.
@@ -366,15 +368,16 @@ impl StateMachine for OmState {
     }
 
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError> {
-        let mut slot = self.store.write();
-        self.checkpoints.close();
-        if let Some(old) = slot.take() {
+        // Readers fail meanwhile, instead of waiting: one of them may hold the old database open.
+        let old = self.store.write().take();
+        if let Some(old) = old {
             old.close();
         }
+        self.checkpoints.close();
         store::swap_in(&self.dir, &dir.join(store::NAME)).map_err(fault)?;
         let fresh = Store::open(&self.dir, self.cache.clone()).map_err(fault)?;
         *self.retry_cache.lock() = RetryCache::load(&fresh).map_err(fault)?;
-        *slot = Some(Arc::new(fresh));
+        *self.store.write() = Some(Arc::new(fresh));
         Ok(())
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use clap::Args;
 use ozone_client::{Client, ClientConfig};
-use ozone_common::config::{Config, HostPort};
+use ozone_common::config::{Config, HostPort, om_nodes};
 use ozone_fs::MountOptions;
 use tokio::time::timeout;
 
-use crate::daemon::with_wait_notice;
+use crate::daemon::{text, with_wait_notice};
 use crate::{mount_helper, signals};
 
 /// How long a mount in progress gets to complete after a stop signal.
@@ -22,7 +22,7 @@ const OM_PORT: u16 = 9862;
 /// Arguments of `ozone mount`.
 #[derive(Args)]
 pub(crate) struct MountArgs {
-    /// OM addresses as host[:port], separated by commas. The default port is 9862.
+    /// OM addresses as host[:port], separated by commas. The default port is 9862. Or the id of a configured OM service.
     om: String,
     /// Empty directory to mount on.
     mountpoint: PathBuf,
@@ -40,15 +40,7 @@ pub(crate) fn options_help() -> String {
 /// Mounts the filesystem and serves it until a stop signal or an unmount.
 pub(crate) async fn run(args: MountArgs, config: Config) -> Result<(), String> {
     let mut client = ClientConfig::from_config(&config).map_err(|e| e.to_string())?;
-    client.om = args
-        .om
-        .split(',')
-        .map(|om| {
-            HostPort::parse_with(om, OM_PORT)
-                .map(|a| a.to_string())
-                .map_err(|e| e.to_string())
-        })
-        .collect::<Result<_, _>>()?;
+    client.om = om_addresses(&args.om, &config)?;
     let mut options = MountOptions {
         source: args.om.clone(),
         guard: std::env::current_exe().ok(),
@@ -83,6 +75,20 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<(), String> {
     };
     client.close().await;
     ended
+}
+
+/// Expands the id of a configured OM service, or parses a list of addresses.
+fn om_addresses(list: &str, config: &Config) -> Result<Vec<String>, String> {
+    let services = config.get_list("ozone.om.service.ids").map_err(text)?;
+    if services.iter().any(|service| service == list) {
+        let config = config
+            .with([("ozone.om.internal.service.id", list)])
+            .map_err(text)?;
+        let nodes = om_nodes(&config).map_err(text)?;
+        return Ok(nodes.iter().map(|node| node.address.to_string()).collect());
+    }
+    let parse = |om| HostPort::parse_with(om, OM_PORT).map(text).map_err(text);
+    list.split(',').map(parse).collect()
 }
 
 /// Connects, and prints a notice while the OM is unreachable. An OM may start later than its mounts.

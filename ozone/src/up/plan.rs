@@ -32,7 +32,13 @@ pub(super) fn plan(args: &UpArgs) -> Result<Plan, String> {
     let lock = lock(&args.dir)?;
     let dir = std::path::absolute(&args.dir).map_err(|e| format!("{}: {e}", args.dir.display()))?;
     let recorded = ports::recorded(&dir)?;
-    let existing = ports::counts(&recorded);
+    let mut existing = ports::counts(&recorded);
+    // A start that failed has recorded no ports, but its new members may have joined.
+    for (kind, count) in [("om", &mut existing.oms), ("scm", &mut existing.scms)] {
+        while *count > 0 && dir.join(start::member_dir(kind, *count)).exists() {
+            *count += 1;
+        }
+    }
     let counts = Counts {
         oms: count(&dir, ("oms", args.oms), existing.oms)?.unwrap_or(1),
         scms: count(&dir, ("scms", args.scms), existing.scms)?.unwrap_or(1),

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use futures::future::{join_all, select_all};
+use futures::future::{join_all, select_all, try_join_all};
 use ozone_client::{Client, ClientConfig, LocalOm};
 use ozone_common::caller::Caller;
 use ozone_common::config::Config;
@@ -47,6 +47,11 @@ impl Servers {
         join_all(self.scms.into_iter().map(ScmServer::shutdown)).await;
     }
 
+    async fn wait_for_scms(&self) -> Result<(), String> {
+        let ready = try_join_all(self.scms.iter().map(ScmServer::wait_ready));
+        ready.await.map(drop).map_err(|e| e.to_string())
+    }
+
     /// Starts all servers, and returns their shared configuration.
     async fn start(
         &mut self,
@@ -54,13 +59,23 @@ impl Servers {
         config: &Config,
         (ports, counts): (&Ports, Counts),
     ) -> Result<Config, String> {
+        // New SCMs need a certificate to join, and issuing it needs a quorum of the existing ones.
+        let mut new = Vec::new();
         for node in 0..counts.scms {
-            self.scms.push(start_scm(dir, config, node).await?);
+            let version = dir
+                .join(member_dir("scm", node))
+                .join("data/scm/current/VERSION");
+            match node == 0 || blocking(move || version.exists()).await? {
+                true => self.scms.push(start_scm(dir, config, node).await?),
+                false => new.push(node),
+            }
         }
-        for scm in &self.scms {
-            scm.wait_ready().await.map_err(|e| e.to_string())?;
+        self.wait_for_scms().await?;
+        let config = with_certificates(dir, config, !new.is_empty()).await?;
+        for node in new {
+            self.scms.push(start_scm(dir, &config, node).await?);
         }
-        let config = with_certificates(dir, config).await?;
+        self.wait_for_scms().await?;
         for node in 0..counts.datanodes {
             self.datanodes
                 .push(start_datanode(dir, &config, ports, node).await?);
@@ -117,18 +132,14 @@ async fn start_gateway(config: &Config, oms: &[OmServer]) -> Result<(Client, S3S
     Ok((client, s3.map_err(|e| e.to_string())?))
 }
 
-/// Returns the configuration of the OM or SCM with this zero-based index: its node id, and its directories under `om`,
-/// `om-2`, and so on.
+/// Returns the configuration of the OM or SCM with this zero-based index: its node id and its directories.
 fn member_config(
     dir: &Path,
     config: &Config,
     (kind, node): (&str, u16),
     keys: &[(&str, &str)],
 ) -> Result<Config, String> {
-    let name = match node {
-        0 => kind.to_owned(),
-        _ => format!("{kind}-{}", node + 1),
-    };
+    let name = member_dir(kind, node);
     let id = (
         format!("ozone.{kind}.node.id"),
         format!("{kind}{}", node + 1),
@@ -158,13 +169,16 @@ fn scm_config(dir: &Path, config: &Config, node: u16) -> Result<Config, String> 
 }
 
 /// With security enabled, issues a join certificate and a client certificate for the current user, at every start.
-async fn with_certificates(dir: &Path, config: &Config) -> Result<Config, String> {
+async fn with_certificates(dir: &Path, config: &Config, scms_join: bool) -> Result<Config, String> {
     if !tls_enabled(config).map_err(|e| e.to_string())? {
         return Ok(config.clone());
     }
     let options = ScmOptions::new(scm_config(dir, config, 0)?);
     let user = Caller::of_process().user;
-    let servers = ["OM", "DATANODE"].map(str::to_owned).to_vec();
+    let servers = ["OM", "DATANODE"]
+        .into_iter()
+        .chain(scms_join.then_some("SCM"));
+    let servers = servers.map(str::to_owned).collect();
     let mut pairs = Vec::new();
     for (key, name, subject, valid) in [
         (CLIENT_FILE, "client.pem", CertificateFor::User(user), None),
@@ -195,6 +209,14 @@ async fn start_scm(dir: &Path, config: &Config, node: u16) -> Result<ScmServer, 
     };
     formatted.map_err(|e| e.to_string())?;
     ScmServer::start(options).await.map_err(|e| e.to_string())
+}
+
+/// Returns the directory name of the OM or SCM with this zero-based index.
+pub(super) fn member_dir(kind: &str, node: u16) -> String {
+    match node {
+        0 => kind.to_owned(),
+        _ => format!("{kind}-{}", node + 1),
+    }
 }
 
 /// Returns the directory name of the datanode with this zero-based index.

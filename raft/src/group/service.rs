@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::future::{join, join_all, join3};
+use futures::future::{join, join_all, join4};
 use tokio::sync::{Mutex, RwLock, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -53,7 +53,8 @@ impl Group {
         let group = self.clone();
         let task = tokio::spawn(async move {
             let comparing = group.compare_periodically(config.checksum_interval);
-            join3(
+            join4(
+                group.step_down_when_stalled(),
                 group.announce_periodically(&config),
                 comparing,
                 group.resync_when_diverged(),

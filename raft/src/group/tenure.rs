@@ -16,6 +16,11 @@ use tokio::time::{sleep, timeout};
 use super::{Barriers, Group, Member, MemberRole, WAIT_LIMIT, fatal};
 use crate::{RaftError, Result};
 
+/// How long a leader may apply nothing, although a follower has newer entries, before it steps down.
+const STALL_LIMIT: Duration = Duration::from_secs(2);
+/// Number of checks within that time. Counting them ignores pauses of the whole process.
+const STALL_CHECKS: u32 = 4;
+
 /// One uninterrupted period in which this member leads with a quorum. A term may have several.
 pub struct Tenure {
     group: Arc<Group>,
@@ -75,6 +80,45 @@ impl Group {
         if !matches!(transfer.await, Ok(Ok(()))) {
             tracing::info!("no member has taken over the leadership");
         }
+    }
+
+    /// Replaces a leader whose disk hangs. Its heartbeats continue, so the others would never elect another. Never
+    /// returns.
+    pub(super) async fn step_down_when_stalled(&self) {
+        let (mut stuck_at, mut checks) = (None, 0);
+        loop {
+            sleep(STALL_LIMIT / STALL_CHECKS).await;
+            let now = self.first_unapplied_on_followers();
+            checks = if now.is_some() && now == stuck_at {
+                checks + 1
+            } else {
+                0
+            };
+            stuck_at = now;
+            if checks >= STALL_CHECKS {
+                tracing::warn!(
+                    index = stuck_at,
+                    "the leader cannot apply its log, and steps down: check its disks"
+                );
+                self.step_down().await;
+                checks = 0;
+            }
+        }
+    }
+
+    /// Returns the index of the next entry to apply, if this member leads and a follower has stored that entry.
+    fn first_unapplied_on_followers(&self) -> Option<u64> {
+        let next = self.adapter.position().next();
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let mut followers = metrics
+            .replication
+            .iter()
+            .flatten()
+            .filter(|(id, _)| **id != self.me);
+        followers
+            .any(|(_, stored)| stored.is_some_and(|id| id.index() >= next))
+            .then_some(next)
     }
 
     /// Waits until this member leads with a quorum and has applied its whole log, including the proposals that were

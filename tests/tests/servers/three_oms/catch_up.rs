@@ -10,7 +10,7 @@ use ozone_tests::content::number;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 
-use super::{TIMEOUT, counter, start};
+use super::{TIMEOUT, counter, start, transfer};
 
 /// Makes the leader purge its log early, so that a member needs a checkpoint.
 const SHORT_LOG: [(&str, &str); 1] = [("ozone.om.ratis.log.purge.gap", "100")];
@@ -68,14 +68,7 @@ fn sent(cluster: &Daemons, sources: &[usize]) -> u64 {
 
 /// Makes `om` the leader, and reads a key of the first snapshot from it.
 fn assert_serves_snapshots(cluster: &Daemons, om: usize) {
-    wait_for(TIMEOUT, || {
-        let output = cluster.ozone(&["admin", "om", "transfer", "-n", &format!("om{om}")]);
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or_else(|| format!("{output:?}"))
-    });
+    transfer(cluster, om);
     cluster.succeed(&["sh", "key", "info", "vol1/bucket1/.snapshot/snap0/round0/7"]);
 }
 

@@ -7,6 +7,8 @@ mod replicas;
 use std::fs;
 use std::time::Duration;
 
+use ozone_tests::freeze::Frozen;
+use ozone_tests::power::PowerDisk;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
@@ -29,6 +31,17 @@ fn counter(cluster: &Daemons, om: usize, name: &str) -> u64 {
         .sum()
 }
 
+/// Makes `om` the leader, as soon as it has caught up.
+fn transfer(cluster: &Daemons, om: usize) {
+    let node = format!("om{om}");
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(&["admin", "om", "transfer", "-id", "oms", "-n", &node]);
+        let done =
+            output.stdout == format!("Transfer leadership successfully to {node}.\n").as_bytes();
+        done.then_some(()).ok_or_else(|| format!("{output:?}"))
+    });
+}
+
 fn refusal(cluster: &Daemons, args: &[&str]) -> String {
     let output = cluster.ozone(args);
     assert_eq!(output.status.code(), Some(255), "{output:?}");
@@ -42,12 +55,7 @@ fn a_mount_with_one_address_outlives_the_death_of_each_om() {
     let bucket = cluster.bucket("vol", "bucket");
     for n in 1..=3 {
         let node = format!("om{n}");
-        wait_for(TIMEOUT, || {
-            let output = cluster.ozone(&["admin", "om", "transfer", "-id", "oms", "-n", &node]);
-            let done = output.stdout
-                == format!("Transfer leadership successfully to {node}.\n").as_bytes();
-            done.then_some(()).ok_or_else(|| format!("{output:?}"))
-        });
+        transfer(&cluster, n);
         fs::write(bucket.join(format!("before-{n}")), &node).unwrap();
         cluster.kill9(Daemon::OmNode(n));
         fs::write(bucket.join(format!("after-{n}")), &node).unwrap();
@@ -164,4 +172,35 @@ fn ozone_up_grows_to_three_oms_and_three_scms() {
     assert_eq!(fs::read(&file).unwrap(), vec![7; 100_000]);
     fs::write(&file, vec![8; 100_000]).unwrap();
     assert_eq!(roles(&cluster, "om").lines().count(), 3);
+}
+
+#[test]
+fn ozone_up_runs_three_of_each_under_tls() {
+    let mut cluster = Cluster::new(ClusterOptions::default());
+    cluster.set("ozone.security.enabled=true");
+    cluster.set("ozone.client.follower.read.enabled=true");
+    cluster.set_args(&["--oms", "3", "--scms", "3"]);
+    cluster.restart();
+    let file = cluster.bucket("vol", "bucket").join("file");
+    fs::write(&file, vec![7; 100_000]).unwrap();
+    cluster.stop();
+    cluster.restart();
+    assert_eq!(fs::read(&file).unwrap(), vec![7; 100_000]);
+}
+
+#[test]
+fn writes_go_on_while_the_disk_of_the_leader_hangs() {
+    let disk = PowerDisk::new();
+    let mut cluster = start(&[("ozone.om.ratis.log.purge.gap", "100")], 2);
+    cluster.configure_oms(3..=3);
+    std::os::unix::fs::symlink(disk.path(), cluster.om_dir(3)).unwrap();
+    cluster.spawn_with(Daemon::OmNode(3), &["--bootstrap"]);
+    cluster.wait_for_voters(3);
+    transfer(&cluster, 3);
+    let frozen = Frozen::new(&disk);
+    cluster.succeed(&["freon", "ockg", "-n", "500", "-s", "100"]);
+    cluster.succeed(&["sh", "snapshot", "create", "vol1/bucket1", "snap"]);
+    assert_ne!(cluster.om_leader(), 3);
+    drop(frozen);
+    cluster.assert_equal_oms();
 }
