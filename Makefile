@@ -28,7 +28,7 @@ help:
 	@echo 'make soak    run the long tests   (FILES=100000 REAL_FILES=10000 MIB=2048 KEYS=10000 S3_MIB=5120 REPEAT=5)'
 	@echo '             ROUNDS=50   rounds per kill, power-cut and snapshot test'
 	@echo '             MINUTES=0   minimum duration of each kill and power-cut test,'
-	@echo '                         and of the history checker (default there: 120)'
+	@echo '                         and of the history checker (default there: 120) and each failover run (10)'
 	@echo '             RATE=1000   maximum requests per second of the fuzzer, which runs for MINUTES (default there: 60)'
 	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
 	@echo 'make docs    regenerate docs/metrics.md'
@@ -116,6 +116,8 @@ soak: root tools test-binaries
 	MINUTES=$${MINUTES:-120} cargo test -p ozone-tests --test history -- histories --nocapture
 	KEYS=$${OM_KEYS:-1000000} SNAPSHOTS=20 STEPS=$${STEPS:-100000} cargo test -p ozone-tests --test servers -- \
 	  three_oms::catch_up::a_new_om three_oms::replicas --test-threads=1 --nocapture
+	for faults in FAULTS=kill-om FAULTS=kill-scm ''; do env $$faults MINUTES=$${MINUTES:-10} CLIENTS=$${CLIENTS:-32} \
+	  cargo test -p ozone-tests --test history -- only_pause --nocapture || exit 1; done
 	cargo run -p ozone-lease-model -- --states $${STATES:-8000000}
 	for round in $$(seq $${REPEAT:-5}); do echo "soak: outages, round $$round"; \
 	  cargo test -p ozone-tests --test servers -- daemons:: full_disk:: reclaim:: --test-threads=1 || exit 1; done

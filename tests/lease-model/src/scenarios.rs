@@ -172,6 +172,24 @@ fn retries_and_grants() -> Vec<Scenario> {
             |config| config.failovers = 1,
         ),
         scenario(
+            "relock",
+            "the OM fails over while a mount holds a lock in memory",
+            [&[Lock, Append, Fsync], &[], &[Lock, Append]],
+            |config| (config.owner, config.failovers) = (M0, 1),
+        ),
+        scenario(
+            "resend",
+            "the OM fails over while requests arrive twice",
+            [&[Create(0), Unlink(0)], &[], &[Lookup(0)]],
+            |config| (config.duplicates, config.failovers) = (1, 1),
+        ),
+        scenario(
+            "regrant",
+            "the OM fails over while it grants the delegation",
+            [&[Create(0), Fsync], &[], &[Lookup(0)]],
+            |config| (config.grants, config.failovers) = (true, 1),
+        ),
+        scenario(
             "grants",
             "the delegation is granted and recalled",
             [&[Create(0), Unlink(0)], &[Lookup(0)], &[]],

@@ -1,4 +1,4 @@
-//! Ledger clients that work without a break, and the durations of their operations.
+//! Ledger clients in threads, and the durations of their operations.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ use crate::TIMEOUT;
 /// The time between the operations of one client. It leaves CPU time for the servers.
 const THINK_TIME: Duration = Duration::from_millis(100);
 /// A client has recovered from an event after this many operations.
-const PROGRESS: usize = 4;
+const PROGRESS: usize = 3;
 
 /// The start and the end of each operation.
 type Times = Arc<Mutex<Vec<(Instant, Instant)>>>;
@@ -30,6 +30,7 @@ struct Running {
 pub(super) struct Load {
     clients: Vec<Running>,
     stop: Arc<AtomicBool>,
+    resting: Arc<AtomicBool>,
 }
 
 impl Load {
@@ -37,16 +38,19 @@ impl Load {
     pub(super) fn add(&mut self, name: String, mut via: Interface, rng: &mut StdRng) {
         let (mut ledger, mut rng) = (Ledger::new(name.clone()), StdRng::from_rng(rng));
         let times = Times::default();
-        let (stop, record) = (self.stop.clone(), times.clone());
+        let (stop, resting, record) = (self.stop.clone(), self.resting.clone(), times.clone());
         let work = move || {
             while !stop.load(Ordering::Relaxed) {
+                thread::sleep(THINK_TIME);
+                if resting.load(Ordering::Relaxed) {
+                    continue;
+                }
                 let start = Instant::now();
                 if let Err(error) = ledger.step(&mut via, &mut rng) {
                     let now = time::OffsetDateTime::now_utc().time();
                     panic!("at {now}, after {:?}: {error}", start.elapsed());
                 }
                 record.lock().unwrap().push((start, Instant::now()));
-                thread::sleep(THINK_TIME);
             }
             (ledger, via)
         };
@@ -56,6 +60,11 @@ impl Load {
             times,
             thread,
         });
+    }
+
+    /// Resting clients start no operations.
+    pub(super) fn set_resting(&self, resting: bool) {
+        self.resting.store(resting, Ordering::Relaxed);
     }
 
     /// Waits until every client has completed some operations that began after `since`.

@@ -83,10 +83,12 @@ struct Stage {
     /// The name of the current fault, and its start.
     fault: (&'static str, Instant),
     pauses: Pauses,
+    /// Whether the ledger clients rest between faults, which shortens a run on a busy machine.
+    rests: bool,
 }
 
 impl Stage {
-    fn start(rng: &mut StdRng) -> Self {
+    fn start(rests: bool, rng: &mut StdRng) -> Self {
         let mut cluster = Cluster::start(&[BUCKET, SHARED, ALONE]);
         let last: &[&str] = if cluster.all(Role::Om).len() > 1 {
             &["read=follower"]
@@ -102,11 +104,12 @@ impl Stage {
             cluster,
             fault: ("", Instant::now()),
             pauses: Pauses::default(),
+            rests,
         };
+        stage.load.set_resting(true);
         for client in 0..number("CLIENTS", 14).saturating_sub(CHECKED_CLIENTS) {
             stage.add_client(client, rng);
         }
-        stage.load.await_progress(Instant::now());
         stage
     }
 
@@ -219,6 +222,7 @@ impl UnderTest for Stage {
             self.cluster.await_health(server);
         }
         self.recover(format!("{name}, its end"), began, Instant::now());
+        self.load.set_resting(self.rests);
     }
 }
 
@@ -231,7 +235,7 @@ fn programs_only_pause_while_leaders_fail() {
         &FAULTS[..if is_quick { QUICK_FAULTS } else { FAULTS.len() }],
     );
     let mut workloads = Deck::selected("WORKLOADS", &Workload::ALL);
-    let mut stage = Stage::start(&mut rng);
+    let mut stage = Stage::start(minutes == 0, &mut rng);
     let mut workers = [(); WORKERS].map(|()| Worker::start());
     let start = Instant::now();
     let (mut rounds, mut explained) = (0, 0);
@@ -261,6 +265,7 @@ fn programs_only_pause_while_leaders_fail() {
             plan.workload
         );
         stage.fault.0 = name;
+        stage.load.set_resting(false);
         let history = round::run(
             &plan,
             stage.roots(),
@@ -268,6 +273,9 @@ fn programs_only_pause_while_leaders_fail() {
             &mut workers,
             &mut rng,
         );
+        if let Some(slowest) = history.events.iter().max_by_key(|e| e.end - e.start) {
+            println!("  slowest shared call: {slowest}");
+        }
         let (verdict, errors) = (history.check(), errors(&history));
         if matches!(verdict, Verdict::Violation(_)) || !errors.is_empty() {
             save(stage.cluster.dir(), &history);
