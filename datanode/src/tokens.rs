@@ -13,8 +13,9 @@ use uuid::Uuid;
 
 use crate::error::{OpError, OpResult};
 
-/// Lifetime of a peer token in milliseconds; must cover the clock skew between datanodes.
-const PEER_TOKEN_MS: u64 = 10 * 60_000;
+/// Lifetime of a peer token in milliseconds; must cover the clock skew between datanodes. One clock may be an hour
+/// ahead and another an hour behind.
+const PEER_TOKEN_MS: u64 = 3 * 3_600_000;
 
 /// Returns the block id used in tokens. The reserved local id 0 stands for the whole container.
 pub(crate) fn block_of(container: i64, local: i64) -> BlockId {

@@ -69,21 +69,22 @@ impl Load {
 
     /// Waits until every client has completed some operations that began after `since`.
     pub(super) fn await_progress(&self, since: Instant) {
-        for Running {
-            name,
-            times,
-            thread,
-        } in &self.clients
-        {
-            wait_for(TIMEOUT, || {
-                assert!(!thread.is_finished(), "the client {name} has failed");
-                let times = times.lock().unwrap();
+        wait_for(TIMEOUT, || {
+            for client in &self.clients {
+                assert!(
+                    !client.thread.is_finished(),
+                    "the client {} has failed",
+                    client.name
+                );
+            }
+            self.clients.iter().try_for_each(|client| {
+                let times = client.times.lock().unwrap();
                 match times.iter().rev().nth(PROGRESS - 1) {
                     Some((start, _)) if *start > since => Ok(()),
-                    _ => Err(format!("the client {name} makes no progress")),
+                    _ => Err(format!("the client {} makes no progress", client.name)),
                 }
-            });
-        }
+            })
+        });
     }
 
     /// The longest operation that has ended after `since`, and its client.
