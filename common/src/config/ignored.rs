@@ -166,7 +166,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.om.ranger.https-address",
     "ozone.om.ranger.service",
     "ozone.om.ratis.minimum.timeout",
-    "ozone.om.ratis.segment.size",
     "ozone.om.ratis.server.failure.timeout.duration",
     "ozone.om.ratis.server.leaderelection.pre-vote",
     "ozone.om.ratis.server.request.timeout",

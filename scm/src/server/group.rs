@@ -38,6 +38,7 @@ pub(super) async fn open(
         members: founder.into_iter().collect(),
         options: RaftOptions {
             disk: options.disk.clone(),
+            segment_bytes: options.config.get_size("ozone.scm.ha.ratis.segment.size")?,
             ..RaftOptions::service()
         },
     };
