@@ -15,7 +15,7 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools build binaries test-binaries up dist check lint docs deny root test one soak bench
+.PHONY: help setup tools build binaries test-binaries up dist check lint docs deny root test one simulate soak bench
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -23,12 +23,14 @@ help:
 	@echo 'make test    set up, and run every check and test; needs root to mount test disks'
 	@echo 'make one     run selected cluster tests   (TEST="--test mount posix::")'
 	@echo '             OPTIMIZE=no   builds the servers without optimisation: the fastest way from a change to a test'
+	@echo 'make simulate   print the simulated run of one seed   (SEED=1)'
 	@echo 'make check   run the quick checks: formatting, lints and unit tests'
 	@echo 'make soak    run the long tests   (FILES=100000 REAL_FILES=10000 MIB=2048 KEYS=10000 S3_MIB=5120 REPEAT=5)'
 	@echo '             ROUNDS=50   rounds per kill, power-cut and snapshot test'
 	@echo '             MINUTES=0   minimum duration of each kill and power-cut test,'
 	@echo '                         and of the history checker (default there: 120)'
 	@echo '             RATE=1000   maximum requests per second of the fuzzer, which runs for MINUTES (default there: 60)'
+	@echo '             SEEDS=5000  runs of the simulation'
 	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
 	@echo 'make docs    regenerate docs/metrics.md'
 	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
@@ -87,6 +89,10 @@ one: root .cargo/native.toml
 	$(BUILD) $(TEST_CONFIG) --profile test $(ONE_BINARIES)
 	cargo test -p ozone-tests $(TEST) -- --test-threads=1 --nocapture
 
+simulate: setup
+	$(BUILD) $(TEST_CONFIG) --profile test -p ozone-simulation
+	@dir=$$(mktemp -d); trap 'rm -rf "$$dir"' EXIT; "$(CARGO_TARGET_DIR)/debug/ozone-simulation" $${SEED:-1} "$$dir"
+
 test: root tools test-binaries
 	@scripts/test.sh $(TEST_THREADS)
 
@@ -110,6 +116,7 @@ soak: root tools test-binaries
 	MEASURE=5 cargo test -p ozone-tests --test servers -- paused_datanode:: --test-threads=1 --nocapture
 	for whole in 0 3; do WHOLE=$$whole MEASURE=5 cargo test -p ozone-tests --test servers -- bad_disks::writers --nocapture || exit 1; done
 	MINUTES=$${MINUTES:-120} cargo test -p ozone-tests --test history -- histories --nocapture
+	SEEDS=$${SEEDS:-5000} REPEATED_SEEDS=100 cargo test -p ozone-simulation -- --nocapture
 	cargo run -p ozone-lease-model -- --states $${STATES:-8000000}
 	for round in $$(seq $${REPEAT:-5}); do echo "soak: outages, round $$round"; \
 	  cargo test -p ozone-tests --test servers -- daemons:: full_disk:: reclaim:: --test-threads=1 || exit 1; done

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 
 const FOUNDATIONS: &[&str] = &["proto", "common", "kv", "rpc", "raft", "security"];
-const ANYTHING: &[&str] = &["ozone", "tests-wire"];
+const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 
 /// Crates of this workspace that `name` may depend on; `None` when any.
 fn allowed(name: &str) -> Option<&'static [&'static str]> {

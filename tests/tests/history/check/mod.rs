@@ -3,6 +3,7 @@
 pub(crate) mod model;
 mod relax;
 mod search;
+#[cfg(test)]
 mod tests;
 
 use std::fmt;

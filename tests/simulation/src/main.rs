@@ -1,0 +1,99 @@
+//! `ozone-simulation SEED DIR` runs a cluster under the faults that the seed chooses, and checks the outcome. `DIR` is
+//! an empty directory. See docs/simulation.md.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod admin;
+#[allow(dead_code, reason = "parts of the model describe mounts")]
+#[path = "../../tests/history/check/mod.rs"]
+mod check;
+mod disk;
+mod faults;
+mod hosts;
+mod kernel;
+mod network;
+mod server;
+mod trace;
+mod workload;
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::admin::Admin;
+use crate::hosts::{CLIENTS, DATANODE, OMS, SCMS};
+use crate::server::Server;
+use crate::workload::{Record, Worker};
+
+/// The simulated time during which faults start.
+const FAULT_TIME: Duration = Duration::from_secs(8);
+/// The simulated time after which a phase counts as stuck.
+const PHASE_LIMIT: Duration = Duration::from_secs(120);
+/// Ends a run in which a thread never waits, or waits outside the simulation.
+const REAL_SECONDS: u32 = 120;
+
+/// A runtime without I/O waits only for timers and wakes, which the kernel simulates.
+fn runtime() -> Runtime {
+    let runtime = Builder::new_current_thread().enable_time().build();
+    runtime.expect("a runtime")
+}
+
+fn main() {
+    let arguments: Vec<_> = std::env::args().collect();
+    let [_, seed, dir] = &arguments[..] else {
+        eprintln!("usage: ozone-simulation SEED DIR");
+        kernel::exit(2);
+    };
+    kernel::limit_real_time(REAL_SECONDS);
+    // The recorder of metrics calibrates its clock.
+    kernel::boot(seed.parse().expect("the seed is a number"), || {
+        ozone_common::telemetry::metrics_handle().expect("a recorder");
+    });
+    trace::install();
+    ozone_scm::enforce_lock_order();
+    runtime().block_on(simulate(Path::new(dir)));
+}
+
+async fn phase<T>(name: &str, work: impl Future<Output = T>) -> T {
+    trace::event("phase", name);
+    let done = tokio::time::timeout(PHASE_LIMIT, work).await;
+    done.unwrap_or_else(|_| panic!("the phase \"{name}\" is stuck after {PHASE_LIMIT:?}"))
+}
+
+async fn simulate(dir: &Path) -> ! {
+    let (site, record) = (hosts::site(), Record::default());
+    let start = |host| {
+        let mut server = Server::new(host, &site, dir);
+        server.start();
+        server
+    };
+    let (mut scms, mut oms, _datanode) = (SCMS.map(start), OMS.map(start), start(DATANODE));
+    let admin = phase("form the groups", Admin::connect(&site)).await;
+    let created = phase("create the namespace", admin.create_namespace()).await;
+    created.expect("the namespace is created");
+    let workers = (0..CLIENTS.len()).map(|number| Worker::connect(number, &site, &record));
+    let workers = try_join_all(workers).await.expect("the clients connect");
+
+    let end = kernel::now() + FAULT_TIME;
+    let faults = async {
+        tokio::join!(
+            faults::disturb_servers(&mut scms, end),
+            faults::disturb_servers(&mut oms, end),
+            faults::disturb_network(end),
+            faults::move_leaders(&admin, end),
+            join_all(workers.iter().map(|worker| worker.run(end))),
+            workers[0].allocate_blocks(end),
+        )
+    };
+    phase("inject faults", faults).await;
+
+    let reads = join_all(workers.iter().map(Worker::read_all));
+    phase("read everything", reads).await;
+    record.assert_linearizable();
+    phase("restore the groups", admin.wait_for_voters()).await;
+    phase("compare the replicas", admin.assert_equal_replicas()).await;
+    trace::summarize();
+    kernel::exit(0)
+}

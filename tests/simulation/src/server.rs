@@ -1,0 +1,225 @@
+//! Starts, stops and crashes the real servers. Each run of a server is a process with a runtime of its own.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ozone_common::clock::SystemClock;
+use ozone_common::config::Config;
+use ozone_common::disk::PowerCut;
+use ozone_common::rng::OsRng;
+use ozone_datanode::{DatanodeOptions, DatanodeServer};
+use ozone_om::{OmOptions, OmServer};
+use ozone_scm::{ScmOptions, ScmServer};
+use tokio::sync::oneshot;
+
+use crate::disk::TimedDisk;
+use crate::hosts::{Host, OMS, SCMS};
+use crate::kernel::{self, Process};
+use crate::{network, runtime, trace};
+
+/// The limit on the difference between two wall clocks.
+const MAX_SKEW_MS: u64 = 5000;
+
+pub(crate) struct Server {
+    pub(crate) host: Host,
+    pub(crate) disk: Arc<TimedDisk>,
+    site: Config,
+    dir: PathBuf,
+    starts: usize,
+    formatted: Arc<AtomicBool>,
+    running: Option<Running>,
+}
+
+struct Running {
+    process: Process,
+    stop: oneshot::Sender<()>,
+    stopped: oneshot::Receiver<()>,
+}
+
+/// The parameters of one run of a server.
+struct Launch {
+    host: Host,
+    config: Config,
+    disk: Arc<TimedDisk>,
+    formatted: Arc<AtomicBool>,
+    stop: oneshot::Receiver<()>,
+}
+
+impl Server {
+    pub(crate) fn new(host: Host, site: &Config, root: &Path) -> Self {
+        Self {
+            host,
+            disk: TimedDisk::new(),
+            site: site.clone(),
+            dir: root.join(host.name()),
+            starts: 0,
+            formatted: Arc::default(),
+            running: None,
+        }
+    }
+
+    fn config(&self) -> Config {
+        // A killed process keeps its RocksDB lock, which is registered under the spelling of the path.
+        let dir = format!("{}{}", self.dir.display(), "/.".repeat(self.starts));
+        let mut own = vec![
+            ("hdds.datanode.dir", format!("{dir}/data")),
+            ("ozone.metadata.dirs", dir),
+        ];
+        for (key, group) in [("ozone.scm.node.id", SCMS), ("ozone.om.node.id", OMS)] {
+            if group.contains(&self.host) {
+                own.push((key, self.host.to_string()));
+            }
+        }
+        self.site.with(own).expect("a valid configuration")
+    }
+
+    /// Starts the process, and does not wait for it.
+    pub(crate) fn start(&mut self) {
+        trace::event("start", self.host);
+        std::fs::create_dir_all(self.dir.join("data")).expect("a writable directory");
+        network::set_power(self.host, true);
+        let (stop, stop_requested) = oneshot::channel();
+        let (exited, stopped) = oneshot::channel();
+        let launch = Launch {
+            host: self.host,
+            config: self.config(),
+            disk: self.disk.clone(),
+            formatted: self.formatted.clone(),
+            stop: stop_requested,
+        };
+        let skew = kernel::up_to_ms(MAX_SKEW_MS);
+        let process = Process::spawn(self.host.name(), skew, move || {
+            runtime().block_on(async {
+                launch.run().await;
+                exited.send(()).expect("only a stop ends a server");
+                // As in a real exit, the remaining tasks are not dropped.
+                std::future::pending::<()>().await;
+            });
+        });
+        self.starts += 1;
+        self.running = Some(Running {
+            process,
+            stop,
+            stopped,
+        });
+    }
+
+    pub(crate) fn pause(&self, duration: Duration) {
+        trace::event("pause", format_args!("{} for {duration:?}", self.host));
+        let running = self.running.as_ref().expect("a running server");
+        running.process.pause(duration);
+    }
+
+    /// Shuts the server down, as `SIGTERM` does.
+    pub(crate) async fn stop(&mut self) {
+        trace::event("stop", self.host);
+        let running = self.running.take().expect("a running server");
+        running.stop.send(()).expect("the server is alive");
+        running.stopped.await.expect("the server is alive");
+        self.end(running.process);
+    }
+
+    /// Loses the memory of the process, including the memtables of RocksDB.
+    pub(crate) fn kill(&mut self) {
+        trace::event("kill", self.host);
+        let running = self.running.take().expect("a running server");
+        self.end(running.process);
+    }
+
+    /// Also loses some of the sectors and directory changes that were not fsynced.
+    pub(crate) fn cut_power(&mut self) {
+        trace::event("power cut", self.host);
+        network::set_power(self.host, false);
+        let running = self.running.take().expect("a running server");
+        self.end(running.process);
+        let cut = PowerCut::Random(kernel::below(u64::MAX));
+        self.disk.faulty.crash(cut).expect("the disk is usable");
+    }
+
+    /// Cuts the power, and replaces the disk with an empty one.
+    pub(crate) fn lose_disk(&mut self) {
+        self.cut_power();
+        trace::event("lost disk", self.host);
+        self.dir.set_extension("new");
+        (self.disk, self.formatted) = (TimedDisk::new(), Arc::default());
+    }
+
+    fn end(&self, process: Process) {
+        process.kill();
+        network::close_sockets(self.host);
+        self.disk.faulty.kill();
+    }
+}
+
+impl Launch {
+    /// Repeats `format` until it has succeeded once on this disk, as a service manager would.
+    async fn format<T, E: Display>(&self, format: impl AsyncFn() -> Result<T, E>) {
+        while !self.formatted.load(Ordering::Relaxed) {
+            match format().await {
+                Ok(_) => self.formatted.store(true, Ordering::Relaxed),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot format the directories");
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            }
+        }
+    }
+
+    async fn run(self) {
+        match self.host {
+            host if SCMS.contains(&host) => self.scm().await,
+            host if OMS.contains(&host) => self.om().await,
+            _ => self.datanode().await,
+        }
+    }
+
+    async fn scm(self) {
+        let options = ScmOptions {
+            disk: self.disk.clone(),
+            net: network::interface(self.host),
+            ..ScmOptions::new(self.config.clone())
+        };
+        let format = async || match self.host == SCMS[0] {
+            true => ozone_scm::init(&options.config, None),
+            false => ozone_scm::bootstrap(&options).await,
+        };
+        self.format(format).await;
+        let server = ScmServer::start(options).await.expect("SCM starts");
+        tokio::select! {
+            error = server.fatal_error() => panic!("{} has failed: {error}", self.host),
+            _ = self.stop => server.shutdown().await,
+        }
+    }
+
+    async fn om(self) {
+        let options = OmOptions {
+            config: self.config.clone(),
+            clock: Arc::new(SystemClock::new()),
+            rng: Arc::new(OsRng),
+            net: network::interface(self.host),
+            disk: self.disk.clone(),
+        };
+        let format = async || ozone_om::server::init(&options).await;
+        self.format(format).await;
+        let server = OmServer::start(options).await.expect("the OM starts");
+        tokio::select! {
+            error = server.fatal_error() => panic!("{} has failed: {error}", self.host),
+            _ = self.stop => server.shutdown().await,
+        }
+    }
+
+    async fn datanode(self) {
+        let options = DatanodeOptions {
+            disk: self.disk,
+            net: network::interface(self.host),
+            ..DatanodeOptions::new(self.config)
+        };
+        let server = DatanodeServer::start(options).await;
+        let server = server.expect("the datanode starts");
+        self.stop.await.expect("the server is stopped or killed");
+        server.shutdown().await;
+    }
+}

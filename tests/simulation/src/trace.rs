@@ -1,0 +1,50 @@
+//! The output of a run: its events and the logs of the servers, with simulated times.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+
+use parking_lot::Mutex;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::prelude::*;
+
+use crate::kernel;
+
+const DEFAULT_LEVELS: &str = "info,openraft=off";
+
+static COUNTS: Mutex<BTreeMap<&str, u64>> = Mutex::new(BTreeMap::new());
+
+/// Prints the logs that `OZONE_LOGLEVEL` selects, and makes a panic of any thread fail the run.
+pub(crate) fn install() {
+    let levels = std::env::var("OZONE_LOGLEVEL").unwrap_or_else(|_| DEFAULT_LEVELS.to_owned());
+    let levels: Targets = levels.parse().expect("OZONE_LOGLEVEL is valid");
+    let prefix: fn(&mut Writer<'_>) -> fmt::Result = |out| {
+        let seconds = kernel::now().as_secs_f64();
+        write!(out, "{seconds:10.6} {}", kernel::process_name())
+    };
+    let logs = tracing_subscriber::fmt::layer().with_ansi(false);
+    tracing_subscriber::registry()
+        .with(logs.with_timer(prefix))
+        .with(levels)
+        .init();
+    std::panic::set_hook(Box::new(|panic| {
+        println!("{}\nFAILED: {panic}", std::backtrace::Backtrace::capture());
+        kernel::exit(1);
+    }));
+}
+
+/// Prints an event, counts it, and adds it to the digest.
+pub(crate) fn event(kind: &'static str, details: impl Display) {
+    let line = format!("{:10.6} {kind}: {details}", kernel::now().as_secs_f64());
+    line.bytes().for_each(|byte| kernel::record(byte.into()));
+    *COUNTS.lock().entry(kind).or_default() += 1;
+    println!("{line}");
+}
+
+/// Prints the number of events of each kind, and the digest.
+pub(crate) fn summarize() {
+    for (kind, count) in COUNTS.lock().iter() {
+        println!("count {count} {kind}");
+    }
+    println!("digest {:016x}", kernel::digest());
+}

@@ -1,0 +1,145 @@
+//! Runs the simulation, in one process for each seed. `SEEDS=N` sets the number of seeds, and `SEED=N` the first.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::sync::Mutex;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+const DEFAULT_SEEDS: u64 = 200;
+/// Without `SEEDS`, no seed starts after this time.
+const DEFAULT_TIME: Duration = Duration::from_secs(70);
+/// Lines at the end of its output that the report of a failed seed shows.
+const TAIL: usize = 40;
+/// No seed starts after this many have failed.
+const MAX_FAILURES: usize = 5;
+/// Enough seeds for every kind of event to occur.
+const COVERING_SEEDS: u64 = 50;
+const EVENTS: [&str; 14] = [
+    "bad network",
+    "block",
+    "interrupted fsync",
+    "kill",
+    "lost disk",
+    "no result",
+    "one-way partition",
+    "partition",
+    "pause",
+    "power cut",
+    "reset",
+    "slow disk",
+    "stop",
+    "transfer",
+];
+
+fn variable(name: &str) -> Option<u64> {
+    let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
+    Some(value.parse().expect("a number"))
+}
+
+fn first_seed() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    variable("SEED").unwrap_or(now.as_micros() as u64)
+}
+
+/// Returns the output of a run, or the report of its failure.
+fn run(seed: u64) -> Result<String, String> {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ozone-simulation"));
+    let output = command.arg(seed.to_string()).arg(dir.path()).output();
+    let output = output.expect("the simulation starts");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() {
+        return Ok(text);
+    }
+    let lines: Vec<_> = text.lines().collect();
+    let tail = lines[lines.len().saturating_sub(TAIL)..].join("\n");
+    let status = output.status;
+    Err(format!(
+        "{tail}\nseed {seed} has failed ({status}); `make simulate SEED={seed}` reproduces it\n"
+    ))
+}
+
+#[derive(Default)]
+struct Totals {
+    started: u64,
+    events: BTreeMap<String, u64>,
+    failures: Vec<String>,
+}
+
+impl Totals {
+    /// Returns the offset of the next seed to run.
+    fn next(&mut self, seeds: u64) -> Option<u64> {
+        if self.started == seeds || self.failures.len() >= MAX_FAILURES {
+            return None;
+        }
+        self.started += 1;
+        Some(self.started - 1)
+    }
+
+    fn add(&mut self, outcome: Result<String, String>) {
+        let output = match outcome {
+            Ok(output) => output,
+            Err(report) => return self.failures.push(report),
+        };
+        let counts = output.lines().filter_map(|l| l.strip_prefix("count "));
+        for (count, kind) in counts.filter_map(|line| line.split_once(' ')) {
+            *self.events.entry(kind.to_owned()).or_default() += count.parse::<u64>().unwrap();
+        }
+    }
+
+    fn count(&self, kind: &str) -> u64 {
+        self.events.get(kind).copied().unwrap_or(0)
+    }
+}
+
+#[test]
+fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
+    let (first, started) = (first_seed(), Instant::now());
+    let (seeds, time) = match variable("SEEDS") {
+        Some(seeds) => (seeds, Duration::MAX),
+        None => (DEFAULT_SEEDS, DEFAULT_TIME),
+    };
+    let totals = Mutex::new(Totals::default());
+    let next = || totals.lock().unwrap().next(seeds);
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().unwrap().get() {
+            scope.spawn(|| {
+                while started.elapsed() < time
+                    && let Some(offset) = next()
+                {
+                    let outcome = run(first + offset);
+                    totals.lock().unwrap().add(outcome);
+                }
+            });
+        }
+    });
+    let totals = totals.into_inner().unwrap();
+    let (seeds, elapsed, events) = (totals.started, started.elapsed(), &totals.events);
+    println!("{seeds} seeds from {first} in {elapsed:.0?}: {events:?}");
+    assert!(totals.failures.is_empty(), "{}", totals.failures.join("\n"));
+    if seeds >= COVERING_SEEDS {
+        for kind in EVENTS {
+            assert!(totals.count(kind) > 0, "no seed had the event {kind:?}");
+        }
+        let undecided = totals.count("undecided");
+        assert!(undecided <= seeds / 20, "{undecided} undecided histories");
+    }
+}
+
+#[test]
+fn a_seed_repeats_its_run_exactly_and_another_seed_differs() {
+    let digest = |seed| {
+        let output = run(seed).unwrap_or_else(|report| panic!("{report}"));
+        let digest = output.lines().find_map(|line| line.strip_prefix("digest "));
+        digest.expect("a digest").to_owned()
+    };
+    let (first, mut previous) = (first_seed(), String::new());
+    for seed in first..first + variable("REPEATED_SEEDS").unwrap_or(5) {
+        let once = digest(seed);
+        assert_eq!(once, digest(seed), "two runs of seed {seed} differ");
+        assert_ne!(once, previous, "seed {seed} repeats the run before it");
+        previous = once;
+    }
+}
