@@ -7,6 +7,9 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::unistd::Pid;
+
 const DEFAULT_SEEDS: u64 = 200;
 /// Without `SEEDS`, no seed starts after this time.
 const DEFAULT_TIME: Duration = Duration::from_secs(70);
@@ -61,6 +64,23 @@ fn run(seed: u64) -> Result<String, String> {
     ))
 }
 
+/// Runs `work` on each CPU. Its runs inherit that CPU, which makes their switches of threads cheaper.
+fn on_each_cpu(work: impl Fn() + Sync) {
+    let this_thread = Pid::from_raw(0);
+    let allowed = sched_getaffinity(this_thread).unwrap();
+    let cpus = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu).unwrap());
+    std::thread::scope(|scope| {
+        for cpu in cpus.take(std::thread::available_parallelism().unwrap().get()) {
+            let (mut only, work) = (CpuSet::new(), &work);
+            only.set(cpu).unwrap();
+            scope.spawn(move || {
+                sched_setaffinity(this_thread, &only).unwrap();
+                work();
+            });
+        }
+    });
+}
+
 #[derive(Default)]
 struct Totals {
     started: u64,
@@ -103,16 +123,12 @@ fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
     };
     let totals = Mutex::new(Totals::default());
     let next = || totals.lock().unwrap().next(seeds);
-    std::thread::scope(|scope| {
-        for _ in 0..std::thread::available_parallelism().unwrap().get() {
-            scope.spawn(|| {
-                while started.elapsed() < time
-                    && let Some(offset) = next()
-                {
-                    let outcome = run(first + offset);
-                    totals.lock().unwrap().add(outcome);
-                }
-            });
+    on_each_cpu(|| {
+        while started.elapsed() < time
+            && let Some(offset) = next()
+        {
+            let outcome = run(first + offset);
+            totals.lock().unwrap().add(outcome);
         }
     });
     let totals = totals.into_inner().unwrap();
