@@ -13,12 +13,13 @@
 
 mod access_guard;
 mod delegation;
+mod grace;
 mod lease_holder;
 mod replies;
 mod revocation;
 mod stripes;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,9 +28,9 @@ use dashmap::DashMap;
 use futures::future::join_all;
 use ozone_common::clock::Clock;
 use ozone_proto::namespace::{Change, RenewLeasesRequest, RenewLeasesResponse};
-use tokio::sync::watch;
 
 use crate::leases::delegation::BucketDelegations;
+use crate::leases::grace::GracePeriod;
 use crate::leases::lease_holder::LeaseHolder;
 use crate::leases::revocation::InFlight;
 use crate::leases::stripes::Stripes;
@@ -76,16 +77,9 @@ pub struct Leases {
     in_flight: InFlight,
     delegations: BucketDelegations,
     /// The grace period for the leases of the previous leader.
-    grace: watch::Sender<GracePeriod>,
+    grace: GracePeriod,
     /// Lowest sequence number of this leader's invalidations.
     first: AtomicU64,
-}
-
-/// Sessions that may hold leases of an earlier leader, and until when.
-#[derive(Default)]
-struct GracePeriod {
-    sessions: HashSet<u64>,
-    until: Duration,
 }
 
 impl Leases {
@@ -98,7 +92,7 @@ impl Leases {
             stripes: Stripes::new(),
             in_flight: InFlight::default(),
             delegations: BucketDelegations::default(),
-            grace: watch::Sender::new(GracePeriod::default()),
+            grace: GracePeriod::default(),
             first: AtomicU64::new(1),
         }
     }
@@ -110,10 +104,7 @@ impl Leases {
         self.delegations.end_all();
         // Start above the sequence numbers of earlier leaders.
         self.first.store(self.clock.wall_ns(), Ordering::Release);
-        self.grace.send_replace(GracePeriod {
-            sessions: sessions.iter().copied().collect(),
-            until: since + LEASE_DURATION,
-        });
+        self.grace.begin(sessions, since);
     }
 
     /// Drops the leases of an ended session, and wakes the requests that wait for it.
@@ -121,24 +112,18 @@ impl Leases {
         if let Some((_, holder)) = self.sessions.remove(&session) {
             holder.close();
         }
-        self.end_grace_for(session);
+        self.grace.end_for(session);
         self.unregister(session, |_| false);
         let now = self.clock.monotonic();
         self.delegations.session_closed(session, now);
         self.in_flight.session_closed(session);
     }
 
-    /// Records that `session` holds no lease of an earlier leader.
-    fn end_grace_for(&self, session: u64) {
-        self.grace
-            .send_if_modified(|grace| grace.sessions.remove(&session));
-    }
-
     /// Returns whether this renewal is the first to acknowledge a cache reset. The reset has discarded the session's
     /// earlier invalidations. Must be called before [`renew`](Self::renew).
     pub fn acks_reset(&self, request: &RenewLeasesRequest) -> bool {
         let holder = self.holder(request.session);
-        holder.is_some_and(|holder| holder.acks_reset(request.acked_seq))
+        holder.is_some_and(|holder| holder.acks_reset(holder.own_number(request.acked_seq)))
     }
 
     /// Extends the session's leases. Replies once there are invalidations or a new bucket delegation, or after
@@ -151,7 +136,9 @@ impl Leases {
         let session = request.session;
         let now = self.clock.monotonic();
         let holder = self.record_renewal(session, request.acked_seq, now);
-        holder.acknowledge_revocations(request.revoked_seq.max(request.acked_seq));
+        let acked =
+            [request.revoked_seq, request.acked_seq].map(|number| holder.own_number(number));
+        holder.acknowledge_revocations(acked[0].max(acked[1]));
         if !may_delegate {
             self.recall_delegations(session);
         }
@@ -182,8 +169,10 @@ impl Leases {
         let holder = entry
             .or_insert_with(|| Arc::new(LeaseHolder::new(first)))
             .clone();
-        if seen >= holder.first {
-            self.end_grace_for(session);
+        let seen = holder.own_number(seen);
+        match seen >= holder.first {
+            true => self.grace.end_for(session),
+            false => self.grace.extend_for(session, now),
         }
         if holder.begin_unregister(seen) {
             self.unregister(session, |object| holder.was_read_during_reset(object));
@@ -322,31 +311,9 @@ impl Leases {
         self.wait_grace_period(by).await;
     }
 
-    /// Returns whether no session other than `session` can hold a lease of an earlier leader.
-    fn is_grace_over(&self, session: u64) -> bool {
-        let grace = self.grace.borrow();
-        grace.only(session) || self.clock.monotonic() >= grace.until
-    }
-
-    /// Waits until [`is_grace_over`](Self::is_grace_over) is true.
+    /// Waits until no session other than `session` can hold a lease of an earlier leader.
     pub(crate) async fn wait_grace_period(&self, session: u64) {
-        if self.is_grace_over(session) {
-            return;
-        }
-        let until = self.grace.borrow().until;
-        let left = until.saturating_sub(self.clock.monotonic());
-        let mut watching = self.grace.subscribe();
-        tokio::select! {
-            () = self.clock.sleep(left) => {}
-            _ = watching.wait_for(|grace| grace.only(session)) => {}
-        }
-    }
-}
-
-impl GracePeriod {
-    /// Returns whether no session other than `session` remains.
-    fn only(&self, session: u64) -> bool {
-        self.sessions.iter().all(|known| *known == session)
+        self.grace.wait_for_leases(session, &*self.clock).await;
     }
 }
 

@@ -241,3 +241,30 @@ async fn acknowledging_the_maximum_sequence_number_does_not_overflow() {
     let _polled = poll!(Box::pin(leases.changed(change(), 8)));
     leases.session_closed(7);
 }
+
+#[tokio::test]
+async fn a_number_of_an_earlier_leader_acknowledges_nothing() {
+    let (clock, leases) = leases();
+    leases.take_over(&[7], clock.monotonic());
+    let reset = renew(&leases, &clock, 7, 3).await;
+    let again = renew(&leases, &clock, 7, reset.seq + SEQUENCE_GAP).await;
+    assert!(again.invalidate_all);
+    renew(&leases, &clock, 7, again.seq).await;
+    assert!(leases.grant(7, leases.read_stamp(), &[FILE]));
+    assert!(poll!(Box::pin(leases.changed(change(), 8))).is_pending());
+}
+
+#[tokio::test]
+async fn the_grace_period_lasts_while_a_session_sends_its_queue() {
+    let (clock, leases) = leases();
+    leases.take_over(&[7], clock.monotonic());
+    let mut reading = Box::pin(leases.enter(vec![FILE], 8));
+    let mut renewal = RenewLeasesResponse::default();
+    for _ in 0..4 {
+        clock.advance(LEASE_DURATION / 2);
+        renewal = renew(&leases, &clock, 7, 3).await;
+        assert!(poll!(&mut reading).is_pending());
+    }
+    renew(&leases, &clock, 7, renewal.seq).await;
+    assert!(poll!(&mut reading).is_ready());
+}

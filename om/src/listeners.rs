@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ozone_common::config::{HostPort, ServiceNode};
 use ozone_common::http::{Health, HttpServer, health_check};
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerServiceServer;
+use ozone_proto::om::ozone_manager_service_server::OzoneManagerServiceServer;
 use ozone_raft::{Group, LogPosition, RaftHost};
 use ozone_rpc::server::{Listener, ServerHandle};
 use ozone_security::guard::Guard;
@@ -16,7 +17,7 @@ use tonic::service::interceptor::InterceptedService;
 
 use crate::error::{OmError, Result};
 use crate::server::{OmOptions, blocking};
-use crate::service::PeerService;
+use crate::service::{OmService, PeerService};
 use crate::tenures::Serving;
 
 fn start(error: impl std::fmt::Display) -> OmError {
@@ -42,6 +43,13 @@ pub(crate) async fn listen(
     let address = resolve(key, address).await?;
     let bound = Listener::bind(&*options.net, address, identity).await;
     bound.map_err(|error| OmError::Start(error.hint(key)))
+}
+
+pub(crate) fn serve_clients(listener: Listener, service: &Arc<OmService>) -> ServerHandle {
+    let routes = OzoneManagerServiceServer::from_arc(service.clone())
+        .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
+        .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
+    listener.serve(Routes::new(routes))
 }
 
 /// Serves the requests of the other OMs.

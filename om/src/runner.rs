@@ -41,10 +41,23 @@ impl Runner {
             tokio::select! {
                 biased;
                 () = self.leader.tenure.ended() => Err(RaftError::LeaderChanged { leader: None }.into()),
-                response = self.execute(&request) => response,
+                response = self.execute_confirmed(&request) => response,
             }
         };
         observed(&request, work).await
+    }
+
+    async fn execute_confirmed(&self, request: &OmRequest) -> Result<OmResponse> {
+        let response = self.execute(request).await;
+        // A refusal that was not logged may rest on the rows of a deposed leader. Reads have passed a barrier.
+        let is_read = request
+            .body
+            .as_ref()
+            .is_some_and(|body| ops::kind(body) == Kind::Read);
+        if !is_read && response.as_ref().is_err_and(OmError::is_refusal) {
+            self.leader.tenure.read_index().await?;
+        }
+        response
     }
 
     async fn execute(&self, request: &OmRequest) -> Result<OmResponse> {

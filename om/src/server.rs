@@ -14,10 +14,8 @@ use ozone_common::rng::Rng;
 use ozone_common::version_file::VersionFile;
 use ozone_common::worker::Workers;
 use ozone_kv::BlockCache;
-use ozone_proto::om::ozone_manager_service_server::{
-    OzoneManagerService, OzoneManagerServiceServer,
-};
-use ozone_raft::{ChannelConnect, HostConfig, RaftHost};
+use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
+use ozone_raft::{ChannelConnect, Group, HostConfig, RaftHost};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::server::ServerHandle;
 use ozone_security::enrol::Enrolment;
@@ -26,7 +24,6 @@ use ozone_security::identity::Role;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 use uuid::Uuid;
 
 use crate::admins::Admins;
@@ -38,7 +35,7 @@ use crate::error::{OmError, Result};
 use crate::follower::Follower;
 use crate::group::{self, GroupOptions, Nodes};
 use crate::layout::{ClusterIdentity, Layout};
-use crate::listeners::{listen, serve_http, serve_raft};
+use crate::listeners::{listen, serve_clients, serve_http, serve_raft};
 use crate::replica::Replica;
 use crate::saved_metrics::SavedMetrics;
 use crate::security::enrolment;
@@ -253,18 +250,7 @@ impl OmServer {
         };
         let group = group::open(group_options, &host, state.clone()).await?;
         let is_alone = nodes.is_single() && group.members().len() == 1;
-        let replica = Arc::new(Replica {
-            state,
-            group,
-            blocks,
-            default_replication: default_replication(&options.config)?,
-            disk_space: Arc::default(),
-            snapshots: snapshot_settings(&options.config)?,
-            diffs: Jobs::new(reports),
-            clock: options.clock.clone(),
-            rng: options.rng.clone(),
-            admins: Admins::from_config(&options.config),
-        });
+        let replica = Arc::new(replica(&options, (state, reports), group, blocks)?);
         let http = serve_http(&options, &nodes.own, &replica.group).await?;
         let (workers, metrics) = start_workers(&options, &layout, &replica)?;
         workers.spawn(keeper);
@@ -301,16 +287,14 @@ impl OmServer {
             callers: Callers::new(options.clock.clone()),
             cluster_id: version.cluster_id.parse().map_err(start)?,
         });
-        let routes = OzoneManagerServiceServer::from_arc(service.clone())
-            .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
-            .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
+        let client = serve_clients(listener, &service);
         Ok(Self {
             service,
             tenures: Mutex::new(Some(tenures)),
             stop_tenures,
             host,
             workers,
-            client: listener.serve(Routes::new(routes)),
+            client,
             raft,
             http,
             cluster,
@@ -379,6 +363,26 @@ impl OmServer {
             }
         })
     }
+}
+
+fn replica(
+    options: &OmOptions,
+    (state, reports): (Arc<OmState>, ReportStore),
+    group: Arc<Group>,
+    blocks: Blocks,
+) -> Result<Replica> {
+    Ok(Replica {
+        state,
+        group,
+        blocks,
+        default_replication: default_replication(&options.config)?,
+        disk_space: Arc::default(),
+        snapshots: snapshot_settings(&options.config)?,
+        diffs: Jobs::new(reports),
+        clock: options.clock.clone(),
+        rng: options.rng.clone(),
+        admins: Admins::from_config(&options.config),
+    })
 }
 
 fn tenure_error(ended: Result<Result<()>, tokio::task::JoinError>) -> OmError {

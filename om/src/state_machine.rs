@@ -352,7 +352,13 @@ impl StateMachine for OmState {
     fn checkpoint(&self, dir: &Path) -> Result<(), StateMachineError> {
         self.store()
             .and_then(|s| s.checkpoint(&dir.join(store::NAME)))
-            .and_then(|()| self.checkpoints.copy_to(&dir.join(store::NAME)))
+            .and_then(|()| self.checkpoints.begin_copy(&dir.join(store::NAME)))
+            .map_err(fault)
+    }
+
+    fn complete_checkpoint(&self, dir: &Path) -> Result<(), StateMachineError> {
+        self.checkpoints
+            .complete_copy(&dir.join(store::NAME))
             .map_err(fault)
     }
 

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::background::{
     EmptyTrash, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions, SessionWatch,
-    UploadCleanup,
+    SteadyClock, UploadCleanup,
 };
 use crate::block_writer::BlockWriter;
 use crate::bootstrap;
@@ -134,6 +134,7 @@ impl Tenures {
             runner: runner.clone(),
             interval: duration("ozone.block.deleting.service.interval")?,
             grace: duration("ozone.om.freed.block.grace")?,
+            steady_clock: SteadyClock::new(&*self.replica.clock),
         });
         workers.spawn(ReclaimSnapshots {
             runner: runner.clone(),

@@ -87,6 +87,12 @@ pub trait StateMachine: Send + Sync + 'static {
     /// into the existing, empty directory `dir`.
     fn checkpoint(&self, dir: &Path) -> Result<(), StateMachineError>;
 
+    /// Adds the parts of a checkpoint that later commands cannot change. Follows each successful
+    /// [`checkpoint`](Self::checkpoint), on another thread, while applies continue.
+    fn complete_checkpoint(&self, _dir: &Path) -> Result<(), StateMachineError> {
+        Ok(())
+    }
+
     /// Durably replaces the state with another member's [`checkpoint`](Self::checkpoint) in `dir`. A crash must leave
     /// either the old or the new state. The implementation may move files out of `dir`, which is removed afterwards.
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError>;
@@ -97,7 +103,7 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// Returns the checksums of the current state, without its position. Unlike all other methods, it runs on a thread
+    /// Returns the checksums of the current state, without its position. It runs on a thread
     /// of its own, and applies continue as soon as it calls `pinned`: it must hold a stable view by then.
     fn checksum(&self, _pinned: &mut dyn FnMut()) -> Result<Vec<TableChecksum>, StateMachineError> {
         Err(StateMachineError::new(

@@ -57,7 +57,11 @@ impl Shared {
         };
         match attempt {
             // Such an error may be the follower's own.
-            Some(Ok(response)) if response.status() == Status::InternalError => {}
+            Some(Ok(response))
+                if matches!(
+                    response.status(),
+                    Status::InternalError | Status::KeyAllocationError
+                ) => {}
             Some(Ok(response)) => return Some(response),
             Some(Err(AttemptError::Deferred(response)))
                 if response.status() == Status::NotLeader =>

@@ -209,8 +209,8 @@ pub(crate) async fn renewal_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>)
                     .fetch_or(renewal.invalidate_all, Ordering::AcqRel);
                 vfs.recall_locks(&renewal.invalidations);
                 vfs.handle_recalls(&renewal.invalidations, session_id);
-                if renewal.invalidate_all && !vfs.dirty.is_empty() {
-                    // A new leader learns of buffered writes before its grace period ends.
+                if renewal.invalidate_all {
+                    // A new leader learns of the open files before its grace period ends: they may buffer writes.
                     vfs.probe_session().await;
                 }
                 vfs.handle_renewal(&renewal, &session, seen).await;

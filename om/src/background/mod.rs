@@ -5,6 +5,7 @@ mod expired_rows;
 mod open_keys;
 mod retained_sessions;
 mod snapshots;
+mod steady_clock;
 mod trash;
 mod uploads;
 
@@ -29,6 +30,7 @@ use crate::tables::{self, Table};
 pub use open_keys::OpenKeyCleanup;
 pub use retained_sessions::RetainedSessions;
 pub use snapshots::ReclaimSnapshots;
+pub use steady_clock::SteadyClock;
 pub use trash::EmptyTrash;
 pub use uploads::UploadCleanup;
 
@@ -76,6 +78,7 @@ pub struct Reclaim {
     pub interval: Duration,
     /// How long a freed block is kept for readers that may still hold its location.
     pub grace: Duration,
+    pub steady_clock: SteadyClock,
 }
 
 #[async_trait]
@@ -160,7 +163,11 @@ impl Reclaim {
     }
 
     /// Hands the oldest blocks whose grace period has ended to SCM. Returns false if there are none.
-    async fn send_blocks(&self) -> Result<bool> {
+    async fn send_blocks(&mut self) -> Result<bool> {
+        // The rows carry the wall time of this leader or an earlier one.
+        if self.steady_clock.steady_for(&*self.runner.leader.clock) < self.grace {
+            return Ok(false);
+        }
         let grace = i64::try_from(self.grace.as_millis()).unwrap_or(i64::MAX);
         let now = i64::try_from(self.runner.leader.clock.wall_ms()).unwrap_or(i64::MAX);
         let cutoff_ms = now.saturating_sub(grace);

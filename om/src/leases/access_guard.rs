@@ -57,7 +57,7 @@ impl Leases {
     /// delegation of them, from this leader or an earlier one.
     pub async fn enter(&self, buckets: Vec<u64>, session: u64) -> AccessGuard<'_> {
         if !buckets.is_empty() {
-            self.wait_grace_period(session).await;
+            self.grace.wait_for_changes(session, &*self.clock).await;
         }
         self.enter_during_grace(buckets, session).await
     }
@@ -119,7 +119,8 @@ impl Leases {
     pub(super) fn grant_delegations(&self, request: &RenewLeasesRequest, now: Duration) -> bool {
         let session = request.session;
         let may_cache = |holder: &LeaseHolder| holder.cache_epoch(now).is_some();
-        if !self.holder(session).is_some_and(|h| may_cache(&h)) || !self.is_grace_over(session) {
+        if !self.holder(session).is_some_and(|h| may_cache(&h)) || !self.grace.is_over(session, now)
+        {
             return false;
         }
         let ensure_reset = |user: u64, reset_seq: &mut Option<u64>| {

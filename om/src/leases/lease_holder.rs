@@ -88,6 +88,15 @@ impl LeaseHolder {
         }
     }
 
+    /// Returns `number`, or 0 if this leader has not issued it yet: an earlier one with a faster clock has.
+    pub(super) fn own_number(&self, number: u64) -> u64 {
+        if number < self.state.lock().next {
+            number
+        } else {
+            0
+        }
+    }
+
     /// Returns whether `seen` acknowledges a pending cache reset.
     pub(super) fn acks_reset(&self, seen: u64) -> bool {
         self.state.lock().acks_reset(seen)

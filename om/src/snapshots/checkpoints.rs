@@ -1,7 +1,7 @@
 //! The checkpoints of snapshots, in `om.db/snapshots/om.db-<snapshot id>/`. Each consists of hard links to the
 //! database's files, is created atomically, and is opened on demand.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,6 +36,16 @@ pub struct Checkpoints {
     limit: usize,
     /// Least recently used first.
     open: Mutex<Vec<(Uuid, Arc<Db>)>>,
+    copies: Mutex<Copies>,
+}
+
+/// The copies of the database that still have to link the checkpoints.
+#[derive(Default)]
+struct Copies {
+    /// By the copy's directory: the checkpoints that existed when it was begun.
+    pending: HashMap<PathBuf, Vec<PathBuf>>,
+    /// Checkpoints to remove once no copy is pending.
+    unneeded: Vec<PathBuf>,
 }
 
 fn fault(error: impl Display) -> OmError {
@@ -50,6 +60,7 @@ impl Checkpoints {
             cache: BlockCache::new(CACHE_BYTES),
             limit: limit.max(1),
             open: Mutex::default(),
+            copies: Mutex::default(),
         }
     }
 
@@ -122,27 +133,57 @@ impl Checkpoints {
         }
         for entry in RealDisk.list(&self.dir).map_err(fault)? {
             if !is_needed(&entry.path, needed) {
-                RealDisk.remove_dir_all(&entry.path).map_err(fault)?;
+                self.copies.lock().unneeded.push(entry.path);
             }
         }
+        self.remove_unneeded()
+    }
+
+    fn remove_unneeded(&self) -> Result<()> {
+        let mut copies = self.copies.lock();
+        // A copy that begins meanwhile must not list a checkpoint that is half removed.
+        while copies.pending.is_empty()
+            && let Some(path) = copies.unneeded.pop()
+        {
+            RealDisk.remove_dir_all(&path).map_err(fault)?;
+        }
         Ok(())
     }
 
-    /// Hard-links all checkpoints into the database copy at `db_dir`.
-    pub fn copy_to(&self, db_dir: &Path) -> Result<()> {
-        if !RealDisk.exists(&self.dir).map_err(fault)? {
-            return Ok(());
+    /// Selects the current checkpoints for the database copy at `db_dir`, and keeps them until
+    /// [`complete_copy`](Self::complete_copy).
+    pub fn begin_copy(&self, db_dir: &Path) -> Result<()> {
+        let mut copies = self.copies.lock();
+        let mut current = Vec::new();
+        if RealDisk.exists(&self.dir).map_err(fault)? {
+            let entries = RealDisk.list(&self.dir).map_err(fault)?.into_iter();
+            current.extend(
+                entries
+                    .map(|entry| entry.path)
+                    .filter(|path| !copies.unneeded.contains(path)),
+            );
         }
-        for checkpoint in RealDisk.list(&self.dir).map_err(fault)? {
-            let name = checkpoint.path.file_name().unwrap_or_default();
-            copy_dir(&checkpoint.path, &db_dir.join(NAME).join(name)).map_err(fault)?;
-        }
+        copies.pending.insert(db_dir.to_owned(), current);
         Ok(())
     }
 
-    /// Evicts all open checkpoints, before the directory is replaced.
+    /// Hard-links the selected checkpoints into the copy, not durably. Fails if the database was replaced meanwhile.
+    pub fn complete_copy(&self, db_dir: &Path) -> Result<()> {
+        let selected = self.copies.lock().pending.get(db_dir).cloned();
+        let linked = selected.iter().flatten().try_for_each(|checkpoint| {
+            let name = checkpoint.file_name().unwrap_or_default();
+            link_dir(checkpoint, &db_dir.join(NAME).join(name))
+        });
+        let pending = self.copies.lock().pending.remove(db_dir);
+        self.remove_unneeded()?;
+        pending.ok_or_else(|| fault("the database was replaced during a checkpoint"))?;
+        linked.map_err(fault)
+    }
+
+    /// Evicts all open checkpoints and abandons the copies, before the directory is replaced.
     pub fn close(&self) {
         self.open.lock().clear();
+        *self.copies.lock() = Copies::default();
     }
 }
 
@@ -153,14 +194,14 @@ fn is_needed(path: &Path, needed: &HashSet<Uuid>) -> bool {
     id.is_some_and(|id| needed.contains(&id))
 }
 
-fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
-    create_dir_durably(&RealDisk, to)?;
+fn link_dir(from: &Path, to: &Path) -> io::Result<()> {
+    RealDisk.create_dir_all(to)?;
     for file in RealDisk.list(from)? {
         if let Some(name) = file.path.file_name() {
             RealDisk.hard_link(&file.path, &to.join(name))?;
         }
     }
-    RealDisk.sync_dir(to)
+    Ok(())
 }
 
 /// The rows of a snapshot.
@@ -191,5 +232,33 @@ impl Rows for Checkpoint {
 
     fn snapshot(&self) -> u64 {
         self.index
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_is_reclaimed_during_a_copy_is_removed_after_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let (checkpoints, copy) = (
+            Checkpoints::new(&dir.path().join("db"), 1),
+            dir.path().join("copy"),
+        );
+        let snapshot = checkpoints.path(Uuid::nil());
+        std::fs::create_dir_all(&snapshot).unwrap();
+        std::fs::write(snapshot.join("1.sst"), "rows").unwrap();
+        checkpoints.begin_copy(&copy).unwrap();
+        checkpoints.sweep(&HashSet::new()).unwrap();
+        checkpoints.complete_copy(&copy).unwrap();
+        assert!(
+            Checkpoints::new(&copy, 1)
+                .path(Uuid::nil())
+                .join("1.sst")
+                .exists()
+        );
+        assert!(!snapshot.exists());
     }
 }

@@ -32,6 +32,7 @@ fn call_as(om: &mut Om, user: &str, uid: u32, body: Body) -> Status {
             replication: None,
             unprivileged_caller: Some(true),
             revoked_digest: None,
+            layout_version: None,
         }),
         body: Some(body),
         ..Default::default()

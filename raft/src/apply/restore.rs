@@ -14,13 +14,28 @@ use crate::types::LogId;
 impl Adapter {
     /// Returns a checkpoint of the current state, and its position.
     pub(crate) async fn checkpoint(&self) -> io::Result<(Checkpoint, Position)> {
-        let _exclusive = self.0.exclusive.lock().await;
-        self.call(|shared| {
-            let files = shared.checkpoint_dir.create("out")?;
-            shared.machine.checkpoint(files.dir())?;
-            Ok((files, shared.progress.lock().position.clone()))
+        let adapter = self.clone();
+        // In a task of its own, so that a checkpoint is completed even if its reader leaves.
+        tokio::spawn(async move {
+            let exclusive = adapter.0.exclusive.lock().await;
+            let begun = adapter.call(|shared| {
+                let files = shared.checkpoint_dir.create("out")?;
+                shared.machine.checkpoint(files.dir())?;
+                Ok((files, shared.progress.lock().position.clone()))
+            });
+            let (files, position) = begun.await?;
+            drop(exclusive);
+            let machine = adapter.0.machine.clone();
+            let complete = move || {
+                machine
+                    .complete_checkpoint(files.dir())
+                    .map(|()| (files, position))
+            };
+            tokio::task::spawn_blocking(complete)
+                .await?
+                .map_err(io::Error::other)
         })
-        .await
+        .await?
     }
 
     /// Replaces the state with a checkpoint whose last entry is `expected`.

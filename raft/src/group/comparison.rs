@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use ozone_common::metric;
 use tokio::time::{sleep, timeout};
-use uuid::Uuid;
+use tonic::Status;
 
 use super::{Group, Member, MemberRole};
 use crate::apply::Scan;
@@ -38,15 +38,15 @@ impl Comparison {
             .is_none_or(|first| known.all(|other| other == first))
     }
 
-    /// Returns a member whose state more than half of the voters have, and its checksums.
-    fn majority(&self) -> Option<(&Member, &Vec<TableChecksum>)> {
+    /// Returns the checksums that more than half of the voters have.
+    fn majority(&self) -> Option<&Vec<TableChecksum>> {
         let voters = || {
             self.replicas
                 .iter()
                 .filter(|(member, _)| member.role != MemberRole::Learner)
         };
-        let mut known = voters().filter_map(|(member, tables)| Some((member, tables.as_ref()?)));
-        known.find(|(_, tables)| {
+        let mut known = voters().filter_map(|(_, tables)| tables.as_ref());
+        known.find(|tables| {
             let equal = voters().filter(|(_, other)| other.as_ref() == Some(tables));
             equal.count() * 2 > voters().count()
         })
@@ -55,7 +55,7 @@ impl Comparison {
 
 impl Group {
     /// Makes all members scan their state at one index, and returns the results. Commands continue meanwhile. Members
-    /// that differ from the majority are told to take a new copy. Must be called on the leader.
+    /// that differ from the majority take a new copy. Must be called on the leader.
     pub fn compare_replicas(&self) -> BoxFuture<'_, Result<Comparison>> {
         Box::pin(async move {
             let _comparing = self.service.comparing.lock().await;
@@ -127,7 +127,7 @@ impl Group {
     async fn report_difference(&self, comparison: &Comparison) {
         metrics::counter!(metric::RAFT_REPLICA_DIFFERENCES).increment(1);
         let index = comparison.index;
-        let Some((source, correct)) = comparison.majority() else {
+        let Some(correct) = comparison.majority() else {
             tracing::error!(
                 index,
                 "the replicas differ, and no majority agrees: start all members and compare again"
@@ -152,7 +152,6 @@ impl Group {
             let request = ResyncRequest {
                 group: wire::write_id(self.id),
                 to: wire::write_id(member.id),
-                source: wire::write_id(source.id),
             };
             if let Ok(mut client) = self.connections.client(&member.peer()) {
                 // If the request is lost, the next comparison repeats it.
@@ -163,57 +162,48 @@ impl Group {
 
     /// Returns whether this replica differs from the majority and has no new copy yet. It must serve no client then.
     pub fn is_diverged(&self) -> bool {
-        self.service.resync_source.borrow().is_some()
+        *self.service.diverged.borrow()
     }
 
-    pub(crate) fn mark_diverged(&self, source: Uuid) {
-        self.service.resync_source.send_replace(Some(source));
+    /// Sets or clears the mark, which survives a restart.
+    pub(crate) async fn mark_diverged(&self, diverged: bool) -> std::result::Result<(), Status> {
+        if diverged {
+            self.service.diverged.send_replace(true);
+        }
+        self.adapter
+            .checkpoint_dir()
+            .mark_diverged(diverged)
+            .await?;
+        self.service.diverged.send_replace(diverged);
+        Ok(())
     }
 
     /// Takes a new copy whenever this replica is marked as diverged. Never returns.
     pub(super) async fn resync_when_diverged(&self) {
-        let mut marked = self.service.resync_source.subscribe();
-        loop {
-            let Some(source) = *marked.borrow_and_update() else {
-                // The sender lives as long as this group.
-                let _ = marked.changed().await;
-                continue;
-            };
+        let mut marked = self.service.diverged.subscribe();
+        while marked.wait_for(|diverged| *diverged).await.is_ok() {
             self.raft.runtime_config().elect(false);
-            match self.resync(source).await {
-                Ok(true) => {
-                    tracing::info!("this replica has a new copy of the state");
-                    self.service.resync_source.send_replace(None);
-                    self.raft.runtime_config().elect(true);
-                }
-                Ok(false) => {}
-                Err(cause) => {
-                    tracing::error!(
-                        cause,
-                        "this replica differs from the majority, and cannot take a new copy yet"
-                    );
-                    sleep(RESYNC_PAUSE).await;
-                }
+            if let Err(status) = self.resync().await {
+                let cause = status.message();
+                tracing::error!(
+                    cause,
+                    "this replica differs from the majority, and cannot take a new copy yet"
+                );
+                sleep(RESYNC_PAUSE).await;
             }
         }
     }
 
-    async fn resync(&self, source: Uuid) -> std::result::Result<bool, String> {
-        if self.is_leader() {
-            self.transfer_leadership(source)
-                .await
-                .map_err(|cause| cause.to_string())?;
+    /// Copies the leader. A leader that differs steps down, and serves no checkpoint meanwhile.
+    async fn resync(&self) -> std::result::Result<(), Status> {
+        self.step_down().await;
+        let leader = self.leader().filter(|leader| leader.id != self.me.0);
+        let leader = leader.ok_or_else(|| Status::unavailable("no other member leads"))?;
+        if self.resync_from(&leader).await? {
+            self.mark_diverged(false).await?;
+            self.raft.runtime_config().elect(true);
+            tracing::info!("this replica has a new copy of the state");
         }
-        let source = self
-            .members()
-            .into_iter()
-            .find(|member| member.id == source);
-        let source = source
-            .map(|member| member.peer())
-            .or_else(|| self.leader())
-            .ok_or("no source is known")?;
-        self.resync_from(&source)
-            .await
-            .map_err(|status| status.message().to_owned())
+        Ok(())
     }
 }

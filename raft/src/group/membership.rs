@@ -87,16 +87,26 @@ impl Group {
         members
     }
 
-    /// Returns whether this leader has recently heard from a member, and the member has nearly the whole log.
-    pub fn is_available(&self, id: Uuid) -> bool {
+    /// Returns whether a member has recently answered this leader.
+    fn is_running(&self, id: MemberId) -> bool {
         let metrics = self.raft.metrics();
-        let (metrics, id) = (metrics.borrow_watched(), MemberId(id));
-        let matched = metrics.replication.as_ref().and_then(|all| *all.get(&id)?);
-        let heard = metrics.heartbeat.as_ref().and_then(|all| *all.get(&id)?);
-        let last = metrics.last_log_index.unwrap_or(0);
-        id == self.me
-            || (matched.is_some_and(|at| at.index() + CAUGHT_UP_ENTRIES >= last)
-                && heard.is_some_and(|at| at.elapsed() < self.options.election_max * 2))
+        let heard = metrics
+            .borrow_watched()
+            .heartbeat
+            .as_ref()
+            .and_then(|all| *all.get(&id)?);
+        id == self.me || heard.is_some_and(|at| at.elapsed() < self.options.election_max * 2)
+    }
+
+    /// Returns whether a member has recently answered this leader, and has nearly the whole log.
+    pub fn is_available(&self, id: Uuid) -> bool {
+        let (id, metrics) = (MemberId(id), self.raft.metrics());
+        let is_caught_up = {
+            let metrics = metrics.borrow_watched();
+            let matched = metrics.replication.as_ref().and_then(|all| *all.get(&id)?);
+            matched.is_some_and(|at| Some(at.index() + CAUGHT_UP_ENTRIES) >= metrics.last_log_index)
+        };
+        id == self.me || (is_caught_up && self.is_running(id))
     }
 
     /// Removes a member. Refuses to remove the leader, or to leave voters without an available quorum. Must be called
@@ -117,6 +127,10 @@ impl Group {
             let mut voters: BTreeSet<_> = self.membership().voter_ids().collect();
             match voters.remove(&MemberId(id)) {
                 true => self.set_voters(voters).await,
+                // It would ask to join again.
+                false if self.is_running(MemberId(id)) => Err(RaftError::Members(format!(
+                    "{id} is joining: stop it first"
+                ))),
                 false => {
                     self.change(ChangeMembers::RemoveNodes([MemberId(id)].into()))
                         .await
@@ -135,9 +149,9 @@ impl Group {
         let old: BTreeSet<_> = old.map(|(other, _)| *other).collect();
         let voters: BTreeSet<_> = stored.voter_ids().collect();
         let old_learners = &old - &voters;
-        if old.contains(&self.me) {
+        if old.iter().any(|id| self.is_running(*id)) {
             let message = format!(
-                "{} at {} has the name or address of the leader: correct its node id",
+                "{} at {} has the name or address of a running member: correct its node id",
                 info.name, info.address
             );
             return Err(RaftError::Members(message));

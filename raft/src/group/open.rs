@@ -185,6 +185,8 @@ impl Group {
             service: Default::default(),
             tasks: tasks.into(),
         });
+        let diverged = group.adapter.checkpoint_dir().was_diverged;
+        group.service.diverged.send_replace(diverged);
         if sole_voter {
             group.wait_until_leading().await?;
         }

@@ -31,8 +31,8 @@ pub(super) struct ServiceState {
     own: OnceLock<MemberInfo>,
     /// Whether the leader has reported that this server is no longer a member.
     pub(super) removed: watch::Sender<bool>,
-    /// While this replica differs from the majority: the member to copy.
-    pub(super) resync_source: watch::Sender<Option<Uuid>>,
+    /// Whether this replica differs from the majority.
+    pub(super) diverged: watch::Sender<bool>,
     pub(super) changing_members: Mutex<()>,
     /// Shared by the proposals of a tenure.
     pub(super) proposing: RwLock<()>,
@@ -94,7 +94,17 @@ impl Group {
                 .iter()
                 .map(|address| self.announce(address, &config.own, joining));
             let (replies, ()) = join(join_all(replies), self.maintain_as_leader(&config.own)).await;
-            if replies.iter().flatten().any(|reply| reply.removed) {
+            // Another group of the same id, founded by mistake, has no say.
+            let is_from_member = |reply: &&AnnounceReply| {
+                wire::read_node(reply.receiver.clone())
+                    .is_ok_and(|(id, _)| stored.get_node(&id).is_some())
+            };
+            if replies
+                .iter()
+                .flatten()
+                .filter(is_from_member)
+                .any(|reply| reply.removed)
+            {
                 self.service.removed.send_replace(true);
             }
             if is_empty && config.may_found {

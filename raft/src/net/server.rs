@@ -203,7 +203,7 @@ impl wire::raft_service_server::RaftService for RaftService {
     ) -> Result<Response<wire::ResyncReply>, Status> {
         let message = request.into_inner();
         let group = self.group(&message.group, &message.to)?;
-        group.mark_diverged(wire::read_id(&message.source)?);
+        group.mark_diverged(true).await?;
         Ok(Response::new(wire::ResyncReply {}))
     }
 

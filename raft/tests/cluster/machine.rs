@@ -21,6 +21,7 @@ pub(crate) struct MapMachine {
     state: Mutex<State>,
     dead: AtomicBool,
     pub(crate) restores: AtomicU64,
+    pub(crate) refuse_restores: AtomicBool,
 }
 
 impl State {
@@ -57,6 +58,7 @@ impl MapMachine {
             state: Mutex::new(state),
             dead: AtomicBool::new(false),
             restores: AtomicU64::new(0),
+            refuse_restores: AtomicBool::new(false),
         })
     }
 
@@ -134,6 +136,9 @@ impl StateMachine for MapMachine {
     }
 
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError> {
+        if self.refuse_restores.load(Ordering::SeqCst) {
+            return Err(StateMachineError::new("refused"));
+        }
         let state = State::from_bytes(&fs::read(dir.join("part").join("map"))?);
         *self.state.lock().unwrap() = state;
         self.restores.fetch_add(1, Ordering::SeqCst);

@@ -188,3 +188,23 @@ async fn a_replica_that_differs_takes_a_new_copy() {
         .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_differs_remembers_that_across_a_restart() {
+    let mut cluster = three().await;
+    let at = (cluster.leader(id()).await + 1) % 3;
+    cluster.members[at].machine(id()).corrupt("k7");
+    cluster.members[at]
+        .machine(id())
+        .refuse_restores
+        .store(true, Ordering::SeqCst);
+    eventually("the mark", async || {
+        let leader = cluster.members[cluster.leader(id()).await].group(id());
+        leader.compare_replicas().await.ok()?;
+        cluster.members[at].group(id()).is_diverged().then_some(())
+    })
+    .await;
+    cluster.members[at].stop().await;
+    serve(&mut cluster, at, 3).await;
+    cluster.wait_for(at, id(), "k7", "1").await;
+}

@@ -62,6 +62,7 @@ fn a_raft_checkpoint_includes_the_snapshots() {
     (0..30).for_each(|_| model.step());
     let copy = tempfile::tempdir().unwrap();
     model.om.state.checkpoint(copy.path()).unwrap();
+    model.om.state.complete_checkpoint(copy.path()).unwrap();
     let other = Om::open(two.path());
     other.state.restore(copy.path()).unwrap();
     model.om = Om {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ozone_kv::WriteTarget;
 use ozone_om::state_machine::OmState;
 use ozone_om::tables;
 use ozone_tests::wait::wait_for;

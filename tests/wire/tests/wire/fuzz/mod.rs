@@ -274,7 +274,7 @@ impl Fuzzer {
         match (verb.service().as_str(), rng.random_range(0..3)) {
             (OM, _) => cluster.property("ozone.om.address").to_owned(),
             (DATANODE, _) => datanode.address(CLIENT_PORT).unwrap(),
-            ("RaftService", 0) => local("ozone.om.ratis.port"),
+            ("RaftService", 0) | ("OzoneManagerPeerService", _) => local("ozone.om.ratis.port"),
             ("RaftService", 1) => local("ozone.scm.ratis.port"),
             ("RaftService" | "DatanodePeerService", _) => datanode.address(PEER_PORT).unwrap(),
             (scm, _) if scm.starts_with("Scm") => {

@@ -108,6 +108,8 @@ impl Rights {
             | Body::DropOrphans(_)
             | Body::ReclaimSnapshot(_)
             | Body::Checksum(_)
+            | Body::RemoveOm(_)
+            | Body::TransferLeadership(_)
             | Body::LookupS3Secret(_) => false,
             Body::CloseSession(r) => !r.expired,
             Body::KeepAlive(r) => r.session != self.root_session,

@@ -1,0 +1,97 @@
+//! The grace period of a new leader (docs/leases.md, rule 14): sessions may still cache under the leases of an earlier
+//! leader, and hold changes that they buffered under its delegations.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use ozone_common::clock::Clock;
+use tokio::sync::watch;
+
+use super::LEASE_DURATION;
+
+/// How long after the start of a tenure a session that keeps renewing may take to send its buffered changes.
+const MAX_FLUSH_TIME: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct GracePeriod(watch::Sender<State>);
+
+#[derive(Default)]
+struct State {
+    /// The sessions that have not acknowledged a cache reset. They do so after they have sent their changes.
+    sessions: HashSet<u64>,
+    /// No earlier leader has granted a lease after this time.
+    since: Duration,
+    /// Until when buffered changes may arrive.
+    flush_until: Duration,
+}
+
+impl State {
+    /// Returns whether no session other than `session` remains.
+    fn only(&self, session: u64) -> bool {
+        self.sessions.iter().all(|known| *known == session)
+    }
+}
+
+impl GracePeriod {
+    pub(super) fn begin(&self, sessions: &[u64], since: Duration) {
+        let sessions = sessions.iter().copied().collect();
+        self.0.send_replace(State {
+            sessions,
+            since,
+            flush_until: since + LEASE_DURATION,
+        });
+    }
+
+    /// Records that `session` has neither a lease nor a change from before.
+    pub(super) fn end_for(&self, session: u64) {
+        self.0
+            .send_if_modified(|state| state.sessions.remove(&session));
+    }
+
+    /// Records a renewal of a session that may still be sending its changes. A period that has ended stays so.
+    pub(super) fn extend_for(&self, session: u64, now: Duration) {
+        self.0.send_if_modified(|state| {
+            if now < state.flush_until && state.sessions.contains(&session) {
+                let until = (now + LEASE_DURATION).min(state.since + MAX_FLUSH_TIME);
+                state.flush_until = state.flush_until.max(until);
+            }
+            // Waiters read the new time when the old one has passed.
+            false
+        });
+    }
+
+    /// Returns whether no session other than `session` can have a lease or a change from before.
+    pub(super) fn is_over(&self, session: u64, now: Duration) -> bool {
+        let state = self.0.borrow();
+        state.only(session) || now >= state.flush_until
+    }
+
+    /// Waits for the old leases of other sessions. Buffered changes wait only for this, or two sessions would wait for
+    /// each other.
+    pub(super) async fn wait_for_leases(&self, session: u64, clock: &dyn Clock) {
+        self.wait(session, clock, |state| state.since + LEASE_DURATION)
+            .await;
+    }
+
+    /// Waits until [`is_over`](Self::is_over) is true.
+    pub(super) async fn wait_for_changes(&self, session: u64, clock: &dyn Clock) {
+        self.wait(session, clock, |state| state.flush_until).await;
+    }
+
+    async fn wait(&self, session: u64, clock: &dyn Clock, end: impl Fn(&State) -> Duration) {
+        loop {
+            let left = match &*self.0.borrow() {
+                state if state.only(session) => return,
+                state => end(state).saturating_sub(clock.monotonic()),
+            };
+            if left.is_zero() {
+                return;
+            }
+            let mut watching = self.0.subscribe();
+            tokio::select! {
+                () = clock.sleep(left) => {}
+                _ = watching.wait_for(|state| state.only(session)) => return,
+            }
+        }
+    }
+}
