@@ -17,6 +17,7 @@ const CONTEXT: CallContext = CallContext {
     gids: Vec::new(),
     groups: Vec::new(),
     session: None,
+    follower_read: None,
 };
 
 fn create(kind: InodeKind) -> CreateRequest {
