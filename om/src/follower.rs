@@ -9,6 +9,7 @@ use std::time::Duration;
 use ozone_common::metric;
 use ozone_proto::om::ozone_manager_peer_service_client::OzoneManagerPeerServiceClient;
 use ozone_proto::om::{OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
+use ozone_raft::RaftError;
 use ozone_rpc::channel::Channels;
 use tokio::sync::{mpsc, oneshot};
 
@@ -25,6 +26,8 @@ use crate::{admins, snapshots};
 const MAX_BATCH: usize = 256;
 /// A read must end within this time, while the leader keeps its buckets undelegated. The margin is for clock drift.
 const READ_LIMIT: Duration = LEASE_DURATION.saturating_sub(Duration::from_millis(100));
+/// Longest wait for the read index to be applied. A member that is catching up refuses, and clients avoid it for a while.
+const LAG_LIMIT: Duration = Duration::from_millis(250);
 
 /// A read, and the receiver of its read index. The sender is dropped if the read must go to the leader.
 type Waiting = (OmRequest, oneshot::Sender<u64>);
@@ -57,7 +60,11 @@ impl Follower {
             .read_index(request)
             .await
             .ok_or_else(|| replica.not_leader())?;
-        replica.group.wait_applied(index).await?;
+        tokio::select! {
+            biased;
+            applied = replica.group.wait_applied(index) => applied?,
+            () = replica.clock.sleep(LAG_LIMIT) => return Err(RaftError::Timeout(LAG_LIMIT).into()),
+        }
         admins::authorize(request, body.access(), replica).await?;
         let reply = match snapshots::reads::target_of(body, &RequestTargets::of(body)) {
             Some(snapshot) => Box::pin(replica.read_snapshot(body, snapshot)).await,

@@ -87,15 +87,15 @@ impl Load {
         });
     }
 
-    /// The longest operation that has ended after `since`, and its client.
-    pub(super) fn longest(&self, since: Instant) -> (Duration, &str) {
-        let longest = self.clients.iter().filter_map(|client| {
+    /// The longest operation of each client that has ended after `since`, with the client's name.
+    pub(super) fn pauses(&self, since: Instant) -> Vec<(Duration, &str)> {
+        let pauses = self.clients.iter().filter_map(|client| {
             let times = client.times.lock().unwrap();
             let recent = times.iter().rev().take_while(|(_, end)| *end > since);
             let longest = recent.map(|(start, end)| *end - *start).max()?;
             Some((longest, client.name.as_str()))
         });
-        longest.max().unwrap_or_default()
+        pauses.collect()
     }
 
     /// Stops the clients. Returns the number of their operations, and the state of each.

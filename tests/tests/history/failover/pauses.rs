@@ -9,8 +9,8 @@ use std::time::Duration;
 pub(super) struct Pauses(BTreeMap<String, Vec<Duration>>);
 
 impl Pauses {
-    pub(super) fn record(&mut self, kind: String, pause: Duration) {
-        let pauses = self.0.entry(kind).or_default();
+    pub(super) fn record(&mut self, kind: &str, pause: Duration) {
+        let pauses = self.0.entry(kind.to_owned()).or_default();
         pauses.insert(pauses.partition_point(|shorter| *shorter < pause), pause);
     }
 }
@@ -19,7 +19,7 @@ impl fmt::Display for Pauses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "The longest operation of any client, in seconds (goal: under 3, median under 1.5):"
+            "The longest operation of each client at each event, in seconds (goal: under 3, median under 1.5):"
         )?;
         writeln!(f, "{:24} count    min median    90%    max", "event")?;
         for (kind, pauses) in &self.0 {

@@ -38,13 +38,13 @@ const SHORT_OUTAGE: Duration = Duration::from_secs(2);
 /// A failure and its target: the leader of the OMs, that of the SCMs, or both and a random datanode.
 const FAULTS: [&str; 18] = [
     "kill-om",
-    "kill-scm",
     "kill-all",
     "stop-all",
     "isolate-all",
     "split-all",
-    "ahead-all",
     "behind-all",
+    "ahead-all",
+    "kill-scm",
     "stop-om",
     "stop-scm",
     "isolate-om",
@@ -57,7 +57,7 @@ const FAULTS: [&str; 18] = [
     "behind-scm",
 ];
 /// A run without options has only the first faults.
-const QUICK_FAULTS: usize = 8;
+const QUICK_FAULTS: usize = 6;
 
 fn parse(fault: &str) -> (Failure, &str) {
     let (failure, target) = fault.split_once('-').unwrap();
@@ -153,11 +153,15 @@ impl Stage {
     }
 
     /// Waits until all ledger clients have recovered from an event, and records their pause.
-    fn recover(&mut self, event: String, began: Instant, complete: Instant) {
+    fn recover(&mut self, event: &str, began: Instant, complete: Instant) {
         self.load.await_progress(complete);
-        let (pause, client) = self.load.longest(began);
-        println!("  {event}: {client} paused for {pause:.2?}");
-        self.pauses.record(event, pause);
+        let pauses = self.load.pauses(began);
+        if let Some((pause, client)) = pauses.iter().max() {
+            println!("  {event}: {client} paused longest, for {pause:.2?}");
+        }
+        for (pause, _) in pauses {
+            self.pauses.record(event, pause);
+        }
     }
 
     /// Stops the ledger clients, and compares their directories with the view of a new mount.
@@ -212,7 +216,7 @@ impl UnderTest for Stage {
                     self.cluster.leader_among(&self.cluster.peers(*server));
                 }
             }
-            self.recover(name.to_owned(), began, Instant::now());
+            self.recover(name, began, Instant::now());
             began = Instant::now();
         }
         for &(failure, server) in faults {
@@ -221,7 +225,7 @@ impl UnderTest for Stage {
         for &(_, server) in faults {
             self.cluster.await_health(server);
         }
-        self.recover(format!("{name}, its end"), began, Instant::now());
+        self.recover(&format!("{name}, its end"), began, Instant::now());
         self.load.set_resting(self.rests);
     }
 }
