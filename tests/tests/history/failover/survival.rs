@@ -56,7 +56,7 @@ struct Holdings {
 }
 
 impl Holdings {
-    /// Takes locks of both kinds, and opens files that then lose their names. Each has a new name with `tag`.
+    /// Takes locks of both kinds, and opens files that then lose or change their names. Each has a new name with `tag`.
     fn acquire(&mut self, tag: &str) {
         let Self { holder, rival } = self;
         run(rival, &format!("store contended/orphan-{tag} 7 100000"));
@@ -65,6 +65,16 @@ impl Holdings {
             &format!("open theirs contended/orphan-{tag} RDONLY"),
         );
         run(rival, &format!("unlink contended/orphan-{tag}"));
+        run(
+            holder,
+            &format!("open moved contended/old-{tag} RDWR CREAT EXCL; write moved 4 10"),
+        );
+        run(
+            rival,
+            &format!(
+                "mkdir contended/dir-{tag}; rename contended/old-{tag} contended/dir-{tag}/new"
+            ),
+        );
         for bucket in BUCKETS {
             let path = format!("{bucket}/{tag}");
             run(
@@ -98,6 +108,11 @@ impl Holdings {
     /// Uses everything that `acquire` took, and hands the locks over.
     fn use_and_release(&mut self, tag: &str) {
         assert_eq!(run(&mut self.holder, "read theirs"), "7:100000");
+        run(&mut self.holder, "write moved 5 10; fsync moved");
+        assert_eq!(
+            run(&mut self.rival, &format!("cat contended/dir-{tag}/new")),
+            "4:10 5:10"
+        );
         for bucket in BUCKETS {
             self.assert_locked(bucket, tag);
             let Self { holder, rival } = self;
