@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::{Barriers, Group, Member, MemberRole, WAIT_LIMIT, fatal};
+use crate::types::MemberId;
 use crate::{RaftError, Result};
 
 /// How long a leader may apply nothing, although a follower has newer entries, before it steps down.
@@ -106,19 +107,18 @@ impl Group {
         }
     }
 
-    /// Returns the index of the next entry to apply, if this member leads and a follower has stored that entry.
+    /// Returns the index of the next entry to apply, if this member leads and enough followers have stored it.
     fn first_unapplied_on_followers(&self) -> Option<u64> {
         let next = self.adapter.position().next();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let mut followers = metrics
-            .replication
-            .iter()
-            .flatten()
-            .filter(|(id, _)| **id != self.me);
-        followers
-            .any(|(_, stored)| stored.is_some_and(|id| id.index() >= next))
-            .then_some(next)
+        let replication = metrics.replication.as_ref()?;
+        let has_entry = |id: &MemberId| {
+            let stored = replication.get(id).copied().flatten();
+            stored.is_some_and(|stored| stored.index() >= next)
+        };
+        let voters: Vec<_> = metrics.membership_config.voter_ids().collect();
+        only_leader_is_missing(self.me, &voters, has_entry).then_some(next)
     }
 
     /// Waits until this member leads with a quorum and has applied its whole log, including the proposals that were
@@ -232,5 +232,36 @@ impl Tenure {
                     .filter(|peer| peer.id != self.group.me.0),
             })
         })
+    }
+}
+
+/// Whether the followers that have an entry form a quorum with the leader. Learners do not count.
+fn only_leader_is_missing(
+    leader: MemberId,
+    voters: &[MemberId],
+    has_entry: impl Fn(&MemberId) -> bool,
+) -> bool {
+    let followers = voters.iter().filter(|id| **id != leader && has_entry(id));
+    followers.count() >= (voters.len() / 2).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Member 1 leads the voters from 1 to `voters`.
+    fn is_stalled(voters: u64, holders: &[u64]) -> bool {
+        let voters: Vec<_> = (1..=voters).map(MemberId::from).collect();
+        let has_entry = |id: &MemberId| holders.iter().any(|n| MemberId::from(*n) == *id);
+        only_leader_is_missing(1.into(), &voters, has_entry)
+    }
+
+    #[test]
+    fn a_leader_without_a_quorum_for_an_entry_is_not_stalled() {
+        assert!(is_stalled(3, &[2]));
+        assert!(!is_stalled(3, &[1, 4]), "member 4 is a learner");
+        assert!(!is_stalled(5, &[1, 2]));
+        assert!(is_stalled(5, &[2, 3]));
+        assert!(!is_stalled(1, &[1]));
     }
 }
