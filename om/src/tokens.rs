@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use ozone_common::clock::Clock;
 use ozone_common::ids::{BlockId, ContainerId, LocalId};
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::om::Status;
 use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
 use ozone_proto::scm::{GetSecretKeysRequest, GetSecretKeysResponse};
 use ozone_rpc::channel::Channels;
@@ -83,7 +84,11 @@ impl Tokens {
         let now = self.clock.wall_ms();
         let keys = self.keys.keys();
         let key = keys.current(now).ok_or_else(|| {
-            OmError::Scm("no signing key for block tokens has been received yet".into())
+            // Clients retry this status: an OM may serve before its first fetch of the keys has succeeded.
+            OmError::refused(
+                Status::OmNotInitialized,
+                "no signing key for block tokens has been received from SCM yet",
+            )
         })?;
         let lifetime = u64::try_from(self.lifetime.as_millis()).unwrap_or(u64::MAX);
         let secret = BlockTokenSecret {
@@ -156,5 +161,19 @@ impl Worker for KeyRefresh {
         } else {
             INITIAL_REFRESH_INTERVAL
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_common::clock::ManualClock;
+
+    use super::*;
+
+    #[test]
+    fn a_token_is_refused_with_a_status_that_clients_retry_until_a_key_arrives() {
+        let tokens = Tokens::new(Arc::new(ManualClock::new(0)));
+        let refused = tokens.read(1, 1).map_err(|error| error.status());
+        assert_eq!(refused, Err(Status::OmNotInitialized));
     }
 }
