@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Starts three SCMs, three OMs and three datanodes as separate processes, and kills both leaders while a copy runs:
-# `scripts/failover-demo.sh OZONE [DIRECTORY_TO_COPY]`. Each server has a loopback address of its own. Removes all at exit.
+# `scripts/failover-demo.sh OZONE [DIRECTORY_TO_COPY]`. Uses loopback addresses of its own, and removes all at exit.
 set -euo pipefail
 program=$(realpath "$1")
 source=${2:-/usr/include}
@@ -22,6 +22,7 @@ trap finish EXIT
   echo '<configuration>'
   for pair in ozone.om.service.ids=oms ozone.om.nodes.oms=om1,om2,om3 \
     ozone.scm.service.ids=scms ozone.scm.nodes.scms=scm1,scm2,scm3 hdds.heartbeat.interval=1s \
+    hdds.scm.safemode.min.datanode=3 ozone.server.default.replication=THREE \
     $(for n in 1 2 3; do echo "ozone.om.address.oms.om$n=$net.$n ozone.scm.address.scms.scm$n=$net.$n"; done); do
     echo "<property><name>${pair%%=*}</name><value>${pair#*=}</value></property>"
   done
@@ -33,8 +34,8 @@ export OZONE_CONF_DIR=$dir
 describe() {
   server=("$program" "$1" --set "ozone.metadata.dirs=$dir/$1$2")
   case $1 in
-    datanode) server+=(--set "hdds.datanode.dir=$dir/$1$2/data" --set "hdds.datanode.hostname=$net.$2"
-      --set "hdds.datanode.http-address=$net.$2") ;;
+    datanode) server+=(--set "hdds.datanode.dir=$dir/$1$2/data" --set "hdds.datanode.http-address=$net.$2"
+      --set hdds.container.ipc.port=0 --set hdds.container.ratis.server.port=0) ;;
     *) server+=(--set "ozone.$1.node.id=$1$2" --set "ozone.$1.http-address=$net.$2") ;;
   esac
 }

@@ -47,6 +47,9 @@ enum ScmError {
     Address(#[from] ChannelError),
     #[error("{}", describe(.0))]
     Transport(#[from] tonic::Status),
+    /// One of several SCMs belongs to another cluster.
+    #[error("the SCM at {0} belongs to another cluster: empty its directories and bootstrap it")]
+    Foreign(String),
     #[error("{}: {message}", .status.as_str_name())]
     Refused {
         status: Status,
@@ -76,6 +79,7 @@ impl Classify for ScmError {
     fn verdict(&self) -> Verdict {
         match self {
             Self::Address(_) => Verdict::Fatal,
+            Self::Foreign(_) => Verdict::Retry,
             Self::Transport(status) => status.verdict(),
             Self::Refused {
                 status: Status::ScmNotLeader,
@@ -207,6 +211,11 @@ impl Blocks {
             .max_decoding_message_size(ozone_rpc::MAX_MESSAGE);
         let response: ScmBlockLocationResponse = client.send(request).await?.into_inner();
         let status = response.status();
+        if self.failover.servers().len() > 1 && self.is_foreign(status, response.body.as_ref()) {
+            let foreign = ScmError::Foreign(address);
+            tracing::warn!("{foreign}");
+            return Err(foreign);
+        }
         match (status, response.body) {
             (Status::Ok, Some(reply)) => Ok(reply),
             _ => Err(ScmError::Refused {
@@ -215,6 +224,13 @@ impl Blocks {
                 leader: response.leader_scm_node_id,
             }),
         }
+    }
+
+    fn is_foreign(&self, status: Status, reply: Option<&Reply>) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| match reply {
+            Some(Reply::GetScmInfoResponse(info)) => info.cluster_id != cluster.id(),
+            _ => status == Status::ScmNotInitialized,
+        })
     }
 
     /// Fetches SCM's id and cluster id.

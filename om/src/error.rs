@@ -23,7 +23,7 @@ pub enum OmError {
     #[error("om.db: not in memory")]
     NotInMemory,
     /// This OM does not lead.
-    #[error("this OM is not the leader")]
+    #[error("this OM is not the leader: if none is, start a majority of the OMs")]
     NotLeader {
         /// `host:port` of the leader's client listener, where known.
         leader: Option<String>,

@@ -136,7 +136,7 @@ impl Layout {
             .map_err(start)?
             .ok_or_else(|| {
                 OmError::Start(format!(
-                    "{} has no VERSION file: run `ozone om --init` first",
+                    "{} has no VERSION file: run `ozone om --init` first, or `ozone om --bootstrap` to join running OMs",
                     dir.display()
                 ))
             })?;

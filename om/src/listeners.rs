@@ -92,9 +92,8 @@ fn health(group: &Group) -> Health {
     let (leader, status) = (group.leader(), group.status());
     let index = |position: Option<LogPosition>| position.map(|position| position.index);
     let leads = group.has_quorum();
-    let follows = leader.is_some() && !group.is_leader();
     Health {
-        healthy: (leads || follows) && !group.is_diverged(),
+        healthy: group.is_in_quorum() && !group.is_diverged(),
         details: serde_json::json!({
             "role": if leads { "LEADER" } else { "FOLLOWER" },
             "leader": leader.map(|peer| peer.address),

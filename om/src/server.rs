@@ -257,6 +257,7 @@ impl OmServer {
         workers.spawn(KeyRefresh {
             channels: channels.clone(),
             scm: scm_security,
+            cluster_id: version.cluster_id.parse().map_err(start)?,
             tokens,
         });
         let stop_tenures = CancellationToken::new();

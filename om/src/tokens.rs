@@ -17,6 +17,7 @@ use ozone_rpc::channel::Channels;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
 use ozone_security::token::{AccessMode, BlockTokenSecret};
 use tokio_util::sync::CancellationToken;
+use tonic::metadata::AsciiMetadataValue;
 use uuid::Uuid;
 
 use crate::error::{OmError, Result};
@@ -110,6 +111,8 @@ pub struct KeyRefresh {
     pub channels: Arc<Channels>,
     /// `host:port` of the security service of each SCM. Any of them can supply the keys.
     pub scm: Vec<String>,
+    /// An SCM of another cluster refuses the request.
+    pub cluster_id: AsciiMetadataValue,
     /// Receives the keys.
     pub tokens: Arc<Tokens>,
 }
@@ -132,8 +135,12 @@ impl KeyRefresh {
 
     async fn fetch_from(&self, scm: &str) -> Result<GetSecretKeysResponse, WorkError> {
         let mut client = ScmSecurityServiceClient::new(self.channels.get(scm)?);
+        let mut request = tonic::Request::new(GetSecretKeysRequest {});
+        request
+            .metadata_mut()
+            .insert(ozone_rpc::CLUSTER_ID_HEADER, self.cluster_id.clone());
         tokio::select! {
-            found = client.get_secret_keys(GetSecretKeysRequest {}) => Ok(found?.into_inner()),
+            found = client.get_secret_keys(request) => Ok(found?.into_inner()),
             () = self.tokens.clock.sleep(FETCH_TIMEOUT) => Err(format!("no reply from SCM at {scm}").into()),
         }
     }
@@ -146,7 +153,14 @@ impl Worker for KeyRefresh {
     }
 
     async fn work(&mut self, _gate: &CancellationToken) -> Result<Next, WorkError> {
-        let found = self.fetch().await?;
+        let found = match self.fetch().await {
+            // No growing backoff: all reads and writes of blocks wait for the first key.
+            Err(error) if !self.tokens.ready() => {
+                tracing::debug!(%error, "no signing key yet");
+                return Ok(Next::After(INITIAL_REFRESH_INTERVAL));
+            }
+            found => found?,
+        };
         let keys = found.keys.into_iter().filter_map(|k| {
             Some(SecretKey {
                 id: Uuid::from_slice(&k.id).ok()?,

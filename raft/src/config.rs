@@ -106,6 +106,8 @@ pub struct RaftOptions {
     pub retain_entries: u64,
     /// Size of the cache of recent entries, used for replication and apply.
     pub cache_bytes: usize,
+    /// Whether the leader sends entries again that a member has acknowledged and lost, as after a restore of a backup.
+    pub resend_lost_entries: bool,
     /// The disk that holds the log.
     pub disk: Arc<dyn Disk>,
 }
@@ -118,6 +120,7 @@ impl RaftOptions {
             heartbeat: Duration::from_millis(100),
             election_min: Duration::from_millis(300),
             election_max: Duration::from_millis(600),
+            resend_lost_entries: true,
             ..Self::default()
         }
     }
@@ -134,6 +137,7 @@ impl Default for RaftOptions {
             flush_after_entries: Some(50_000),
             retain_entries: 20_000,
             cache_bytes: 4 << 20,
+            resend_lost_entries: false,
             disk: Arc::new(RealDisk),
         }
     }

@@ -361,7 +361,7 @@ async fn start_http(
     let health = health_check(move || {
         let leadership = scm.log.group().watch_leadership().borrow().clone();
         let health = Health {
-            healthy: scm.is_ready(),
+            healthy: scm.is_ready() && scm.log.group().is_in_quorum(),
             details: serde_json::json!({
                 "leader": scm.log.serving_term().is_some(),
                 "role": scm.role().map(MemberRole::as_str),

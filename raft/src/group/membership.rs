@@ -12,6 +12,8 @@ use super::Group;
 use crate::types::{MemberId, StoredMembership, position};
 use crate::{LogPosition, MemberInfo, Peer, RaftError, Result};
 
+type RaftInstant = openraft::alias::InstantOf<crate::types::Types>;
+
 /// A member that lacks at most this many entries counts as caught up.
 const CAUGHT_UP_ENTRIES: u64 = 5_000;
 
@@ -87,15 +89,19 @@ impl Group {
         members
     }
 
+    /// Returns when this leader sent the last request that a member has answered.
+    fn last_answer(&self, id: MemberId) -> Option<RaftInstant> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        Some(*(*metrics.heartbeat.as_ref()?.get(&id)?)?)
+    }
+
     /// Returns whether a member has recently answered this leader.
     fn is_running(&self, id: MemberId) -> bool {
-        let metrics = self.raft.metrics();
-        let heard = metrics
-            .borrow_watched()
-            .heartbeat
-            .as_ref()
-            .and_then(|all| *all.get(&id)?);
-        id == self.me || heard.is_some_and(|at| at.elapsed() < self.options.election_max * 2)
+        id == self.me
+            || self
+                .last_answer(id)
+                .is_some_and(|at| at.elapsed() < self.options.election_max * 2)
     }
 
     /// Returns whether a member has recently answered this leader, and has nearly the whole log.
@@ -185,7 +191,19 @@ impl Group {
     }
 
     async fn set_voters(&self, voters: BTreeSet<MemberId>) -> Result<()> {
-        let available = voters.iter().filter(|id| self.is_available(id.0)).count();
+        // A member may have died just now, so only answers to later heartbeats count.
+        let (began, deadline) = (
+            RaftInstant::now(),
+            tokio::time::Instant::now() + self.options.election_max * 2,
+        );
+        let is_ready = |id: &&MemberId| {
+            self.is_available(id.0) && (**id == self.me || self.last_answer(**id) > Some(began))
+        };
+        let mut available = 0;
+        while available * 2 <= voters.len() && tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(self.options.heartbeat / 2).await;
+            available = voters.iter().filter(is_ready).count();
+        }
         if available * 2 <= voters.len() {
             let message = format!(
                 "only {available} of the {} voters would be available: start the others first",

@@ -48,6 +48,7 @@ fn core_config(group: &GroupConfig) -> Result<Config> {
         election_timeout_min: millis(election_min),
         election_timeout_max: millis(election_max),
         enable_pre_vote: Some(true),
+        allow_log_reversion: Some(group.options.resend_lost_entries),
         // The commit index is not persisted, so a restarted leader must win a new election.
         enable_leader_restore: Some(false),
         snapshot_policy: snapshots.map_or(SnapshotPolicy::Never, SnapshotPolicy::LogsSinceLast),

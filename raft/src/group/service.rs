@@ -22,7 +22,9 @@ use crate::{MemberInfo, Peer, ServiceConfig};
 /// Interval between the announcements of a member that is not yet a voter, and of one that is.
 const INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between log lines of a member that cannot join yet.
+/// How long a follower counts a silent leader as present. Longer than an election takes.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval between log lines of a member without a leader.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A group's state as a member of a service.
@@ -33,6 +35,8 @@ pub(super) struct ServiceState {
     pub(super) removed: watch::Sender<bool>,
     /// Whether this replica differs from the majority.
     pub(super) diverged: watch::Sender<bool>,
+    /// When this member last had a request from a leader.
+    last_contact: parking_lot::Mutex<Option<Instant>>,
     pub(super) changing_members: Mutex<()>,
     /// Shared by the proposals of a tenure.
     pub(super) proposing: RwLock<()>,
@@ -62,6 +66,19 @@ impl Group {
             .await;
         });
         self.tasks.lock().push(task.abort_handle());
+    }
+
+    /// Returns whether this member leads with a quorum, or has recently heard from a leader.
+    pub fn is_in_quorum(&self) -> bool {
+        if self.is_leader() {
+            return self.has_quorum();
+        }
+        let last_contact = *self.service.last_contact.lock();
+        self.leader().is_some() && last_contact.is_some_and(|at| at.elapsed() < CONTACT_TIMEOUT)
+    }
+
+    pub(crate) fn record_contact(&self) {
+        *self.service.last_contact.lock() = Some(Instant::now());
     }
 
     async fn compare_periodically(&self, interval: Duration) {
@@ -110,17 +127,11 @@ impl Group {
             if is_empty && config.may_found {
                 self.found(config, &replies).await;
             }
-            if is_empty && Instant::now() >= next_notice {
+            if self.is_in_quorum() {
                 next_notice = Instant::now() + NOTICE_INTERVAL;
-                let silent = addresses
-                    .iter()
-                    .zip(&replies)
-                    .filter(|(_, reply)| reply.is_none());
-                let silent: Vec<_> = silent.map(|(address, _)| address).collect();
-                tracing::warn!(
-                    ?silent,
-                    "waiting to join: an existing service needs a leader, and a new one needs all of its members"
-                );
+            } else if Instant::now() >= next_notice {
+                next_notice = Instant::now() + NOTICE_INTERVAL;
+                explain_wait(is_empty, addresses.iter().zip(&replies));
             }
             let is_settled = is_voter && stored.get_node(&self.me) == Some(&config.own);
             sleep(if is_settled { INTERVALS.1 } else { INTERVALS.0 }).await;
@@ -237,4 +248,27 @@ impl Group {
             removed: !joining && known.is_none() && self.has_quorum(),
         })
     }
+}
+
+/// Logs why this member has no leader.
+fn explain_wait<'a>(
+    is_empty: bool,
+    replies: impl Iterator<Item = (&'a String, &'a Option<AnnounceReply>)>,
+) {
+    let (silent, running): (Vec<_>, Vec<_>) = replies.partition(|(_, reply)| reply.is_none());
+    let silent: Vec<_> = silent.into_iter().map(|(address, _)| address).collect();
+    let has_state = running
+        .iter()
+        .flat_map(|(_, reply)| *reply)
+        .any(|reply| reply.initialized);
+    let reason = match (is_empty, has_state) {
+        (false, _) => "no leader: start a majority of the members",
+        (true, true) => {
+            "cannot join yet: a majority of the existing members must run, and none with this node id"
+        }
+        (true, false) => {
+            "cannot join yet: no running member has a state. A new service starts when all of its members run without --bootstrap"
+        }
+    };
+    tracing::warn!(?silent, "{reason}");
 }

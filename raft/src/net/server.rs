@@ -107,7 +107,11 @@ async fn append_stream(
         let message = incoming.message().await.ok()??;
         Some((read_append(message).ok()?, incoming))
     });
-    let results = group.raft().stream_append(first.chain(rest));
+    let contacted = group.clone();
+    let requests = first
+        .chain(rest)
+        .inspect(move |_| contacted.record_contact());
+    let results = group.raft().stream_append(requests);
     Ok(results
         .map(|result| result.map(write_result).map_err(stopped))
         .boxed())

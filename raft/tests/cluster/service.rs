@@ -126,9 +126,6 @@ async fn a_removal_that_would_lose_the_quorum_is_refused() {
     let refusal = eventually("a refusal", async || {
         let at = cluster.leader(id()).await;
         let (leader, healthy) = (cluster.members[at].group(id()), 3 - at - down);
-        if leader.is_available(cluster.members[down].peer.id) {
-            return None;
-        }
         match leader
             .remove_member(cluster.members[healthy].peer.id)
             .await
@@ -207,4 +204,19 @@ async fn a_replica_that_differs_remembers_that_across_a_restart() {
     cluster.members[at].stop().await;
     serve(&mut cluster, at, 3).await;
     cluster.wait_for(at, id(), "k7", "1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_without_a_leader_is_not_in_the_quorum() {
+    let mut cluster = three().await;
+    let at = (cluster.leader(id()).await + 1) % 3;
+    let follower = cluster.members[at].group(id()).clone();
+    eventually("a leader", async || follower.is_in_quorum().then_some(())).await;
+    for other in (0..3).filter(|other| *other != at) {
+        cluster.members[other].kill().await;
+    }
+    eventually("the loss", async || {
+        (!follower.is_in_quorum()).then_some(())
+    })
+    .await;
 }

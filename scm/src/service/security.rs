@@ -26,6 +26,12 @@ impl ScmSecurityService for SecurityService {
     ) -> Result<Response<GetSecretKeysResponse>, Status> {
         const ROLES: &[Role] = &[Role::Om, Role::Datanode, Role::Scm];
         require(&request, &self.0.identity, ROLES)?;
+        let expected = request.metadata().get(ozone_rpc::CLUSTER_ID_HEADER);
+        if expected.is_some_and(|id| *id != self.0.identity.cluster_id.as_str()) {
+            return Err(Status::failed_precondition(
+                "this SCM belongs to another cluster",
+            ));
+        }
         let (keys, version) = self.0.secret_keys();
         Ok(Response::new(GetSecretKeysResponse { keys, version }))
     }
