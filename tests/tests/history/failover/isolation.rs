@@ -10,15 +10,17 @@ use super::faults::Failure;
 use super::survival::{program, run};
 use crate::TIMEOUT;
 
-/// Starts `ozone fs` on the host of `om`, with that OM as its only address.
-fn shell_beside(cluster: &Cluster, om: Server, command: &str, path: &str) -> Child {
-    let url = format!("ofs://{}:9862/s3v/{path}", super::network::address(om.host));
-    let mut shell = cluster.command(&["fs", command, &url]);
+/// Starts `ozone sh` on the host of `om`, with that OM as its only address.
+fn shell_beside(cluster: &Cluster, om: Server, [noun, verb]: [&str; 2], path: &str) -> Child {
+    let url = format!("o3://{}:9862/s3v/{path}", super::network::address(om.host));
+    let mut shell = cluster.command(&["sh", noun, verb, &url]);
     shell.stdout(Stdio::piped()).stderr(Stdio::piped());
     cluster.network.on(om.host, || shell.spawn().unwrap())
 }
 
 /// With `asleep`, the leader is also stopped until it has been replaced, and finds the requests when it wakes.
+///
+/// The read on the mount is a single request, so that no other one can hide a stale reply by blocking.
 fn cut_off_leader(cluster: &mut Cluster, asleep: bool) {
     let old = cluster.leader(Role::Om);
     let (inside, outside) = (cluster.mount(&[], Some(old)), cluster.mount(&[], None));
@@ -29,10 +31,15 @@ fn cut_off_leader(cluster: &mut Cluster, asleep: bool) {
         &format!("mkdir {dir}; mkdir {dir}/w; store {dir}/file 1 10"),
     );
     run(&mut writer, &format!("open dir {dir}/w RDONLY"));
-    assert_eq!(run(&mut reader, &format!("cat {dir}/file")), "1:10");
+    let before = run(
+        &mut reader,
+        &format!("open file {dir}/file RDONLY; open_size file"),
+    );
+    assert_eq!(before, "10");
 
     Failure::Isolate.begin(cluster, old);
-    let mut early = shell_beside(cluster, old, "-mkdir", &format!("{dir}/w/shell"));
+    let new_bucket = format!("made-{asleep}");
+    let mut early = shell_beside(cluster, old, ["bucket", "create"], &new_bucket);
     let request = format!("mkdir {dir}/w/mount");
     let write = thread::spawn(move || writer.call(&request).and_then(|_| writer.call("fsync dir")));
     if asleep {
@@ -40,13 +47,10 @@ fn cut_off_leader(cluster: &mut Cluster, asleep: bool) {
     }
     run(
         &mut majority,
-        &format!(
-            "store {dir}/next 2 20; rename {dir}/next {dir}/file; open dir {dir} RDONLY; fsync dir"
-        ),
+        &format!("open file {dir}/file WRONLY APPEND; write file 2 10; fsync file"),
     );
-    let request = format!("size {dir}/file");
-    let read = thread::spawn(move || reader.call(&request));
-    let mut late = shell_beside(cluster, old, "-cat", &format!("{dir}/file"));
+    let read = thread::spawn(move || reader.call("open_size file"));
+    let mut late = shell_beside(cluster, old, ["key", "info"], &format!("{dir}/file"));
     if asleep {
         Failure::Stop.end(cluster, old);
     }
@@ -78,10 +82,11 @@ fn cut_off_leader(cluster: &mut Cluster, asleep: bool) {
     assert_eq!(write.join().unwrap(), Ok(String::new()));
     run(&mut majority, &format!("size {dir}/w/mount"));
     if early.wait().unwrap().success() {
-        run(&mut majority, &format!("size {dir}/w/shell"));
+        run(&mut majority, &format!("size {new_bucket}"));
     }
     let late = late.wait_with_output().unwrap();
-    assert!(!late.status.success() || late.stdout == [2; 20], "{late:?}");
+    let is_fresh = String::from_utf8_lossy(&late.stdout).contains("\"dataSize\" : 20,");
+    assert!(is_fresh || !late.status.success(), "{late:?}");
     cluster.await_health(old);
 }
 
