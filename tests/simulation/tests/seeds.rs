@@ -41,9 +41,11 @@ fn variable(name: &str) -> Option<u64> {
     Some(value.parse().expect("a number"))
 }
 
+/// The default run uses the same seeds each time, so that a change fails only by its own fault.
 fn first_seed() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    variable("SEED").unwrap_or(now.as_micros() as u64)
+    let new = variable("SEEDS").map(|_| now.as_micros() as u64);
+    variable("SEED").or(new).unwrap_or(1)
 }
 
 /// Returns the output of a run, or the report of its failure.
