@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse, Inode, InodeRef};
+use ozone_proto::om::Status;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -63,6 +64,8 @@ struct State {
     generation: u64,
     /// A read failed at the cached block locations, so the OM must refresh its own.
     stale_locations: bool,
+    /// The map from before that read, in case the OM no longer has the file.
+    previous_map: Option<ExtentMap>,
 }
 
 /// A `GetExtents` request for a read at offset `wanted`.
@@ -114,6 +117,7 @@ impl FileReader {
             map: ExtentMap::default(),
             generation: 0,
             stale_locations: false,
+            previous_map: None,
         };
         let shared = Shared {
             env,
@@ -221,6 +225,11 @@ impl Shared {
                 Ok(pieces) => return Ok(pieces),
                 Err(error) => error,
             };
+            if refreshed && error.om_status() == Some(Status::Stale) {
+                // The file was replaced or removed, but its blocks stay for a grace period.
+                self.restore_map();
+                return self.try_range(&range, &mut generation).await.or(Err(error));
+            }
             if refreshed {
                 if began.elapsed() >= retry_timeout(&error) {
                     return Err(error);
@@ -310,6 +319,7 @@ impl Shared {
             .map
             .add_page(query.wanted, query.requested, response)?;
         state.stale_locations &= !query.fresh;
+        state.previous_map = None;
         Ok(!changed)
     }
 
@@ -334,13 +344,23 @@ impl Shared {
     fn invalidate_locations(&self, generation: u64) {
         let mut state = self.state.lock();
         if state.generation == generation {
+            let previous = std::mem::take(&mut state.map);
             self.invalidate(&mut state);
+            state.previous_map = Some(previous);
             state.stale_locations = true;
+        }
+    }
+
+    fn restore_map(&self) {
+        let mut state = self.state.lock();
+        if let Some(previous) = state.previous_map.take() {
+            state.map = previous;
         }
     }
 
     fn invalidate(&self, state: &mut State) {
         state.map = ExtentMap::default();
+        state.previous_map = None;
         state.generation += 1;
         self.read_ahead.lock().clear();
         self.local_files.close();

@@ -259,6 +259,8 @@ fn outcome_of(op: Op, error: &ClientError) -> Outcome {
         (Some(Status::KeyNotFound), _) => Outcome::Missing,
         (Some(Status::KeyAlreadyExists), _) => Outcome::Exists,
         (Some(Status::EtagMismatch), _) => Outcome::Refused,
+        // Every attempt to read the blocks has failed, and the key was replaced meanwhile.
+        (Some(Status::Stale), _) if matches!(op, Op::Get(_)) => Outcome::Failed(error.to_string()),
         (
             _,
             NoOm { .. } | Timeout { .. } | Unavailable { .. } | Unknown { .. } | SessionExpired,

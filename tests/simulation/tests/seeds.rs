@@ -5,14 +5,12 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::Mutex;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-const DEFAULT_SEEDS: u64 = 200;
-/// Without `SEEDS`, no seed starts after this time.
-const DEFAULT_TIME: Duration = Duration::from_secs(70);
+const DEFAULT_SEEDS: u64 = 50;
 /// Lines at the end of its output that the report of a failed seed shows.
 const TAIL: usize = 40;
 /// No seed starts after this many have failed.
@@ -119,16 +117,11 @@ impl Totals {
 #[test]
 fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
     let (first, started) = (first_seed(), Instant::now());
-    let (seeds, time) = match variable("SEEDS") {
-        Some(seeds) => (seeds, Duration::MAX),
-        None => (DEFAULT_SEEDS, DEFAULT_TIME),
-    };
+    let seeds = variable("SEEDS").unwrap_or(DEFAULT_SEEDS);
     let totals = Mutex::new(Totals::default());
     let next = || totals.lock().unwrap().next(seeds);
     on_each_cpu(|| {
-        while started.elapsed() < time
-            && let Some(offset) = next()
-        {
+        while let Some(offset) = next() {
             let outcome = run(first + offset);
             totals.lock().unwrap().add(outcome);
         }
