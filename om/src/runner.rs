@@ -38,13 +38,15 @@ impl Runner {
     /// client repeats it at the next leader.
     pub async fn run(&self, request: OmRequest) -> OmResponse {
         let work = async {
+            let execute = std::pin::pin!(self.execute_confirmed(&request));
             tokio::select! {
                 biased;
                 () = self.leader.tenure.ended() => Err(RaftError::LeaderChanged { leader: None }.into()),
-                response = self.execute_confirmed(&request) => response,
+                response = execute => response,
             }
         };
-        observed(&request, work).await
+        // By reference: the future takes kilobytes, and each future that it is moved into would hold a copy.
+        observed(&request, std::pin::pin!(work)).await
     }
 
     async fn execute_confirmed(&self, request: &OmRequest) -> Result<OmResponse> {
