@@ -122,7 +122,8 @@ soak: root tools test-binaries
 	MINUTES=$${MINUTES:-120} cargo test -p ozone-tests --test history -- histories --nocapture
 	KEYS=$${OM_KEYS:-1000000} SNAPSHOTS=20 STEPS=$${STEPS:-100000} cargo test -p ozone-tests --test servers -- \
 	  three_oms::catch_up::a_new_om three_oms::replicas --test-threads=1 --nocapture
-	for faults in FAULTS=kill-om FAULTS=kill-scm ''; do env $$faults MINUTES=$${MINUTES:-10} CLIENTS=$${CLIENTS:-32} \
+	STEPS=$${STEPS:-100000} cargo test -p ozone-tests-wire --test wire -- scm_replicas:: --nocapture
+	for faults in FAULTS=kill-om FAULTS=kill-scm '' 'OMS=5 SCMS=5'; do env $$faults MINUTES=$${MINUTES:-10} CLIENTS=$${CLIENTS:-32} \
 	  cargo test -p ozone-tests --test history -- only_pause --nocapture || exit 1; done
 	SEEDS=$${SEEDS:-5000} REPEATED_SEEDS=100 cargo test -p ozone-simulation -- --nocapture
 	cargo run -p ozone-lease-model -- --states $${STATES:-8000000}

@@ -9,13 +9,21 @@ use crate::error::{BenchError, Result};
 
 const CLIENTS: &str = "64";
 /// The rows of the table, and their `ozone freon` arguments. The reads use the keys of the first row.
-const WORKLOADS: [(&str, &[&str]); 4] = [
-    ("durable keys of 1 KiB", &["ockg", "-s", "1KB"]),
-    ("CreateKey + CommitKey", &["omkg", "-b", "empty"]),
-    ("reads at the leader", &["ockv"]),
+const WORKLOADS: [(&str, &str); 6] = [
+    ("durable keys of 1 KiB", "ockg -s 1KB"),
+    ("CreateKey + CommitKey", "omkg -b empty"),
+    ("lookups at the leader", "ommg -o LOOKUP_KEY"),
     (
-        "reads at all OMs",
-        &["ockv", "--set", "ozone.client.follower.read.enabled=true"],
+        "lookups at all OMs",
+        "ommg -o LOOKUP_KEY -D ozone.client.follower.read.enabled=true",
+    ),
+    (
+        "listings at the leader",
+        "ommg -o LIST_KEYS --batch-size 100",
+    ),
+    (
+        "listings at all OMs",
+        "ommg -o LIST_KEYS --batch-size 100 -D ozone.client.follower.read.enabled=true",
     ),
 ];
 
@@ -31,7 +39,7 @@ pub(crate) fn run(dir: &Path, sizes: &Sizes) -> Result<()> {
         cluster
     });
     println!(
-        "OMs, {CLIENTS} clients, keys/s\n\n  {:<24}{:>9}{:>11}{:>8}",
+        "OMs, {CLIENTS} clients, operations/s\n\n  {:<24}{:>9}{:>11}{:>8}",
         "", "one OM", "three OMs", "ratio"
     );
     for (name, args) in WORKLOADS {
@@ -48,12 +56,12 @@ pub(crate) fn run(dir: &Path, sizes: &Sizes) -> Result<()> {
     Ok(())
 }
 
-fn rate(cluster: &Cluster, args: &[&str], round: usize, keys: usize) -> Result<f64> {
+fn rate(cluster: &Cluster, args: &str, round: usize, keys: usize) -> Result<f64> {
     let (keys, prefix) = (keys.to_string(), format!("round{round}"));
     let output = cluster.ozone(
         &[
             &["freon"],
-            args,
+            &args.split(' ').collect::<Vec<_>>()[..],
             &["-t", CLIENTS, "-n", &keys, "-p", &prefix],
         ]
         .concat(),

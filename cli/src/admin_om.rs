@@ -11,15 +11,15 @@ use ozone_client::wire::om::{
     ChecksumRequest, ChecksumResponse, RemoveOmRequest, ReplicaChecksum, ServiceListRequest,
     TableChecksum, TransferLeadershipRequest,
 };
-use ozone_common::checksum::RunningCrc;
 use ozone_common::config::Config;
 use ozone_common::request;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::error::{CliError, Result};
 use crate::output::{print_json, print_line};
 use crate::sh::exit;
 use crate::shell::connect;
+use crate::{ReplicaReport, ReplicaSummary, TableSummary, format_table};
 
 /// The subcommands of `ozone admin om`.
 #[derive(Debug, Clone, Subcommand)]
@@ -32,6 +32,9 @@ pub enum AdminOmCommand {
         /// Prints JSON
         #[arg(long)]
         json: bool,
+        /// Prints a table
+        #[arg(long, conflicts_with = "json")]
+        table: bool,
     },
     /// Makes another OM the leader (administrators only)
     Transfer {
@@ -64,7 +67,7 @@ pub enum AdminOmCommand {
         #[arg(long, hide = true)]
         force: bool,
     },
-    /// Compares the checksums of all OMs at one log index, and fails if they differ (administrators only)
+    /// Compares the checksums of all OMs at one log index, and fails if they differ or one is down (administrators only)
     Checksum {
         #[command(flatten)]
         service: OmService,
@@ -96,9 +99,11 @@ pub fn run_admin_om(command: AdminOmCommand, config: &Config) -> LocalBoxFuture<
 
 async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
     match command {
-        AdminOmCommand::Roles { service, json } => {
-            print_roles(&service.connect(config).await?, json).await
-        }
+        AdminOmCommand::Roles {
+            service,
+            json,
+            table,
+        } => print_roles(&service.connect(config).await?, json, table).await,
         AdminOmCommand::Transfer {
             service, node_id, ..
         } => {
@@ -149,8 +154,16 @@ async fn roles(client: &Client) -> Result<Vec<Role>> {
     Ok(roles.collect())
 }
 
-async fn print_roles(client: &Client, as_json: bool) -> Result<()> {
+async fn print_roles(client: &Client, as_json: bool, as_table: bool) -> Result<()> {
     let roles = roles(client).await?;
+    if as_table {
+        let rows: Vec<_> = roles
+            .into_iter()
+            .map(|om| [om.host, om.node, om.role])
+            .collect();
+        let header = ["Host Name", "Node ID", "Role"];
+        return print_line(&format_table("Ozone Manager Roles", header, &rows)).await;
+    }
     if as_json {
         let entry = |om: &Role| json!({ &om.node: { "serverRole": om.role, "hostname": om.host } });
         return print_json(&roles.iter().map(entry).collect::<Vec<_>>()).await;
@@ -209,33 +222,20 @@ async fn decommission(client: &Client, node: &str, host: Option<String>) -> Resu
     Ok(client.call_om(request, |_| Some(())).await?)
 }
 
-/// Prints the leader's tables, and one checksum for each OM: `null` if it is down or lags.
 async fn compare(client: &Client) -> Result<()> {
-    let ChecksumResponse {
-        applied_index,
-        replicas,
-        ..
-    } = checksums(client).await?;
-    let leader = replicas.iter().find(|replica| replica.leader);
-    let table = |table: &TableChecksum| {
-        (
-            table.name.clone(),
-            json!({ "rows": table.rows, "checksum": hex(table.crc32c) }),
-        )
+    let reply = checksums(client).await?;
+    let table = |TableChecksum { name, rows, crc32c }| TableSummary { name, rows, crc32c };
+    let replica = |replica: ReplicaChecksum| ReplicaSummary {
+        node_id: replica.node_id,
+        is_leader: replica.leader,
+        tables: replica.tables.into_iter().map(table).collect(),
     };
-    let member = |replica: &ReplicaChecksum| (replica.node_id.clone(), json!(total(replica)));
-    print_json(&json!({
-        "appliedIndex": applied_index,
-        "checksum": leader.and_then(total),
-        "tables": Value::Object(leader.iter().flat_map(|leader| &leader.tables).map(table).collect()),
-        "members": Value::Object(replicas.iter().map(member).collect()),
-    }))
-    .await?;
-    let totals: Vec<_> = replicas.iter().filter_map(total).collect();
-    match totals.windows(2).all(|pair| pair[0] == pair[1]) {
-        true => Ok(()),
-        false => Err(CliError::ReplicasDiffer),
-    }
+    let report = ReplicaReport {
+        applied_index: reply.applied_index,
+        replicas: reply.replicas.into_iter().map(replica).collect(),
+    };
+    print_json(&report.to_json()).await?;
+    Ok(report.check()?)
 }
 
 /// Polls until the scans are done. The OM delays each reply, so the loop needs no pause.
@@ -252,18 +252,4 @@ async fn checksums(client: &Client) -> Result<ChecksumResponse> {
             return Ok(reply);
         }
     }
-}
-
-fn hex(crc: u32) -> String {
-    format!("{crc:08x}")
-}
-
-/// Returns the checksum of a replica's table names and checksums.
-fn total(replica: &ReplicaChecksum) -> Option<String> {
-    let mut total = RunningCrc::default();
-    for table in &replica.tables {
-        total.update(table.name.as_bytes());
-        total.update(&table.crc32c.to_be_bytes());
-    }
-    (!replica.tables.is_empty()).then(|| hex(total.value()))
 }

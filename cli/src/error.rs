@@ -56,10 +56,8 @@ pub(crate) enum CliError {
     /// Some operations of a load test failed. Their errors are already on stderr.
     #[error("One or more freon test is failed.")]
     LoadTest,
-    #[error(
-        "the OMs differ. One that differs from a majority takes a new copy now: see the leader's log, and compare again"
-    )]
-    ReplicasDiffer,
+    #[error(transparent)]
+    Replicas(#[from] crate::ComparisonError),
     #[error("a worker panicked")]
     Panicked,
     #[error("standard output: {0}")]

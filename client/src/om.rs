@@ -36,8 +36,6 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 /// How long to retry a change whose outcome is unknown. This is safe: the OM's retry cache uses no clock, and keeps the
 /// reply while the call is pending.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(300);
-/// Version of the client protocol.
-const VERSION: u32 = 3;
 
 /// A client of the OM service for one caller. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -240,7 +238,7 @@ impl OmClient {
             trace_id: Some(current_id().unwrap_or_else(|| call.request_id())),
             client_id: client.to_string(),
             user_info: Some(user),
-            version: Some(VERSION),
+            version: Some(ozone_proto::CLIENT_VERSION),
             context: Some(context),
             body: Some(body),
             ..Default::default()

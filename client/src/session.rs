@@ -197,7 +197,13 @@ impl Session {
         seen: u64,
         wanted: WantedBuckets,
     ) -> Result<RenewLeasesResponse> {
-        self.send_renewal(seen, 0, wanted).await
+        self.send_renewal(RenewLeasesRequest {
+            acked_seq: seen,
+            requested_buckets: wanted.for_writing,
+            optional_buckets: wanted.for_reading,
+            ..Default::default()
+        })
+        .await
     }
 
     /// Renews the leases, acknowledging all changes up to `seen` and only the revocations up to `revoked`.
@@ -206,23 +212,26 @@ impl Session {
         seen: u64,
         revoked: u64,
     ) -> Result<RenewLeasesResponse> {
-        self.send_renewal(seen, revoked, WantedBuckets::default())
-            .await
+        self.send_renewal(RenewLeasesRequest {
+            acked_seq: seen,
+            revoked_seq: revoked,
+            ..Default::default()
+        })
+        .await
     }
 
-    async fn send_renewal(
-        &self,
-        seen: u64,
-        revoked: u64,
-        wanted: WantedBuckets,
-    ) -> Result<RenewLeasesResponse> {
+    /// Reports that the session has sent all changes that it buffered before the cache reset with the number `reset`.
+    pub async fn report_flushed(&self, seen: u64, reset: u64) -> Result<()> {
         let request = RenewLeasesRequest {
-            session: self.id,
             acked_seq: seen,
-            requested_buckets: wanted.for_writing,
-            optional_buckets: wanted.for_reading,
-            revoked_seq: revoked,
+            flushed_seq: reset,
+            ..Default::default()
         };
+        self.send_renewal(request).await.map(drop)
+    }
+
+    async fn send_renewal(&self, mut request: RenewLeasesRequest) -> Result<RenewLeasesResponse> {
+        request.session = self.id;
         match self
             .om
             .call_within(Request::RenewLeases(request), self.lease)

@@ -133,6 +133,7 @@ impl DatanodeServer {
                 full_report_interval: settings.full_report,
                 replication_limit: settings.replication_limit,
                 membership,
+                candidates: parking_lot::Mutex::new(settings.scm.iter().cloned().collect()),
                 term: 0.into(),
             };
             let heartbeats = Arc::new(heartbeats);
@@ -177,7 +178,7 @@ impl DatanodeServer {
         self.node.pipelines.failures()
     }
 
-    /// Waits until an SCM has accepted or rejected this datanode.
+    /// Waits until an SCM has accepted this datanode, or all have rejected it.
     pub fn wait_registered(&self) -> BoxFuture<'_, Result<(), StartError>> {
         Box::pin(async move {
             let mut membership = self.membership.clone();

@@ -1,6 +1,5 @@
 //! The CRC-32C of every table. Replicas that have applied the same commands agree.
 
-use ozone_common::checksum::RunningCrc;
 use ozone_raft::TableChecksum;
 
 use crate::error::Result;
@@ -16,22 +15,13 @@ pub(crate) fn of_tables(view: &View<'_>) -> Result<Vec<TableChecksum>> {
 }
 
 fn table_checksum(view: &View<'_>, table: Table) -> Result<TableChecksum> {
-    let (mut rows, mut crc) = (0, RunningCrc::default());
-    view.for_each(table, |key, value| {
-        // The Raft position also advances without a command, for example after an election.
-        if table == tables::TRANSACTION_INFO && key == tables::POSITION_KEY {
-            return;
-        }
-        rows += 1;
-        for field in [key, value] {
-            crc.update(&(field.len() as u64).to_be_bytes());
-            crc.update(field);
-        }
-    })?;
-    Ok(TableChecksum {
-        name: table.0.to_owned(),
-        rows,
-        crc32c: crc.value(),
+    TableChecksum::of(table.0, |add| {
+        view.for_each(table, |key, value| {
+            // The Raft position also advances without a command, for example after an election.
+            if table != tables::TRANSACTION_INFO || key != tables::POSITION_KEY {
+                add(key, value);
+            }
+        })
     })
 }
 

@@ -56,13 +56,15 @@ impl Follower {
             return Err(replica.not_leader());
         }
         let deadline = replica.now() + READ_LIMIT;
-        let index = self
-            .read_index(request)
-            .await
-            .ok_or_else(|| replica.not_leader())?;
+        let index = tokio::select! {
+            biased;
+            index = self.read_index(request) => index,
+            () = replica.clock.sleep(READ_LIMIT) => None,
+        };
+        let index = index.ok_or_else(|| replica.not_leader())?;
         tokio::select! {
             biased;
-            applied = replica.group.wait_applied(index) => applied?,
+            () = replica.group.wait_applied(index) => {}
             () = replica.clock.sleep(LAG_LIMIT) => return Err(RaftError::Timeout(LAG_LIMIT).into()),
         }
         admins::authorize(request, body.access(), replica).await?;

@@ -97,13 +97,10 @@ impl GroupOptions<'_> {
         let gap: u64 = number(&self.options.config, "ozone.om.ratis.log.purge.gap")?;
         let segment_bytes = self.options.config.get_size("ozone.om.ratis.segment.size");
         // Also for a single OM: others may join it, and a read lease is safe only if all use the same timeouts.
-        let timing = RaftOptions::service();
         Ok(RaftOptions {
             disk: self.options.disk.clone(),
             segment_bytes: segment_bytes.map_err(start)?,
-            flush_after_entries: Some(gap),
-            retain_entries: gap.min(timing.retain_entries),
-            ..timing
+            ..RaftOptions::service(gap)
         })
     }
 }

@@ -19,7 +19,7 @@ use crate::delegations::Delegations;
 use crate::error::{OmError, Result};
 use crate::leases::{Leases, Notice};
 use crate::locks::Locks;
-use crate::members::CommonLayout;
+use crate::members::check_layout;
 use crate::open_files::OpenFiles;
 use crate::operation::WriteOperation;
 use crate::pending_unlinks::{PendingUnlink, PendingUnlinks};
@@ -44,7 +44,6 @@ pub struct Leader {
     /// Requests that wait for file locks.
     pub locks: Locks,
     pub(crate) comparisons: Comparisons,
-    pub(crate) common_layout: CommonLayout,
 }
 
 /// A leader is also a replica.
@@ -75,7 +74,6 @@ impl Leader {
             leases: Leases::new(replica.clock.clone()),
             locks: Locks::default(),
             comparisons: Comparisons::default(),
-            common_layout: CommonLayout::default(),
             replica,
         };
         let caching = sessions.iter().filter(|session| !session.without_leases);
@@ -120,7 +118,7 @@ impl Leader {
     /// for [`send_invalidations`](Self::send_invalidations).
     pub async fn propose_raw(&self, mut request: OmRequest) -> Result<Bytes> {
         if let Some(body) = &request.body {
-            self.common_layout.check(self, body.since_layout())?;
+            check_layout(self.common_layout(), body.since_layout())?;
         }
         self.decide(&mut request);
         let command = request.encode_to_vec().into();
@@ -133,7 +131,7 @@ impl Leader {
         request.leader_context = Some(LeaderContext {
             time_ns: Some(self.clock.wall_ns()),
             replication: Some(self.default_replication),
-            layout_version: Some(self.common_layout.get(self)),
+            layout_version: Some(self.common_layout()),
             ..decided
         });
     }

@@ -97,11 +97,8 @@ impl Leases {
         }
     }
 
-    /// Starts a leader's term. `sessions` may hold leases that the previous leader granted no later than `since`.
+    /// Starts the tenure of these leases. `sessions` may hold leases that the previous leader granted no later than `since`.
     pub fn take_over(&self, sessions: &[u64], since: Duration) {
-        self.holders.clear();
-        self.sessions.clear();
-        self.delegations.end_all();
         // Start above the sequence numbers of earlier leaders.
         self.first.store(self.clock.wall_ns(), Ordering::Release);
         self.grace.begin(sessions, since);
@@ -139,6 +136,9 @@ impl Leases {
         let acked =
             [request.revoked_seq, request.acked_seq].map(|number| holder.own_number(number));
         holder.acknowledge_revocations(acked[0].max(acked[1]));
+        if holder.own_number(request.flushed_seq) >= holder.first {
+            self.grace.flushed(session);
+        }
         if !may_delegate {
             self.recall_delegations(session);
         }

@@ -136,6 +136,7 @@ async fn no_change_is_acknowledged_during_the_grace_period() {
     renew(&leases, &clock, 7, renewal.seq).await;
     assert!(poll!(&mut changing).is_ready());
 
+    let leases = Leases::new(clock.clone());
     leases.take_over(&[7], clock.monotonic());
     let mut changing = Box::pin(leases.changed(change(), 8));
     assert!(poll!(&mut changing).is_pending());
@@ -223,6 +224,7 @@ async fn invalidation_works_after_the_leaders_clock_is_set_back() {
     leases.take_over(&[7], clock.monotonic());
     let seen = attach(&leases, &clock, 7).await;
     clock.set_wall_ms(500_000);
+    let leases = Leases::new(clock.clone());
     leases.take_over(&[7], clock.monotonic());
     let renewal = renew(&leases, &clock, 7, seen).await;
     assert!(renewal.invalidate_all);
@@ -267,4 +269,26 @@ async fn the_grace_period_lasts_while_a_session_sends_its_queue() {
     }
     renew(&leases, &clock, 7, renewal.seq).await;
     assert!(poll!(&mut reading).is_ready());
+}
+
+#[tokio::test]
+async fn reads_wait_for_the_buffered_changes_of_others_and_writes_also_for_their_caches() {
+    let (clock, leases) = leases();
+    leases.take_over(&[7, 8], clock.monotonic());
+    let mut reading = Box::pin(leases.enter_to_read(vec![FILE], 8));
+    let mut writing = Box::pin(leases.enter(vec![FILE], 8));
+    let reset = renew(&leases, &clock, 7, 3).await;
+    for (flushed_seq, is_current) in [(3, false), (reset.seq, true)] {
+        let request = RenewLeasesRequest {
+            session: 7,
+            acked_seq: 3,
+            flushed_seq,
+            ..Default::default()
+        };
+        leases.renew(&request, true).await;
+        assert_eq!(poll!(&mut reading).is_ready(), is_current);
+    }
+    assert!(poll!(&mut writing).is_pending());
+    renew(&leases, &clock, 7, reset.seq).await;
+    assert!(poll!(&mut writing).is_ready());
 }

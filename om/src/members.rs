@@ -1,4 +1,4 @@
-//! Values that follow from the membership and that every request needs. Each is computed once per membership.
+//! Values that follow from the membership and that every request needs.
 
 use ozone_proto::om::Status;
 use ozone_raft::LogPosition;
@@ -9,72 +9,37 @@ use crate::error::{OmError, Result};
 use crate::layout::{FIRST_LAYOUT, LAYOUT_VERSION};
 use crate::replica::Replica;
 
-/// A value, and the membership that it follows from.
+/// The value of [`ozone_rpc::MEMBERS_HEADER`].
 #[derive(Default)]
-struct Cached<T>(Mutex<(T, Option<LogPosition>)>);
+pub(crate) struct ClientAddresses(Mutex<(Option<AsciiMetadataValue>, Option<LogPosition>)>);
 
-impl<T: Clone> Cached<T> {
-    fn get(&self, replica: &Replica, compute: impl FnOnce() -> T) -> T {
+impl ClientAddresses {
+    /// Returns `None` for a single OM. The value is computed once for each membership.
+    pub(crate) fn get(&self, replica: &Replica) -> Option<AsciiMetadataValue> {
         let current = replica.group.membership_position();
         let mut cached = self.0.lock();
         if current != cached.1 {
-            *cached = (compute(), current);
+            let members = replica.group.members().into_iter();
+            let addresses: Vec<_> = members.map(|member| member.info.client_address).collect();
+            let value = addresses.join(",").parse().ok();
+            *cached = (value.filter(|_| addresses.len() > 1), current);
         }
         cached.0.clone()
     }
 }
 
-/// The value of [`ozone_rpc::MEMBERS_HEADER`].
-#[derive(Default)]
-pub(crate) struct ClientAddresses(Cached<Option<AsciiMetadataValue>>);
-
-impl ClientAddresses {
-    /// Returns `None` for a single OM.
-    pub(crate) fn get(&self, replica: &Replica) -> Option<AsciiMetadataValue> {
-        self.0.get(replica, || {
-            let members = replica.group.members().into_iter();
-            let addresses: Vec<_> = members.map(|member| member.info.client_address).collect();
-            addresses
-                .join(",")
-                .parse()
-                .ok()
-                .filter(|_| addresses.len() > 1)
-        })
+impl Replica {
+    /// Returns the newest layout that all members can apply. During a rolling upgrade it is the old one, until the last
+    /// member runs the new release. A member that has not announced its layout counts as the oldest.
+    pub(crate) fn common_layout(&self) -> u32 {
+        self.group
+            .common_layout()
+            .clamp(FIRST_LAYOUT, LAYOUT_VERSION)
     }
 }
 
-/// The newest layout that all members can apply, including those that are down. During a rolling upgrade it is the old
-/// one, until the last member runs the new release.
-#[derive(Default)]
-pub(crate) struct CommonLayout(Cached<u32>);
-
-impl CommonLayout {
-    pub(crate) fn get(&self, replica: &Replica) -> u32 {
-        let layouts = || {
-            replica
-                .group
-                .members()
-                .into_iter()
-                .map(|member| member.info.layout_version)
-        };
-        self.0.get(replica, || common(layouts()))
-    }
-
-    /// Refuses a command that needs a newer layout than some member supports.
-    pub(crate) fn check(&self, replica: &Replica, needed: u32) -> Result<()> {
-        match needed {
-            ..=FIRST_LAYOUT => Ok(()),
-            _ => check(self.get(replica), needed),
-        }
-    }
-}
-
-/// A member that has not reported its layout yet counts as the oldest.
-fn common(layouts: impl Iterator<Item = u32>) -> u32 {
-    layouts.fold(LAYOUT_VERSION, u32::min).max(FIRST_LAYOUT)
-}
-
-fn check(common: u32, needed: u32) -> Result<()> {
+/// Refuses a command that needs a newer layout than `common`.
+pub(crate) fn check_layout(common: u32, needed: u32) -> Result<()> {
     if needed <= common {
         return Ok(());
     }
@@ -90,11 +55,8 @@ mod tests {
 
     #[test]
     fn the_oldest_member_limits_the_commands() {
-        let layout = common([LAYOUT_VERSION + 1, LAYOUT_VERSION, 0].into_iter());
-        assert_eq!(layout, FIRST_LAYOUT);
-        assert!(check(layout, FIRST_LAYOUT).is_ok());
-        assert!(
-            check(layout, FIRST_LAYOUT + 1).is_err_and(|error| error.message().contains("upgrade"))
-        );
+        assert!(check_layout(FIRST_LAYOUT, FIRST_LAYOUT).is_ok());
+        let refused = check_layout(FIRST_LAYOUT, FIRST_LAYOUT + 1);
+        assert!(refused.is_err_and(|error| error.message().contains("upgrade")));
     }
 }

@@ -149,6 +149,7 @@ impl Runner {
         Ok(match body.lease_effects().write_back {
             // The grace period of a new leader exists so that sessions can flush their buffered changes.
             true => leases.enter_during_grace(buckets, session).await,
+            false if ops::kind(body) == Kind::Read => leases.enter_to_read(buckets, session).await,
             false => leases.enter(buckets, session).await,
         })
     }
@@ -250,8 +251,10 @@ impl Runner {
 pub(crate) fn client_body(request: &OmRequest) -> Result<&Body> {
     match &request.body {
         None => Err(refuse::invalid(format!(
-            "request type {} is not supported by this version",
-            request.cmd_type
+            "request type {} is not supported by this version: the client has protocol {}, this OM {}; upgrade the OMs",
+            request.cmd_type,
+            request.version(),
+            ozone_proto::CLIENT_VERSION
         ))),
         Some(body) if body.access() == Access::Internal => Err(admins::internal_only()),
         Some(body) => Ok(body),

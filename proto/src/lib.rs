@@ -55,3 +55,6 @@ pub use generated::ozone::local;
 pub use generated::ozone::namespace;
 /// The internal protocols of SCM and datanodes.
 pub use generated::ozone::scm;
+
+/// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
+pub const CLIENT_VERSION: u32 = 3;

@@ -114,14 +114,17 @@ pub struct RaftOptions {
 
 impl RaftOptions {
     /// Returns the options of a service. All clients wait for its leader, so followers replace a silent one after 0.9
-    /// to 1.2 s: the read lease plus an election timeout.
-    pub fn service() -> Self {
+    /// to 1.2 s: the read lease plus an election timeout. The log is purged every `purge_gap` entries.
+    pub fn service(purge_gap: u64) -> Self {
+        let defaults = Self::default();
         Self {
+            flush_after_entries: Some(purge_gap),
+            retain_entries: purge_gap.min(defaults.retain_entries),
             heartbeat: Duration::from_millis(100),
             election_min: Duration::from_millis(300),
             election_max: Duration::from_millis(600),
             resend_lost_entries: true,
-            ..Self::default()
+            ..defaults
         }
     }
 }

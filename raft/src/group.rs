@@ -147,9 +147,8 @@ impl Group {
     }
 
     /// Waits until this member has applied the entry at `index`.
-    pub async fn wait_applied(&self, index: u64) -> Result<()> {
-        let applied = tokio::time::timeout(WAIT_LIMIT, self.adapter.wait_applied(index));
-        applied.await.map_err(|_| RaftError::Timeout(WAIT_LIMIT))
+    pub async fn wait_applied(&self, index: u64) {
+        self.adapter.wait_applied(index).await;
     }
 
     /// Transfers leadership to `to` and waits until that member is the leader.

@@ -8,6 +8,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use ozone_common::checksum::RunningCrc;
 
 /// One committed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +37,28 @@ pub struct TableChecksum {
     pub rows: u64,
     /// CRC-32C of all keys and values.
     pub crc32c: u32,
+}
+
+impl TableChecksum {
+    /// Summarises the keys and values that `scan` passes to its argument, in that order.
+    pub fn of<E>(
+        name: &str,
+        scan: impl FnOnce(&mut dyn FnMut(&[u8], &[u8])) -> Result<(), E>,
+    ) -> Result<Self, E> {
+        let (mut rows, mut crc) = (0, RunningCrc::default());
+        scan(&mut |key, value| {
+            rows += 1;
+            for field in [key, value] {
+                crc.update(&(field.len() as u64).to_be_bytes());
+                crc.update(field);
+            }
+        })?;
+        Ok(Self {
+            name: name.to_owned(),
+            rows,
+            crc32c: crc.value(),
+        })
+    }
 }
 
 /// A failure of the state machine itself (I/O, corruption). A rejected command is a reply, not an error. The group

@@ -103,11 +103,6 @@ impl Channels {
         ))
     }
 
-    /// Evicts the channel to `address`. In-flight calls continue.
-    pub fn evict(&self, address: &str) {
-        self.open.lock().remove(address);
-    }
-
     fn create(&self, address: &str) -> Result<Channel, ChannelError> {
         let bad = || ChannelError {
             address: address.to_owned(),

@@ -17,10 +17,11 @@ pub(crate) async fn track(scm: Arc<Scm>) {
 
 async fn serve_tenures(scm: &Arc<Scm>) {
     while let Ok(tenure) = scm.log.group().next_tenure().await {
+        let tenure = Arc::new(tenure);
         tracing::info!(term = tenure.term(), "became the leader");
         scm.deletions.reset();
         scm.nodes.begin_term(scm.clock.monotonic());
-        scm.log.set_serving(Some(tenure.term()));
+        scm.log.set_tenure(Some(tenure.clone()));
         let warm = scm.clone();
         // Prefetch local ids, so that the first allocation does not wait for Raft.
         tokio::spawn(async move {
@@ -32,7 +33,7 @@ async fn serve_tenures(scm: &Arc<Scm>) {
         scm.resume_workers();
         tenure.ended().await;
         tracing::info!("lost leadership");
-        scm.log.set_serving(None);
+        scm.log.set_tenure(None);
         scm.request_pass();
     }
 }

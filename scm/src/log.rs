@@ -8,21 +8,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_raft::{Group, RaftError};
+use ozone_raft::{Group, RaftError, Tenure};
+use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::watch;
 
 use crate::error::ScmError;
-use crate::ops::{Command, Entry, Reply, ReplyCode};
+use crate::ops::{Command, Entry, FIRST_VERSION, Reply, ReplyCode};
 
 /// Delay before a failed read barrier is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long a proposal waits, in case the disk of a single SCM hangs.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The Raft group and this SCM's serving state.
 pub(crate) struct Log {
     group: Arc<Group>,
-    /// The term in which this SCM is the serving leader.
-    serving: watch::Sender<Option<u64>>,
+    /// Set while this SCM is the serving leader.
+    tenure: Mutex<Option<Arc<Tenure>>>,
     caught_up: AtomicBool,
 }
 
@@ -30,7 +32,7 @@ impl Log {
     pub(crate) fn new(group: Arc<Group>) -> Self {
         Self {
             group,
-            serving: watch::Sender::new(None),
+            tenure: Mutex::default(),
             caught_up: AtomicBool::new(false),
         }
     }
@@ -42,17 +44,15 @@ impl Log {
     /// Replicates and applies a command, and returns the value of its reply. After [`ScmError::NotLeader`] the command
     /// may still take effect.
     pub(crate) async fn propose(&self, command: Command) -> Result<u64, ScmError> {
-        let mut serving = self.serving.subscribe();
-        self.require_leader()?;
+        let tenure = self.tenure.lock().clone().ok_or(ScmError::NotLeader)?;
         let entry = Entry {
             version: command.version(),
             command: Some(command),
         };
         self.require_version(entry.version)?;
-        let response = tokio::select! {
-            response = self.group.propose(Bytes::from(entry.encode_to_vec())) => response?,
-            _ = serving.changed() => return Err(ScmError::NotLeader),
-        };
+        let proposal = tenure.propose(Bytes::from(entry.encode_to_vec()));
+        let response = tokio::time::timeout(PROPOSE_TIMEOUT, proposal).await;
+        let response = response.unwrap_or(Err(RaftError::Timeout(PROPOSE_TIMEOUT)))?;
         let reply = Reply::decode(response);
         let reply =
             reply.map_err(|e| ScmError::Refused(format!("invalid state machine reply: {e}")))?;
@@ -63,27 +63,25 @@ impl Log {
         }
     }
 
-    /// Fails if a member's software cannot apply commands of `version`. A member that has not announced its version yet
-    /// has 0.
+    /// Fails if a member's software cannot apply commands of `version`.
     fn require_version(&self, version: u32) -> Result<(), ScmError> {
-        let mut members = self.group.members().into_iter().map(|member| member.info);
-        match members.find(|info| (1..version).contains(&info.layout_version)) {
-            None => Ok(()),
-            Some(info) => Err(ScmError::Refused(format!(
-                "the SCM at {} applies commands up to version {}, this one has version {version}: upgrade that SCM",
-                info.address, info.layout_version
+        let common = self.group.common_layout().max(FIRST_VERSION);
+        match version <= common {
+            true => Ok(()),
+            false => Err(ScmError::Refused(format!(
+                "this command has version {version}, but an SCM applies only those up to {common}: upgrade or decommission it"
             ))),
         }
     }
 
     /// Returns the current term if this SCM is the serving leader.
     pub(crate) fn serving_term(&self) -> Option<u64> {
-        *self.serving.borrow()
+        self.tenure.lock().as_ref().map(|tenure| tenure.term())
     }
 
-    /// Starts or stops serving. Proposals in flight fail.
-    pub(crate) fn set_serving(&self, term: Option<u64>) {
-        self.serving.send_replace(term);
+    /// Starts or stops serving.
+    pub(crate) fn set_tenure(&self, tenure: Option<Arc<Tenure>>) {
+        *self.tenure.lock() = tenure;
     }
 
     /// Fails with [`ScmError::NotLeader`] unless this SCM is the serving leader.

@@ -1,6 +1,5 @@
 //! The tables of `scm.db`. Names and key formats follow Apache Ozone; [`crate::rows`] defines the values.
 
-use ozone_common::checksum::RunningCrc;
 use ozone_kv::{Db, EncodeKey, KvError, ReadView, TableSpec, WriteTarget, key_after};
 use ozone_raft::TableChecksum;
 use ozone_security::secret_keys::SecretKey;
@@ -135,19 +134,7 @@ pub(crate) fn checksums(
     let snapshot = db.snapshot();
     pinned();
     let checksum = |table: &TableSpec| {
-        let (mut rows, mut crc) = (0, RunningCrc::default());
-        snapshot.for_each(table.name, |key, value| {
-            rows += 1;
-            for field in [key, value] {
-                crc.update(&(field.len() as u64).to_be_bytes());
-                crc.update(field);
-            }
-        })?;
-        Ok(TableChecksum {
-            name: table.name.to_owned(),
-            rows,
-            crc32c: crc.value(),
-        })
+        TableChecksum::of(table.name, |add| Ok(snapshot.for_each(table.name, add)?))
     };
     let replicated = ALL.iter().filter(|table| table.name != TRANSACTION_INFO);
     replicated.map(checksum).collect()

@@ -70,6 +70,8 @@ pub struct DaemonOptions {
     pub log_requests: bool,
     /// The parent of the datanodes' directories. `None` uses the cluster's directory.
     pub datanodes_in: Option<PathBuf>,
+    /// Another release to run until [`Daemons::upgrade`].
+    pub old_binary: Option<PathBuf>,
 }
 
 impl Default for DaemonOptions {
@@ -80,6 +82,7 @@ impl Default for DaemonOptions {
             properties: Vec::new(),
             log_requests: false,
             datanodes_in: None,
+            old_binary: None,
         }
     }
 }
@@ -207,9 +210,14 @@ impl Daemons {
         path
     }
 
+    /// Makes processes that start later run this build.
+    pub fn upgrade(&mut self) {
+        self.options.old_binary = None;
+    }
+
     /// Builds an `ozone` command that uses the site file.
     pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(self.options.old_binary.clone().unwrap_or_else(binary));
         command.arg("--conf").arg(self.site_file()).args(args);
         command
     }

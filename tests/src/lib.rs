@@ -16,7 +16,7 @@ pub mod freeze;
 pub mod http;
 pub mod memory;
 pub mod metrics;
-mod oms;
+pub mod oms;
 pub mod ozone_fs;
 pub mod panics;
 pub mod ports;

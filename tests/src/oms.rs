@@ -116,17 +116,24 @@ impl Daemons {
 
     /// Waits until all OMs report their checksums, asserts that they are equal, and returns the report.
     pub fn assert_equal_oms(&self) -> Value {
-        wait_for(TIMEOUT, || {
-            let report: Value =
-                serde_json::from_str(&self.succeed(&["admin", "om", "checksum"])).expect("JSON");
-            let members = report["members"].as_object().expect("members");
-            match members
-                .values()
-                .all(|checksum| *checksum == report["checksum"])
-            {
-                true => Ok(report),
-                false => Err(format!("{members:?}")),
-            }
-        })
+        self.assert_equal_replicas("om")
     }
+
+    /// Like [`assert_equal_oms`](Self::assert_equal_oms), for `om` or `scm`.
+    pub fn assert_equal_replicas(&self, service: &str) -> Value {
+        equal_replicas(|| self.command(&["admin", service, "checksum"]))
+    }
+}
+
+/// Repeats a `checksum` command until all members reply, asserts that they are equal, and returns the report.
+pub fn equal_replicas(checksum: impl Fn() -> Command) -> Value {
+    wait_for(TIMEOUT, || {
+        let output = checksum().output().expect("the binary starts");
+        let error = String::from_utf8_lossy(&output.stderr);
+        if error.contains("is down or lags") {
+            return Err(error.into_owned());
+        }
+        assert!(output.status.success(), "{error}");
+        Ok(serde_json::from_slice(&output.stdout).expect("JSON"))
+    })
 }

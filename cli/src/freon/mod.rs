@@ -6,6 +6,7 @@
 mod ockg;
 mod ockv;
 mod omkg;
+mod ommg;
 mod report;
 mod runner;
 
@@ -45,6 +46,9 @@ enum Generator {
     /// Create empty keys in the OM, without datanodes
     #[command(visible_alias = "om-key-generator")]
     Omkg(omkg::Omkg),
+    /// Look up or list existing keys in the OM
+    #[command(visible_alias = "om-metadata-generator")]
+    Ommg(ommg::Ommg),
 }
 
 /// The bucket that a load test uses.
@@ -88,6 +92,7 @@ pub fn run_freon(args: FreonArgs, config: &Config) -> LocalBoxFuture<'_, ExitCod
             Some(Generator::Ockg(ockg)) => ockg.run(&shell).await,
             Some(Generator::Ockv(ockv)) => ockv.run(&shell).await,
             Some(Generator::Omkg(omkg)) => omkg.run(&shell).await,
+            Some(Generator::Ommg(ommg)) => ommg.run(&shell).await,
             None => Err(missing::<FreonArgs>(None)),
         };
         shell.close().await;

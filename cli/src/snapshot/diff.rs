@@ -116,7 +116,8 @@ impl Diff {
 }
 
 /// Polls until the job is no longer in progress, at most [`MAX_POLLS`] times. Most jobs finish quickly, so the user rarely
-/// has to repeat the command.
+/// has to repeat the command. A job that has existed, and that a new leader does not know, is submitted again: its report
+/// is the same, so tokens stay valid.
 async fn wait_for_job(
     objects: &Objects,
     pair: SnapshotPair<'_>,
@@ -125,8 +126,14 @@ async fn wait_for_job(
     let mut polls = 1;
     loop {
         let response = objects.snapshot_diff(pair, page).await?;
-        if response.job_status() != JobStatusProto::InProgress || polls == MAX_POLLS {
-            return Ok(response);
+        let has_existed = polls > 1 || !page.token.is_empty();
+        match response.job_status() {
+            _ if polls == MAX_POLLS => return Ok(response),
+            JobStatusProto::InProgress => {}
+            JobStatusProto::NotFound if has_existed => {
+                drop(objects.submit_snapshot_diff(pair).await?)
+            }
+            _ => return Ok(response),
         }
         polls += 1;
         tokio::time::sleep(POLL_INTERVAL).await;

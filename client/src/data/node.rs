@@ -142,7 +142,7 @@ impl Datanodes {
         let bad =
             |error: ChannelError| ClientError::unavailable(address.to_string(), error.to_string());
         let channel = self.channels.get(address).map_err(bad)?;
-        let liveness = Liveness::new(channel.clone());
+        let liveness = self.channels.liveness(address).map_err(bad)?;
         let stub = Stub::new(channel)
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);

@@ -186,6 +186,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.scm.primordial.node.id", "", Kind::Text, "Node id or host of the SCM that creates the cluster. If set, --init has no effect on the others."),
     KeySpec::new("ozone.scm.info.wait.duration", "10m", Kind::Duration, "How long --bootstrap waits for a running SCM.").above_zero(),
     KeySpec::new("ozone.scm.ha.ratis.segment.size", "8MB", Kind::Size, "Size of one file of the SCM's Raft log.").above_zero(),
+    KeySpec::new("ozone.scm.ha.ratis.log.purge.gap", "50000", Kind::Int, "Number of entries between purges of SCM's Raft log. An SCM that lags by more gets a checkpoint.").above_zero(),
     KeySpec::new("ozone.scm.checksum.interval", "1h", Kind::Duration, "How often the leader compares the databases of all SCMs.").above_zero(),
     KeySpec::new("ozone.scm.address", "", Kind::Text, "ozone.scm.address.<service>.<node>: host of that SCM.").per_node(),
     KeySpec::address("ozone.scm.client.address", "127.0.0.1:9860", 9860, "The SCM's address for administrators and clients."),

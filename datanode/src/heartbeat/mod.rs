@@ -6,6 +6,7 @@
 mod commands;
 mod report;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,6 +17,7 @@ use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
 use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::trust::describe;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -45,7 +47,7 @@ pub(crate) enum Membership {
     #[default]
     Unknown,
     Registered,
-    /// An SCM rejected this datanode, or its data cannot be used in that cluster.
+    /// The SCMs have rejected this datanode, or its data cannot be used in that cluster.
     Refused {
         /// Address of the SCM.
         scm: String,
@@ -63,6 +65,8 @@ pub(crate) struct Heartbeats {
     pub(crate) full_report_interval: Duration,
     pub(crate) replication_limit: usize,
     pub(crate) membership: watch::Sender<Membership>,
+    /// The addresses of the SCMs that have not refused this datanode.
+    pub(crate) candidates: Mutex<BTreeSet<String>>,
     /// The highest SCM leader term seen. Used for fencing: commands from older terms are ignored.
     pub(crate) term: AtomicU64,
 }
@@ -320,9 +324,12 @@ impl Endpoint {
     fn record_refusal(&mut self, reason: String) {
         tracing::error!(scm = self.address, reason, "SCM refused this datanode");
         let (scm, accepted) = (self.address.clone(), self.accepted);
+        let mut candidates = self.shared.candidates.lock();
+        candidates.remove(&scm);
         self.shared.membership.send_if_modified(|membership| {
-            // Another SCM may have accepted the datanode.
-            let counts = accepted || !matches!(membership, Membership::Registered);
+            // One SCM may belong to another cluster by mistake, while the others accept the datanode.
+            let counts = accepted
+                || (candidates.is_empty() && !matches!(membership, Membership::Registered));
             if counts {
                 *membership = Membership::Refused { scm, reason };
             }

@@ -16,7 +16,6 @@ use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::datanode_peer_service_client::DatanodePeerServiceClient;
 use ozone_rpc::channel::Channels;
-use ozone_rpc::liveness::Liveness;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Request;
@@ -55,8 +54,6 @@ pub(crate) fn address(member: &DatanodeDetailsProto, port: &str) -> OpResult<Str
 pub(crate) struct Peers {
     channels: Channels,
     links: DashMap<String, Arc<Link>>,
-    /// Liveness probes by address.
-    liveness: DashMap<String, Arc<Liveness>>,
     /// The exclude list: address → expiry in monotonic time.
     excluded: DashMap<String, Duration>,
     /// Until this monotonic time, chunks may take different routes and arrive out of order.
@@ -79,7 +76,6 @@ impl Peers {
             own_id,
             channels,
             links: DashMap::new(),
-            liveness: DashMap::new(),
             excluded: DashMap::new(),
             rerouted_until: Mutex::default(),
             clock,
@@ -188,20 +184,14 @@ impl Peers {
             .map_err(late)?
     }
 
-    /// Returns the liveness probe of the datanode at `address`.
-    fn liveness(&self, address: &str) -> OpResult<Arc<Liveness>> {
-        if let Some(known) = self.liveness.get(address) {
-            return Ok(known.clone());
-        }
-        let channel = self.channels.get(address);
-        let channel = channel.map_err(|e| OpError::malformed(e.to_string()))?;
-        let fresh = self.liveness.entry(address.to_owned());
-        Ok(fresh.or_insert_with(|| Liveness::new(channel)).clone())
+    fn is_unresponsive(&self, address: &str) -> bool {
+        let liveness = self.channels.liveness(address);
+        liveness.is_ok_and(|liveness| liveness.is_unresponsive())
     }
 
     /// Resolves when the datanode at `address` fails its liveness probe with a request pending since `sent_at`.
     async fn wait_unresponsive(&self, address: &str, sent_at: Instant) {
-        match self.liveness(address) {
+        match self.channels.liveness(address) {
             Ok(liveness) => liveness.wait_unresponsive(sent_at).await,
             Err(_) => std::future::pending().await,
         }
@@ -217,8 +207,7 @@ impl Peers {
         metrics::counter!(metric::DATANODE_FORWARD_FAILURES).increment(1);
         let until = self.clock.monotonic() + EXCLUDE_DURATION;
         *self.rerouted_until.lock() = until;
-        let liveness = self.liveness.get(address);
-        if !liveness.is_some_and(|liveness| liveness.is_unresponsive()) {
+        if !self.is_unresponsive(address) {
             self.excluded.insert(address.to_owned(), until);
         }
         self.links.remove(address);
@@ -226,8 +215,7 @@ impl Peers {
 
     fn is_excluded(&self, address: &str) -> bool {
         let now = self.clock.monotonic();
-        let liveness = self.liveness.get(address);
-        liveness.is_some_and(|liveness| liveness.is_unresponsive())
+        self.is_unresponsive(address)
             || self.excluded.get(address).is_some_and(|until| now < *until)
     }
 

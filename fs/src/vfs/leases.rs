@@ -72,10 +72,23 @@ impl Vfs {
         with_renewals(&*self.clock, return_delegations, renew).await;
         if renewal.invalidate_all {
             self.leases.invalidate_all();
-            // Names and attributes in the kernel expire with the leases. Pages do not.
-            let expiry = self.clock.sleep(self.leases.remaining());
-            with_renewals(&*self.clock, expiry, renew).await;
-            with_renewals(&*self.clock, self.invalidate_open_files(), renew).await;
+            let dropping = async {
+                // Names and attributes in the kernel expire with the leases. Pages do not.
+                self.clock.sleep(self.leases.remaining()).await;
+                self.invalidate_open_files().await;
+            };
+            // Reads lock their pages, and a new leader holds them until the other mounts have flushed.
+            let reporting = async {
+                if let Err(error) = session.report_flushed(seen, renewal.seq).await {
+                    tracing::debug!(%error, "cannot report the flush: reads wait for the end of the reset");
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                () = with_renewals(&*self.clock, dropping, renew) => {}
+                () = reporting => {}
+            }
         }
         if renewal.invalidations.is_empty() {
             return;
@@ -209,13 +222,13 @@ pub(crate) async fn renewal_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>)
                     .fetch_or(renewal.invalidate_all, Ordering::AcqRel);
                 vfs.recall_locks(&renewal.invalidations);
                 vfs.handle_recalls(&renewal.invalidations, session_id);
+                let renew = || vfs.renew_while_busy(&session, seen);
                 if renewal.invalidate_all {
                     // A new leader learns of the open files before its grace period ends: they may buffer writes.
-                    vfs.probe_session().await;
+                    with_renewals(&*vfs.clock, vfs.probe_session(), renew).await;
                 }
                 vfs.handle_renewal(&renewal, &session, seen).await;
                 vfs.leases.renewed(sent + lifetime(&renewal));
-                let renew = || vfs.renew_while_busy(&session, seen);
                 if was_reset && !renewal.invalidate_all {
                     with_renewals(&*vfs.clock, vfs.invalidate_open_files(), renew).await;
                 }

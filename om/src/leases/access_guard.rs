@@ -57,6 +57,14 @@ impl Leases {
     /// delegation of them, from this leader or an earlier one.
     pub async fn enter(&self, buckets: Vec<u64>, session: u64) -> AccessGuard<'_> {
         if !buckets.is_empty() {
+            self.grace.wait_until_over(session, &*self.clock).await;
+        }
+        self.enter_during_grace(buckets, session).await
+    }
+
+    /// Like [`enter`](Self::enter), for a read. Other sessions may still cache what they have read before.
+    pub async fn enter_to_read(&self, buckets: Vec<u64>, session: u64) -> AccessGuard<'_> {
+        if !buckets.is_empty() {
             self.grace.wait_for_changes(session, &*self.clock).await;
         }
         self.enter_during_grace(buckets, session).await

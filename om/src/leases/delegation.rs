@@ -157,13 +157,6 @@ impl BucketDelegations {
         }
     }
 
-    /// Ends the delegations of all sessions. Active requests stay registered.
-    pub(super) fn end_all(&self) {
-        let mut state = self.0.lock();
-        state.owned.clear();
-        state.buckets.values_mut().for_each(|b| b.owner = None);
-    }
-
     /// Removes an ended session.
     pub(super) fn session_closed(&self, session: u64, now: Duration) {
         self.end_session_delegations(session);

@@ -19,6 +19,8 @@ pub(super) struct GracePeriod(watch::Sender<State>);
 struct State {
     /// The sessions that have not acknowledged a cache reset. They do so after they have sent their changes.
     sessions: HashSet<u64>,
+    /// Those of `sessions` that have sent their changes, and still drop their caches.
+    flushed: HashSet<u64>,
     /// No earlier leader has granted a lease after this time.
     since: Duration,
     /// Until when buffered changes may arrive.
@@ -30,6 +32,12 @@ impl State {
     fn only(&self, session: u64) -> bool {
         self.sessions.iter().all(|known| *known == session)
     }
+
+    fn others_have_flushed(&self, session: u64) -> bool {
+        self.sessions
+            .difference(&self.flushed)
+            .all(|known| *known == session)
+    }
 }
 
 impl GracePeriod {
@@ -37,6 +45,7 @@ impl GracePeriod {
         let sessions = sessions.iter().copied().collect();
         self.0.send_replace(State {
             sessions,
+            flushed: HashSet::new(),
             since,
             flush_until: since + LEASE_DURATION,
         });
@@ -48,11 +57,24 @@ impl GracePeriod {
             .send_if_modified(|state| state.sessions.remove(&session));
     }
 
+    /// Records that `session` has no change from before.
+    pub(super) fn flushed(&self, session: u64) {
+        self.0.send_if_modified(|state| {
+            state.sessions.contains(&session) && state.flushed.insert(session)
+        });
+    }
+
     /// Records a renewal of a session that may still be sending its changes. A period that has ended stays so.
     pub(super) fn extend_for(&self, session: u64, now: Duration) {
         self.0.send_if_modified(|state| {
             if now < state.flush_until && state.sessions.contains(&session) {
                 let until = (now + LEASE_DURATION).min(state.since + MAX_FLUSH_TIME);
+                if until > state.flush_until && until == state.since + MAX_FLUSH_TIME {
+                    tracing::warn!(
+                        session,
+                        "a mount is slow to send its buffers: the grace period ends without it"
+                    );
+                }
                 state.flush_until = state.flush_until.max(until);
             }
             // Waiters read the new time when the old one has passed.
@@ -69,19 +91,37 @@ impl GracePeriod {
     /// Waits for the old leases of other sessions. Buffered changes wait only for this, or two sessions would wait for
     /// each other.
     pub(super) async fn wait_for_leases(&self, session: u64, clock: &dyn Clock) {
-        self.wait(session, clock, |state| state.since + LEASE_DURATION)
+        let done = |state: &State| state.only(session);
+        self.wait(done, clock, |state| state.since + LEASE_DURATION)
             .await;
     }
 
     /// Waits until [`is_over`](Self::is_over) is true.
-    pub(super) async fn wait_for_changes(&self, session: u64, clock: &dyn Clock) {
-        self.wait(session, clock, |state| state.flush_until).await;
+    pub(super) async fn wait_until_over(&self, session: u64, clock: &dyn Clock) {
+        self.wait(
+            |state| state.only(session),
+            clock,
+            |state| state.flush_until,
+        )
+        .await;
     }
 
-    async fn wait(&self, session: u64, clock: &dyn Clock, end: impl Fn(&State) -> Duration) {
+    /// Waits for the buffered changes of other sessions. Reads wait only for this: a read locks its page in the kernel, so
+    /// its mount cannot finish a cache reset before the reply.
+    pub(super) async fn wait_for_changes(&self, session: u64, clock: &dyn Clock) {
+        let done = |state: &State| state.others_have_flushed(session);
+        self.wait(done, clock, |state| state.flush_until).await;
+    }
+
+    async fn wait(
+        &self,
+        done: impl Fn(&State) -> bool,
+        clock: &dyn Clock,
+        end: impl Fn(&State) -> Duration,
+    ) {
         loop {
             let left = match &*self.0.borrow() {
-                state if state.only(session) => return,
+                state if done(state) => return,
                 state => end(state).saturating_sub(clock.monotonic()),
             };
             if left.is_zero() {
@@ -90,7 +130,7 @@ impl GracePeriod {
             let mut watching = self.0.subscribe();
             tokio::select! {
                 () = clock.sleep(left) => {}
-                _ = watching.wait_for(|state| state.only(session)) => return,
+                _ = watching.wait_for(&done) => return,
             }
         }
     }

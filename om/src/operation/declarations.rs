@@ -173,7 +173,7 @@ pub(crate) struct LeaseEffects {
     pub(crate) beyond_buckets: bool,
     /// The calling mount shows the change only after the reply. It shows batches and commits before it sends them.
     pub(crate) system_call: bool,
-    /// The request flushes a write-back queue, so it does not wait for the leases of an earlier leader to expire.
+    /// The request sends buffered changes, which the grace period of a new leader waits for.
     pub(crate) write_back: bool,
     /// The bytes of an existing inode can change. A replaced key gets a new inode.
     pub(crate) content: bool,

@@ -18,7 +18,8 @@ use crate::incremental::Steps;
 use crate::leases::Leasable;
 use crate::namespace::{self, Slot, layout};
 use crate::operation::{
-    Access, ContentAccess, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor,
+    WriteOperation,
 };
 use crate::rows::Rows;
 use crate::unlink::{self, replicated};
@@ -83,6 +84,13 @@ impl WriteOperation for CommitRequest {
 
     async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
         crate::incremental::punch(self, steps).await
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects {
+            write_back: self.fencing_token.is_some(),
+            ..LeaseEffects::DEFAULT
+        }
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

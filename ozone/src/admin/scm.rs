@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use ozone_common::checksum::RunningCrc;
+use ozone_cli::{ReplicaReport, ReplicaSummary, TableSummary, format_table};
 use ozone_common::config::{Config, HostPort};
-use ozone_proto::scm::{ScmMember, ScmReplica};
+use ozone_proto::scm::{ScmMember, ScmReplica, ScmTableChecksum};
 use ozone_scm::{AdminClient, ScmOptions};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::daemon::{blocking, text};
 use crate::output;
@@ -75,6 +75,9 @@ enum Command {
         /// Prints JSON.
         #[arg(long)]
         json: bool,
+        /// Prints a table.
+        #[arg(long, conflicts_with = "json")]
+        table: bool,
     },
     /// Makes another SCM the leader.
     #[group(required = true, multiple = false)]
@@ -92,7 +95,7 @@ enum Command {
         #[arg(long, value_name = "ID")]
         nodeid: String,
     },
-    /// Prints the checksums of all SCMs' tables at one log index. Fails if they differ.
+    /// Prints the checksums of all SCMs' tables at one log index. Fails if they differ or one is down.
     Checksum,
 }
 
@@ -104,9 +107,9 @@ pub(super) async fn run(args: ScmAdminArgs, config: Config) -> Result<(), String
     };
     let client = connect(&config, args.target.scm.as_deref(), deadline).await?;
     match args.command {
-        Command::Roles { json } => {
+        Command::Roles { json, table } => {
             let members = client.roles().await.map_err(text)?;
-            output::line(blocking(move || roles(&members, json)).await?)
+            output::line(blocking(move || roles(&members, json, table)).await?)
         }
         Command::Transfer { new_leader_id, .. } => {
             client
@@ -126,7 +129,7 @@ pub(super) async fn run(args: ScmAdminArgs, config: Config) -> Result<(), String
 }
 
 /// Formats the members. JSON keys are hosts, or addresses where SCMs share a host. Blocks on name resolution.
-fn roles(members: &[ScmMember], json: bool) -> String {
+fn roles(members: &[ScmMember], json: bool, table: bool) -> String {
     let address = |member: &ScmMember| HostPort::parse_with(&member.raft_address, 0).ok();
     let host = |member: &ScmMember| address(member).map(|address| address.host);
     let ip = |member: &ScmMember| {
@@ -135,6 +138,21 @@ fn roles(members: &[ScmMember], json: bool) -> String {
             .map(|resolved| resolved.ip().to_string())
             .unwrap_or_default()
     };
+    if table {
+        let row = |m: &ScmMember| {
+            let port = address(m).map_or(0, |address| address.port);
+            [
+                host(m).unwrap_or_default(),
+                port.to_string(),
+                m.role.clone(),
+                m.scm_id.clone(),
+                ip(m),
+            ]
+        };
+        let header = ["Host Name", "Ratis Port", "Role", "Node ID", "Host Address"];
+        let rows: Vec<_> = members.iter().map(row).collect();
+        return format_table("Storage Container Manager Roles", header, &rows);
+    }
     if !json {
         let line = |m: &ScmMember| format!("{}:{}:{}:{}", m.raft_address, m.role, m.scm_id, ip(m));
         return members.iter().map(line).collect::<Vec<_>>().join("\n");
@@ -161,33 +179,22 @@ fn roles(members: &[ScmMember], json: bool) -> String {
 
 async fn checksum(client: &AdminClient) -> Result<(), String> {
     let reply = client.compare_replicas().await.map_err(text)?;
-    let members: Vec<_> = reply.replicas.into_iter().map(replica_json).collect();
-    let all = json!({ "appliedIndex": reply.index, "equal": reply.equal, "members": members });
-    output::line(format_args!("{all:#}"))?;
-    match reply.equal {
-        true => Ok(()),
-        false => Err("the SCMs differ: an SCM that differs from the majority now takes a new copy; compare again".to_owned()),
-    }
-}
-
-/// The checksum is null for a member that is down or lags.
-fn replica_json(replica: ScmReplica) -> Value {
-    let hex = |crc: u32| format!("{crc:08x}");
-    let (mut total, mut tables) = (RunningCrc::default(), Map::new());
-    for table in replica.tables {
-        total.update(table.name.as_bytes());
-        total.update(&table.crc32c.to_be_bytes());
-        tables.insert(
-            table.name,
-            json!({ "rows": table.rows, "checksum": hex(table.crc32c) }),
-        );
-    }
-    let member = replica.member.unwrap_or_default();
-    json!({
-        "nodeId": member.node_id,
-        "ID": member.scm_id,
-        "role": member.role,
-        "checksum": (!tables.is_empty()).then(|| hex(total.value())),
-        "tables": tables,
-    })
+    let table = |ScmTableChecksum { name, rows, crc32c }| TableSummary { name, rows, crc32c };
+    let replica = |replica: ScmReplica| {
+        let member = replica.member.unwrap_or_default();
+        ReplicaSummary {
+            is_leader: member.role == "LEADER",
+            // A single SCM has no node id.
+            node_id: Some(member.node_id)
+                .filter(|id| !id.is_empty())
+                .unwrap_or(member.scm_id),
+            tables: replica.tables.into_iter().map(table).collect(),
+        }
+    };
+    let report = ReplicaReport {
+        applied_index: reply.index,
+        replicas: reply.replicas.into_iter().map(replica).collect(),
+    };
+    output::line(format_args!("{:#}", report.to_json()))?;
+    report.check().map_err(text)
 }

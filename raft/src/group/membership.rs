@@ -89,6 +89,15 @@ impl Group {
         members
     }
 
+    /// Returns the newest layout that all other members can apply, including those that are down. It is 0 while one has
+    /// not announced its layout yet.
+    pub fn common_layout(&self) -> u32 {
+        let stored = self.membership();
+        let others = stored.nodes().filter(|(id, _)| **id != self.me);
+        let layouts = others.map(|(_, info)| info.layout_version);
+        layouts.min().unwrap_or(u32::MAX)
+    }
+
     /// Returns when this leader sent the last request that a member has answered.
     fn last_answer(&self, id: MemberId) -> Option<RaftInstant> {
         let metrics = self.raft.metrics();

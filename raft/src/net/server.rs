@@ -219,6 +219,9 @@ impl wire::raft_service_server::RaftService for RaftService {
         let group = self.group(&message.group, &message.to)?;
         let from = wire::read_vote(message.from_leader)?;
         let to = MemberId(wire::read_id(&message.next_leader)?);
+        if to.0 == self.registry.node_id && group.is_diverged() {
+            return Err(stopped("this replica takes a new copy, and cannot lead"));
+        }
         let rpc = TransferLeaderRequest::new(from, to, message.last.map(wire::read_log_id));
         let (refusal, vote, last) = match group
             .raft()

@@ -43,9 +43,8 @@ async fn serve(cluster: &mut Cluster, at: usize, size: usize) {
 async fn three() -> Cluster {
     let options = RaftOptions {
         segment_bytes: 64 << 10,
-        flush_after_entries: Some(20),
         retain_entries: 10,
-        ..RaftOptions::service()
+        ..RaftOptions::service(20)
     };
     let mut cluster = Cluster::new(4, options).await;
     for at in 0..3 {

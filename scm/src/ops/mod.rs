@@ -39,6 +39,8 @@ use crate::model::{Change, QueueError, View};
 
 /// Newest version of commands that this software applies. A newer entry stops the state machine.
 pub(crate) const COMMAND_VERSION: u32 = 3;
+/// The version that every release can apply.
+pub(crate) const FIRST_VERSION: u32 = 2;
 
 /// Names of the counters in `sequenceId`.
 pub(crate) mod sequence {
@@ -121,7 +123,7 @@ impl Command {
     pub(crate) fn version(&self) -> u32 {
         match self {
             Self::SetSafeMode(_) => 3,
-            _ => 2,
+            _ => FIRST_VERSION,
         }
     }
 }

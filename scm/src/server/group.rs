@@ -39,7 +39,7 @@ pub(super) async fn open(
         options: RaftOptions {
             disk: options.disk.clone(),
             segment_bytes: options.config.get_size("ozone.scm.ha.ratis.segment.size")?,
-            ..RaftOptions::service()
+            ..RaftOptions::service(options.config.get_int("ozone.scm.ha.ratis.log.purge.gap")?)
         },
     };
     let group = host.open_group(config, opened.store.clone()).await;

@@ -66,7 +66,7 @@ impl fmt::Debug for Host {
 pub(crate) fn site() -> Config {
     let datanode = DATANODE.ip().to_string();
     let datanode_http = format!("{datanode}:9882");
-    // With a short log, an OM that was away needs a checkpoint.
+    // With a short log, a member that was away needs a checkpoint.
     let purge_gap = kernel::pick(&["30", "100", "50000"]);
     let checksum_interval = kernel::pick(&["3s", "1h"]);
     let segment_size = kernel::pick(&["8KB", "128KB"]);
@@ -80,6 +80,7 @@ pub(crate) fn site() -> Config {
         ("ozone.om.nodes.oms", "om1,om2,om3"),
         ("ozone.om.checksum.interval", checksum_interval),
         ("ozone.om.ratis.log.purge.gap", purge_gap),
+        ("ozone.scm.ha.ratis.log.purge.gap", purge_gap),
         ("ozone.om.db.cache.size", "64MB"),
         ("ozone.server.default.replication", "1"),
         ("hdds.heartbeat.interval", "500ms"),

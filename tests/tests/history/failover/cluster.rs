@@ -298,9 +298,13 @@ impl Cluster {
             .for_each(Process::assert_runs);
     }
 
+    pub(super) fn log(&self, server: Server) -> String {
+        fs::read_to_string(self.dir().join(format!("logs/{server}.log"))).unwrap()
+    }
+
     pub(super) fn assert_equal_replicas(&self) {
         for service in ["om", "scm"] {
-            self.succeed(&["admin", service, "checksum"]);
+            ozone_tests::oms::equal_replicas(|| self.command(&["admin", service, "checksum"]));
         }
     }
 }

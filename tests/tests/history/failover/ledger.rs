@@ -38,6 +38,28 @@ fn bytes_of(content: &[Run]) -> Vec<u8> {
     runs.collect::<Vec<_>>().concat()
 }
 
+/// Replaces a key by a multipart upload, and tags it.
+fn upload_in_one_part(remote: &Remote, path: &str, content: &[u8]) -> Checked {
+    let target = format!("/{}/{path}", remote.bucket);
+    let call = |method, query: &[(&str, &str)], body: &[u8]| {
+        let response = remote.s3.call_with_query(method, (&target, query), body);
+        match response.status == 200 && !response.text.contains("<Error>") {
+            true => Ok(response),
+            false => Err(response.text),
+        }
+    };
+    let started = call("POST", &[("uploads", "")], &[])?;
+    let upload = ("uploadId", started.element("UploadId"));
+    let part = call("PUT", &[("partNumber", "1"), upload], content)?;
+    let etag = part.header("etag").unwrap_or_default();
+    let parts = format!(
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+    );
+    call("POST", &[upload], parts.as_bytes())?;
+    let tags = b"<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>";
+    call("PUT", &[("tagging", "")], tags).map(drop)
+}
+
 impl Interface {
     pub(super) fn mount(root: &Root) -> Self {
         let mut worker = Worker::start();
@@ -46,6 +68,7 @@ impl Interface {
     }
 
     /// Adds the last run of `content` to a file that has the others. If there are no others, the file must not exist.
+    /// For S3, `fsync` selects a multipart upload.
     fn extend(&mut self, path: &str, content: &[Run], fsync: bool) -> Checked {
         let (is_new, last) = (content.len() == 1, content[content.len() - 1]);
         match self {
@@ -58,6 +81,7 @@ impl Interface {
                 }
                 worker.call("close file").map(drop)
             }
+            Self::S3(remote) if fsync => upload_in_one_part(remote, path, &bytes_of(content)),
             Self::S3(remote) => {
                 let condition = is_new.then_some(("if-none-match", "*"));
                 described(remote.request("PUT", path, condition, &bytes_of(content))).map(drop)

@@ -242,7 +242,7 @@ fn programs_only_pause_while_leaders_fail() {
     let mut stage = Stage::start(minutes == 0, &mut rng);
     let mut workers = [(); WORKERS].map(|()| Worker::start());
     let start = Instant::now();
-    let (mut rounds, mut explained) = (0, 0);
+    let (mut rounds, mut explained, mut undecided) = (0, 0, 0);
     while rounds < number("ROUNDS", faults.cards().len())
         || start.elapsed().as_secs() < 60 * minutes
     {
@@ -286,7 +286,7 @@ fn programs_only_pause_while_leaders_fail() {
         }
         match verdict {
             Verdict::Linearizable(results) => explained += results,
-            Verdict::Undecided => println!("  undecided"),
+            Verdict::Undecided => undecided += 1,
             Verdict::Violation(counterexample) => panic!("not linearizable: {counterexample}"),
         }
         assert_eq!(errors, BTreeMap::new(), "programs have seen errors");
@@ -295,9 +295,12 @@ fn programs_only_pause_while_leaders_fail() {
         }
     }
     println!(
-        "{rounds} rounds, {explained} results explained\n{}",
+        "{rounds} rounds, {explained} results explained, {undecided} rounds undecided\n{}",
         stage.pauses
     );
     stage.verify();
-    assert!(explained > 0, "no result was checked");
+    assert!(
+        explained > 0 && undecided <= rounds / 3,
+        "too few results were checked"
+    );
 }

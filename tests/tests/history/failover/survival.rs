@@ -245,3 +245,25 @@ fn queued_changes_reach_the_next_leader_once_and_in_order() {
     }
     cluster.assert_equal_replicas();
 }
+
+#[test]
+fn two_mounts_send_their_buffers_to_the_next_leader_without_waiting_for_each_other() {
+    let mut cluster = Cluster::start(&BUCKETS);
+    let mounts = [(); 2].map(|()| cluster.mount(&[], None));
+    let mut writers = mounts.each_ref().map(program);
+    let leader = cluster.leader(Role::Om);
+    for (mount, bucket) in std::iter::zip(&mounts, BUCKETS) {
+        cluster.await_delegation(leader, &mount.root(bucket).path);
+    }
+    for (writer, bucket) in std::iter::zip(&mut writers, BUCKETS) {
+        run(
+            writer,
+            &format!("open file {bucket}/dirty WRONLY CREAT EXCL; write file 1 100000"),
+        );
+    }
+    depose(&mut cluster, Failure::Kill, |cluster, new| {
+        let content = cluster.succeed(&["fs", "-cat", "/s3v/*/dirty"]);
+        assert_eq!(crate::remote::runs_of(content.as_bytes()), [(1, 200_000)]);
+        assert!(!cluster.log(new).contains("slow to send its buffers"));
+    });
+}

@@ -4,16 +4,21 @@ use std::collections::HashMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use ozone_tests::content::number;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 
+use super::replicas::KillOnDrop;
 use super::{TIMEOUT, counter, start, transfer};
 
 /// Makes the leader purge its log early, so that a member needs a checkpoint.
 const SHORT_LOG: [(&str, &str); 1] = [("ozone.om.ratis.log.purge.gap", "100")];
+
+/// Bytes of SST files.
+const LARGE_TRANSFER: u64 = 100 << 20;
 
 fn write_keys(cluster: &Daemons, prefix: &str, count: usize) {
     cluster.succeed(&[
@@ -118,6 +123,14 @@ fn a_new_om_gets_each_shared_file_once_even_if_it_is_killed_meanwhile() {
         "joined in {seconds:.1} s; sent {bytes} bytes; SST files: {distinct} bytes, {linked} with each link counted"
     );
     println!("interrupted: {interrupted}; files and missing files of each transfer: {transfers:?}");
+    // A small transfer may end before the kill, and then consists mostly of other files.
+    if distinct > LARGE_TRANSFER {
+        assert!(interrupted, "the transfer had ended before the kill");
+        assert!(
+            bytes < (distinct + linked) / 2,
+            "shared files are sent once"
+        );
+    }
     assert!(linked > distinct, "snapshots share files on the new OM too");
     assert!(
         transfers[0].1 < transfers[0].0,
@@ -168,4 +181,52 @@ fn an_om_that_lost_its_disk_is_replaced_and_a_half_lost_one_is_refused() {
     }
     cluster.assert_equal_oms();
     assert_serves_snapshots(&cluster, 1);
+}
+
+#[test]
+fn a_follower_that_is_restored_from_a_backup_catches_up() {
+    let mut cluster = start(&[], 3);
+    let om = cluster.om_leader() % 3 + 1;
+    let (dir, backup) = (cluster.om_dir(om), cluster.dir().join("backup"));
+    cluster.stop(Daemon::OmNode(om));
+    let copied = Command::new("cp").arg("-a").args([&dir, &backup]).status();
+    assert!(copied.unwrap().success());
+    cluster.start_one(Daemon::OmNode(om));
+    write_keys(&cluster, "later", 100);
+    cluster.assert_equal_oms();
+    cluster.kill9(Daemon::OmNode(om));
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(&backup, &dir).unwrap();
+    cluster.start_one(Daemon::OmNode(om));
+    cluster.assert_equal_oms();
+    transfer(&cluster, om);
+    cluster.succeed(&["sh", "key", "info", "vol1/bucket1/later/99"]);
+}
+
+#[test]
+fn a_server_with_the_node_id_of_a_running_om_does_not_replace_it() {
+    let mut cluster = start(&[], 3);
+    cluster.configure_oms(4..=4);
+    let mut command = cluster.om_command(4, &["--bootstrap", "--set", "ozone.om.node.id=om2"]);
+    for key in [
+        "ozone.om.address",
+        "ozone.om.http-address",
+        "ozone.om.ratis.port",
+    ] {
+        command.args([
+            "--set",
+            &format!("{key}.oms.om2={}", cluster.om_property(key, 4)),
+        ]);
+    }
+    command.args(["--set", "ozone.om.nodes.oms=om1,om2,om3"]);
+    transfer(&cluster, 1);
+    let _twin = KillOnDrop(command.stderr(Stdio::null()).spawn().unwrap());
+    wait_for(TIMEOUT, || {
+        let refused = cluster
+            .log(Daemon::OmNode(1))
+            .contains("of a running member");
+        refused.then_some(()).ok_or("no refusal".to_owned())
+    });
+    cluster.wait_for_voters(3);
+    transfer(&cluster, 2);
 }

@@ -70,23 +70,87 @@ fn a_mount_with_one_address_outlives_the_death_of_each_om() {
     cluster.assert_equal_oms();
 }
 
+/// `OLD_BINARY` names the release to start from; by default it is this build.
 #[test]
 fn a_rolling_restart_causes_no_error() {
-    let mut cluster = start(&[], 3);
-    let mut load = cluster.command(&["freon", "ockg", "-n", "1000000", "-t", "4", "-s", "100"]);
+    let options = DaemonOptions {
+        old_binary: std::env::var_os("OLD_BINARY").map(Into::into),
+        ..DaemonOptions::default()
+    };
+    let mut cluster = Daemons::with_oms(options, 3);
+    let mut load = cluster.command(&["freon", "ockg", "-n", "1000000", "-t", "4", "-s", "20000"]);
     let mut load = replicas::KillOnDrop(load.stdout(std::process::Stdio::null()).spawn().unwrap());
-    for n in 1..=3 {
+    cluster.upgrade();
+    let datanodes = [1, 2, 3].map(Daemon::Datanode);
+    for server in [Daemon::Scm]
+        .into_iter()
+        .chain([1, 2, 3].map(Daemon::OmNode))
+        .chain(datanodes)
+    {
+        cluster.stop(server);
+        cluster.start_one(server);
         let before = cluster.assert_equal_oms()["appliedIndex"].as_u64().unwrap();
-        cluster.stop(Daemon::OmNode(n));
-        cluster.start_one(Daemon::OmNode(n));
         wait_for(TIMEOUT, || {
             assert_eq!(load.0.try_wait().unwrap(), None, "the load has failed");
             let index = cluster.assert_equal_oms()["appliedIndex"].as_u64().unwrap();
-            (index > before + 200)
+            (index > before + 100)
                 .then_some(())
                 .ok_or_else(|| format!("index {index}"))
         });
     }
+}
+
+#[test]
+fn the_checksum_command_fails_while_an_om_is_down() {
+    let mut cluster = start(&[], 3);
+    cluster.kill9(Daemon::OmNode(2));
+    let error = refusal(&cluster, &["admin", "om", "checksum"]);
+    assert!(error.contains("no checksum from om2"), "{error}");
+    let table = cluster.succeed(&["admin", "om", "roles", "--table"]);
+    assert!(
+        table.contains("| 127.0.0.1 |   om2   | FOLLOWER |"),
+        "{table}"
+    );
+}
+
+#[test]
+fn a_snapshot_diff_continues_at_the_next_leader() {
+    let mut cluster = start(&[], 3);
+    for name in ["old", "new"] {
+        cluster.succeed(&["freon", "ockg", "-n", "5", "-s", "1", "-p", name]);
+        cluster.succeed(&["sh", "snapshot", "create", "vol1/bucket1", name]);
+    }
+    let diff = |cluster: &Daemons, options: &[&str]| {
+        cluster.succeed(
+            &[
+                &["sh", "snapshot", "diff", "vol1/bucket1", "old", "new"],
+                options,
+            ]
+            .concat(),
+        )
+    };
+    diff(&cluster, &[]);
+    let second_page = ["--get-report", "--token", "2"];
+    let expected = diff(&cluster, &second_page);
+    assert!(expected.contains("./new/4"), "{expected}");
+    cluster.kill9(Daemon::OmNode(cluster.om_leader()));
+    assert_eq!(diff(&cluster, &second_page), expected);
+}
+
+#[test]
+fn five_oms_serve_while_two_are_dead() {
+    let mut cluster = start(&[], 5);
+    let mut dead = Vec::new();
+    for volume in ["first", "second"] {
+        dead.push(Daemon::OmNode(cluster.om_leader()));
+        cluster.kill9(dead[dead.len() - 1]);
+        cluster.succeed(&["sh", "volume", "create", volume]);
+    }
+    dead.into_iter().for_each(|om| cluster.start_one(om));
+    assert_eq!(
+        cluster.assert_equal_oms()["tables"]["volumeTable"]["rows"],
+        2
+    );
 }
 
 #[test]
@@ -166,6 +230,8 @@ fn ozone_up_grows_to_three_oms_and_three_scms() {
                 .ok_or(roles)
         });
     }
+    let resident = ozone_tests::memory::resident_kib(cluster.pid()) >> 10;
+    assert!(resident < 350, "the idle cluster takes {resident} MiB");
     cluster.kill9();
     cluster.set_args(&[]);
     cluster.restart();

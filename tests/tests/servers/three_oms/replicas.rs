@@ -13,7 +13,7 @@ use super::{TIMEOUT, start};
 
 /// Number of comparisons in a run. Each follows the death of the leader.
 const ROUNDS: usize = 4;
-/// Maximum number of operations between two comparisons.
+/// Maximum number of operations between two comparisons. They make fewer than 10,000 log entries.
 const MAX_ROUND: usize = 10_000;
 
 /// A child process that does not outlive its test.
@@ -60,7 +60,7 @@ fn the_checksums_stay_equal_through_random_operations_and_failovers() {
     let file = cluster.site_file().display().to_string();
     let (mut rng, steps) = (rng(), number("STEPS", 2000));
     let round = MAX_ROUND.min(steps / ROUNDS);
-    let mut down = None;
+    let (locks, mut _held, mut down) = (cluster.bucket("vol", "locks"), None, None);
     for step in 1..=steps {
         let change = Change::random(&mut rng);
         let errno = |result: io::Result<()>| result.err().map(|error| error.raw_os_error());
@@ -70,6 +70,10 @@ fn the_checksums_stay_equal_through_random_operations_and_failovers() {
             "step {step}"
         );
         if step % 25 == 0 {
+            // The lock ends when the next one replaces it.
+            let locked = fs::File::create(locks.join(format!("{}", step % 3))).unwrap();
+            locked.lock_shared().unwrap();
+            _held = Some(locked);
             cluster.ozone(
                 &shell_command(&mut rng, &file)
                     .split(' ')

@@ -148,6 +148,42 @@ async fn a_datanode_reports_under_its_own_id_only(cluster: &Daemons, user: &User
     }
 }
 
+/// Asks for a checkpoint of no group: a caller that may fetch one gets another error than a refusal.
+async fn only_members_fetch_checkpoints(cluster: &Daemons, user: &User) {
+    let identity = |dir: &str| {
+        secure::identity(
+            Credentials::load(&cluster.dir().join(dir))
+                .unwrap()
+                .unwrap(),
+        )
+    };
+    let (om, datanode) = (identity("metadata/om"), identity("datanode-1/metadata/dn"));
+    for (port, identity, allowed) in [
+        ("ozone.om.ratis.port", &om, true),
+        ("ozone.om.ratis.port", &datanode, false),
+        ("ozone.om.ratis.port", &user.identity, false),
+        ("ozone.scm.ratis.port", &om, false),
+        ("ozone.scm.ratis.port", &user.identity, false),
+    ] {
+        let channel =
+            secure::channels(identity).get(&format!("127.0.0.1:{}", cluster.property(port)));
+        let mut grpc = tonic::client::Grpc::new(channel.unwrap());
+        grpc.ready().await.unwrap();
+        let path = "/ozone.raft.RaftService/FetchCheckpoint".parse().unwrap();
+        let codec = tonic_prost::ProstCodec::<(), ()>::default();
+        let error = grpc
+            .unary(tonic::Request::new(()), path, codec)
+            .await
+            .unwrap_err();
+        assert_ne!(error.code(), tonic::Code::Unimplemented);
+        assert_eq!(
+            error.code() != tonic::Code::PermissionDenied,
+            allowed,
+            "{port}: {error}"
+        );
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_certificate_gives_the_rights_of_its_owner_and_no_others() {
     let cluster = secure::start(2);
@@ -159,4 +195,5 @@ async fn a_certificate_gives_the_rights_of_its_owner_and_no_others() {
     new_files_are_the_users_and_unprivileged(&user, tree).await;
     changed_programs_lose_their_privileges(&root, &user, tree).await;
     a_datanode_reports_under_its_own_id_only(&cluster, &user).await;
+    only_members_fetch_checkpoints(&cluster, &user).await;
 }

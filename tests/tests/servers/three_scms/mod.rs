@@ -1,5 +1,7 @@
 //! Three SCMs: bootstrap, failover, sub-CAs, safe mode and membership commands.
 
+mod tls;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::time::Instant;
@@ -12,8 +14,6 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions};
 use serde_json::Value;
 
-const CLIENT_FILE: &str = "ozone.security.client.certificate.file";
-const JOIN_FILE: &str = "ozone.security.join.certificate.file";
 const OUT_OF_SAFE_MODE: &str = "SCM is out of safe mode.\n";
 /// Too large to be stored inline.
 const KEY_SIZE: usize = 100 << 10;
@@ -91,13 +91,13 @@ fn wait_for_three_voters(cluster: &Scms) {
 
 /// Asserts that the three databases are equal, and returns the tables of one.
 fn assert_equal_replicas(cluster: &Scms) -> Value {
-    let report: Value = serde_json::from_str(&admin(cluster, &["scm", "checksum"])).unwrap();
-    let members = report["members"].as_array().unwrap();
-    assert_eq!(members.len(), 3, "{report:#}");
-    let is_equal =
-        |member: &Value| member["checksum"].is_string() && member["tables"] == members[0]["tables"];
-    assert!(members.iter().all(is_equal), "{report:#}");
-    members[0]["tables"].clone()
+    let report = cluster.daemons.assert_equal_replicas("scm");
+    assert_eq!(
+        report["members"].as_object().unwrap().len(),
+        3,
+        "{report:#}"
+    );
+    report["tables"].clone()
 }
 
 fn wait_for_safe_mode(cluster: &Scms, n: usize, on: bool) {
@@ -252,77 +252,6 @@ fn with_a_primordial_node_all_scms_run_the_same_commands() {
 }
 
 #[test]
-fn with_tls_servers_enrol_and_serve_while_the_primary_is_down() {
-    let mut cluster = Scms::three(options(&[("ozone.security.enabled", "true")]));
-    cluster.start_primary();
-    assert_refused(
-        &Refused::from(&cluster.ozone(2, &["scm", "--init"])),
-        &["--bootstrap"],
-    );
-    assert_refused(
-        &Refused::from(&cluster.ozone(2, &["scm", "--bootstrap"])),
-        &[JOIN_FILE],
-    );
-    let [join, root, bilbo] =
-        ["join.pem", "root.pem", "bilbo.pem"].map(|name| file(&cluster, name));
-    cluster.succeed(1, &["admin", "cert", "join", "--as", "scm", &join]);
-    cluster.succeed(1, &["admin", "cert", "client", "root", &root]);
-    cluster.daemons.set(JOIN_FILE, &join);
-    cluster.daemons.set(CLIENT_FILE, &root);
-    cluster.join(2);
-    // The root CA signs the third sub-CA although the primary does not lead.
-    admin(&cluster, &["scm", "transfer", "-n", "scm2"]);
-    cluster.join(3);
-    let certificate =
-        |n: usize, name: &str| fs::read(cluster.dir(n).join("scm").join(name)).unwrap();
-    for n in ALL {
-        assert_eq!(
-            certificate(n, "sub-ca/certs/CA-1.crt"),
-            certificate(1, "ca/certs/certificate.crt")
-        );
-        certificate(
-            n,
-            &format!("sub-ca/certs/{}.crt", cluster.version(n, "scmCertSerialId")),
-        );
-        assert_eq!(
-            fs::read_dir(cluster.dir(n).join("scm/sub-ca/certs"))
-                .unwrap()
-                .count(),
-            2
-        );
-    }
-
-    cluster.kill9(1);
-    cluster.succeed(3, &["admin", "cert", "join", &join]);
-    cluster.succeed(3, &["admin", "cert", "client", "bilbo", &bilbo]);
-    start_other_servers(&mut cluster);
-    put(&cluster, 1);
-    assert_readable(&cluster, 1);
-    cluster.start(1);
-    // Two join files, two users, the OM and the datanode.
-    assert_eq!(assert_equal_replicas(&cluster)["validCerts"]["rows"], 6);
-
-    // The new sub-CA of a primary that has lost the root key is trusted too.
-    cluster.succeed(3, &["admin", "cert", "join", "--as", "scm", &join]);
-    cluster.lose_disk(1);
-    cluster.join(1);
-    admin(&cluster, &["scm", "transfer", "-n", "scm1"]);
-    put(&cluster, 2);
-
-    cluster.daemons.set(CLIENT_FILE, &bilbo);
-    let commands: [&[&str]; 5] = [
-        &["safemode", "enter"],
-        &["safemode", "exit"],
-        &["scm", "transfer", "-r"],
-        &["scm", "decommission", "--nodeid", "scm3"],
-        &["scm", "checksum"],
-    ];
-    for command in commands {
-        assert_admin_refused(&cluster, command, &["not an administrator"]);
-    }
-}
-
-#[test]
 fn safe_mode_commands_apply_to_all_scms() {
     let mut cluster = three_scms(&[]);
     let status = admin(&cluster, &["safemode", "status", "--verbose"]);
@@ -399,4 +328,45 @@ fn leadership_is_transferred_and_a_decommissioned_scm_exits() {
         "{}",
         cluster.log(3)
     );
+}
+
+#[test]
+fn an_scm_that_lags_behind_the_log_gets_a_checkpoint() {
+    let mut cluster = three_scms(&[("ozone.scm.ha.ratis.log.purge.gap", "5")]);
+    cluster.kill9(3);
+    start_other_servers(&mut cluster);
+    let first = put(&cluster, 1);
+    for mode in ["enter", "exit"].repeat(10) {
+        admin(&cluster, &["safemode", mode]);
+    }
+    cluster.start(3);
+    assert_equal_replicas(&cluster);
+    assert!(cluster.log(3).contains("receiving a checkpoint"));
+    admin(&cluster, &["scm", "transfer", "-n", "scm3"]);
+    assert_ne!(put(&cluster, 2), first);
+    assert_readable(&cluster, 1);
+}
+
+#[test]
+fn an_scm_of_another_cluster_at_a_configured_address_is_skipped() {
+    let mut cluster = three_scms(&[]);
+    start_other_servers(&mut cluster);
+    put(&cluster, 1);
+    // The primary loses its disk while all are down, and its script creates a new cluster.
+    cluster.lose_disk(1);
+    [2, 3].into_iter().for_each(|n| cluster.kill9(n));
+    cluster.start_primary();
+    [2, 3].into_iter().for_each(|n| cluster.spawn(n));
+    assert_ne!(
+        cluster.version(1, "clusterID"),
+        cluster.version(2, "clusterID")
+    );
+    for daemon in [Daemon::Datanode(1), Daemon::Om] {
+        cluster.daemons.kill9(daemon);
+        cluster.daemons.start_one(daemon);
+    }
+    put(&cluster, 2);
+    [1, 2]
+        .into_iter()
+        .for_each(|n| assert_readable(&cluster, n));
 }
