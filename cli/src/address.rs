@@ -40,6 +40,15 @@ impl Address {
         })
     }
 
+    /// Returns volume, bucket and key, of which any may be empty.
+    pub(crate) fn parts(&self) -> KeyName<'_> {
+        KeyName {
+            volume: &self.volume,
+            bucket: &self.bucket,
+            key: &self.key,
+        }
+    }
+
     /// Checks that the address has no volume, bucket or key.
     pub(crate) fn check_root(&self) -> Result<()> {
         if self.volume.is_empty() && self.bucket.is_empty() && self.key.is_empty() {
@@ -111,11 +120,7 @@ impl Address {
         if self.bucket.is_empty() {
             return Err(CliError::Address("Bucket name is missing"));
         }
-        Ok(KeyName {
-            volume: &self.volume,
-            bucket: &self.bucket,
-            key: &self.key,
-        })
+        Ok(self.parts())
     }
 
     /// Qualifies `key` with the volume and bucket of this address.

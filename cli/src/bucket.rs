@@ -2,16 +2,17 @@
 
 use clap::builder::EnumValueParser;
 use clap::{Subcommand, ValueEnum};
+use ozone_client::proto::Replication;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
-use ozone_client::wire::om::{BucketInfo, BucketLayoutProto, StorageTypeProto};
+use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
 use serde::Serialize;
 
 use crate::address::Address;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::json::{Instant, Pairs, pairs};
 use crate::output::{Listing, print_json, print_line};
 use crate::page::ListOptions;
-use crate::quota::QuotaOptions;
+use crate::quota::{QuotaCommand, QuotaOptions};
 use crate::recursive::{RecursiveOptions, empty_bucket, is_link};
 use crate::replication::{ReplicationOptions, ReplicationView};
 use crate::shell::Shell;
@@ -34,6 +35,23 @@ pub(crate) enum BucketCommand {
     Delete(Delete),
     /// Create a symlink to another bucket
     Link(Link),
+    /// Change the owner of a bucket
+    Update {
+        #[command(flatten)]
+        target: Target,
+        /// The new owner
+        #[arg(short, long)]
+        user: Option<String>,
+    },
+    /// Set the replication of new keys
+    SetReplicationConfig {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        replication: ReplicationOptions,
+    },
+    #[command(flatten)]
+    Quota(QuotaCommand),
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -119,6 +137,12 @@ impl BucketCommand {
             Self::List(list) => list.run(shell).await,
             Self::Delete(delete) => delete.run(shell).await,
             Self::Link(link) => link.run(shell).await,
+            Self::Update { target, user } => target.set_owner(user, shell).await,
+            Self::SetReplicationConfig {
+                target,
+                replication,
+            } => target.set_replication(&replication, shell).await,
+            Self::Quota(quota) => quota.run(shell, |it| it.bucket().map(drop)).await,
         }
     }
 }
@@ -139,11 +163,7 @@ impl Create {
             owner: Some(self.user.unwrap_or_else(|| user.clone())),
             quota_in_bytes: Some(space.unwrap_or(-1)),
             quota_in_namespace: Some(namespace.unwrap_or(-1)),
-            default_replication_config: replication.map(|r| DefaultReplicationConfig {
-                r#type: r.r#type,
-                factor: Some(r.factor),
-                ec_replication_config: None,
-            }),
+            default_replication_config: replication.map(replication_config),
             ..Default::default()
         };
         Ok(client.objects().create_bucket_with(info).await?)
@@ -170,7 +190,58 @@ impl Link {
     }
 }
 
+fn replication_config(replication: Replication) -> DefaultReplicationConfig {
+    DefaultReplicationConfig {
+        r#type: replication.r#type,
+        factor: Some(replication.factor),
+        ec_replication_config: None,
+    }
+}
+
 impl Target {
+    /// Applies `args` to this bucket. Returns false if it has the requested owner already.
+    async fn change(&self, mut args: BucketArgs, shell: &Shell<'_>) -> Result<bool> {
+        let address = Address::parse(&self.uri)?;
+        let (volume, bucket) = address.bucket()?;
+        (args.volume_name, args.bucket_name) = (volume.to_owned(), bucket.to_owned());
+        Ok(shell
+            .client(&address)
+            .await?
+            .objects()
+            .set_bucket_property(args)
+            .await?)
+    }
+
+    async fn set_owner(self, owner: Option<String>, shell: &Shell<'_>) -> Result<()> {
+        if let Some(owner) = owner {
+            let args = BucketArgs {
+                owner_name: Some(owner.clone()),
+                ..Default::default()
+            };
+            if !self.change(args, shell).await? {
+                let address = Address::parse(&self.uri)?;
+                let (volume, bucket) = address.bucket()?;
+                print_line(&format!(
+                    "Bucket '{volume}/{bucket}' owner is already '{owner}'. Unchanged."
+                ))
+                .await?;
+            }
+        }
+        self.info(shell).await
+    }
+
+    async fn set_replication(self, options: &ReplicationOptions, shell: &Shell<'_>) -> Result<()> {
+        let missing =
+            || CliError::Argument("Replication type and config must be specified.".to_owned());
+        let args = BucketArgs {
+            default_replication_config: Some(replication_config(
+                options.explicit()?.ok_or_else(missing)?,
+            )),
+            ..Default::default()
+        };
+        self.change(args, shell).await.map(drop)
+    }
+
     async fn info(self, shell: &Shell<'_>) -> Result<()> {
         let address = Address::parse(&self.uri)?;
         let (volume, bucket) = address.bucket()?;

@@ -6,6 +6,7 @@
 
 mod acl;
 mod address;
+mod admin_namespace;
 mod admin_om;
 mod bucket;
 mod content;
@@ -18,6 +19,7 @@ mod output;
 mod page;
 mod quota;
 mod recursive;
+mod repair;
 mod replicas;
 mod replication;
 mod s3;
@@ -28,9 +30,11 @@ mod table;
 mod usage;
 mod volume;
 
+pub use admin_namespace::{AdminNamespaceCommand, run_admin_namespace};
 pub use admin_om::{AdminOmCommand, run_admin_om};
 pub use freon::{FreonArgs, run_freon};
 pub use fs::{FsArgs, Generic, run_fs};
+pub use repair::{RepairArgs, run_repair};
 pub use replicas::{ComparisonError, ReplicaReport, ReplicaSummary, TableSummary};
 pub use s3::{S3Args, run_s3};
 pub use sh::{ShArgs, run_sh};

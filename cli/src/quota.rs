@@ -1,17 +1,29 @@
-//! Quotas of new volumes and buckets.
+//! The quota options, and `setquota` and `clrquota` of volumes, buckets and directories.
 
+use ozone_client::objects::QuotaChange;
 use ozone_common::units::parse_size;
 
+use crate::address::Address;
 use crate::error::{CliError, Result};
+use crate::shell::Shell;
 
-/// The quotas of a volume or bucket.
+/// The quotas of a volume, bucket or directory.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct QuotaOptions {
-    /// Maximum size, such as 10GB
-    #[arg(long = "space-quota", visible_alias = "quota", value_name = "SIZE")]
+    /// Maximum size of all copies, such as 10GB
+    #[arg(
+        long = "space-quota",
+        visible_alias = "quota",
+        value_name = "SIZE",
+        allow_negative_numbers = true
+    )]
     space: Option<String>,
-    /// Maximum number of buckets in a volume, or of keys in a bucket
-    #[arg(long = "namespace-quota", value_name = "COUNT")]
+    /// Maximum number of buckets in a volume, or else of files and directories
+    #[arg(
+        long = "namespace-quota",
+        value_name = "COUNT",
+        allow_negative_numbers = true
+    )]
     namespace: Option<String>,
 }
 
@@ -25,6 +37,65 @@ impl QuotaOptions {
     pub(crate) fn namespace(&self) -> Result<Option<i64>> {
         let parse = |text: &str| text.parse().ok();
         quota("namespace", self.namespace.as_deref(), parse)
+    }
+}
+
+/// The quota commands of one kind of object.
+#[derive(Debug, Clone, clap::Subcommand)]
+pub(crate) enum QuotaCommand {
+    /// Set the quota
+    Setquota {
+        /// The volume, bucket or directory: [o3://HOST[:PORT]/]VOLUME[/BUCKET[/DIRECTORY]]
+        #[arg(value_name = "URI")]
+        uri: String,
+        #[command(flatten)]
+        quota: QuotaOptions,
+    },
+    /// Clear the quota
+    Clrquota {
+        /// The volume, bucket or directory: [o3://HOST[:PORT]/]VOLUME[/BUCKET[/DIRECTORY]]
+        #[arg(value_name = "URI")]
+        uri: String,
+        /// Clear the maximum size
+        #[arg(long)]
+        space_quota: bool,
+        /// Clear the maximum number of names
+        #[arg(long)]
+        namespace_quota: bool,
+    },
+}
+
+impl QuotaCommand {
+    /// `check` refuses the address of another kind of object.
+    pub(crate) async fn run(
+        self,
+        shell: &Shell<'_>,
+        check: fn(&Address) -> Result<()>,
+    ) -> Result<()> {
+        let (uri, verb, space, names) = match self {
+            Self::Setquota { uri, quota } => (uri, "set", quota.space()?, quota.namespace()?),
+            Self::Clrquota {
+                uri,
+                space_quota,
+                namespace_quota,
+            } => (
+                uri,
+                "clear",
+                space_quota.then_some(-1),
+                namespace_quota.then_some(-1),
+            ),
+        };
+        let address = Address::parse(&uri)?;
+        check(&address)?;
+        if space.or(names).is_none() {
+            return Err(CliError::Argument(format!(
+                "At least one of the quota {verb} flag is required."
+            )));
+        }
+        let objects = shell.client(&address).await?.objects();
+        Ok(objects
+            .set_quota(address.parts(), QuotaChange { space, names })
+            .await?)
     }
 }
 
@@ -44,7 +115,7 @@ fn quota(
         Some(value) if value > 0 => Ok(Some(value)),
         // Ozone has a separate message for zero and negative numbers.
         _ if text.parse::<i64>().is_ok() => Err(CliError::Argument(format!(
-            "Invalid values for {kind} quota: {text}"
+            "Invalid value for {kind} quota: {text}"
         ))),
         _ => Err(CliError::Argument(format!(
             "{text} is invalid: a {kind} quota must be a positive integer{unit}"
@@ -77,9 +148,9 @@ mod tests {
         for text in ["0", "-1"] {
             let quotas = options(text, text);
             let error = quotas.space().unwrap_err().to_string();
-            assert_eq!(error, format!("Invalid values for space quota: {text}"));
+            assert_eq!(error, format!("Invalid value for space quota: {text}"));
             let error = quotas.namespace().unwrap_err().to_string();
-            assert_eq!(error, format!("Invalid values for namespace quota: {text}"));
+            assert_eq!(error, format!("Invalid value for namespace quota: {text}"));
         }
         for text in ["ten", "1.5GB", "1.5", ""] {
             let quotas = options(text, text);

@@ -245,7 +245,7 @@ mod tests {
             ),
             (
                 "volume create vol --quota 0",
-                "Invalid values for space quota: 0",
+                "Invalid value for space quota: 0",
             ),
         ] {
             let shell = Shell::new(&config);

@@ -1,7 +1,7 @@
 //! `ozone sh volume`.
 
 use clap::Subcommand;
-use ozone_client::wire::om::VolumeInfo;
+use ozone_client::wire::om::{SetVolumePropertyRequest, VolumeInfo};
 use serde::Serialize;
 
 use crate::acl::AclView;
@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::json::{Instant, Pairs, pairs};
 use crate::output::{Listing, print_json, print_line};
 use crate::page::ListOptions;
-use crate::quota::QuotaOptions;
+use crate::quota::{QuotaCommand, QuotaOptions};
 use crate::recursive::{RecursiveOptions, empty_volume};
 use crate::shell::Shell;
 
@@ -26,6 +26,19 @@ pub(crate) enum VolumeCommand {
     List(List),
     /// Delete a volume
     Delete(Delete),
+    /// Change the owner of a volume
+    Update(Update),
+    #[command(flatten)]
+    Quota(QuotaCommand),
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Update {
+    #[command(flatten)]
+    target: Target,
+    /// The new owner
+    #[arg(short, long)]
+    user: Option<String>,
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -73,6 +86,8 @@ impl VolumeCommand {
             Self::Info(target) => target.info(shell).await,
             Self::List(list) => list.run(shell).await,
             Self::Delete(delete) => delete.run(shell).await,
+            Self::Update(update) => update.run(shell).await,
+            Self::Quota(quota) => quota.run(shell, |it| it.volume().map(drop)).await,
         }
     }
 }
@@ -93,6 +108,28 @@ impl Create {
             ..Default::default()
         };
         Ok(client.objects().create_volume_with(info).await?)
+    }
+}
+
+impl Update {
+    async fn run(self, shell: &Shell<'_>) -> Result<()> {
+        let address = Address::parse(&self.target.uri)?;
+        let volume = address.volume()?;
+        if let Some(owner) = self.user {
+            let request = SetVolumePropertyRequest {
+                volume_name: volume.to_owned(),
+                owner_name: Some(owner.clone()),
+                ..Default::default()
+            };
+            let objects = shell.client(&address).await?.objects();
+            if !objects.set_volume_property(request).await? {
+                print_line(&format!(
+                    "Volume '{volume}' owner is already '{owner}'. Unchanged."
+                ))
+                .await?;
+            }
+        }
+        self.target.info(shell).await
     }
 }
 

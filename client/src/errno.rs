@@ -55,7 +55,7 @@ pub fn of_status(status: Status) -> i32 {
         S::PermissionDenied | S::CannotCreateDirectoryAtRoot => libc::EPERM,
         S::CrossDevice => libc::EXDEV,
         S::NoSpace => libc::ENOSPC,
-        S::QuotaExceeded | S::UserTooManyVolumes => libc::EDQUOT,
+        S::QuotaExceeded | S::QuotaError | S::QuotaReserved | S::UserTooManyVolumes => libc::EDQUOT,
         S::NameTooLong => libc::ENAMETOOLONG,
         S::InvalidKeyName
         | S::InvalidBucketName

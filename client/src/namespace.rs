@@ -17,7 +17,8 @@ use ozone_proto::namespace::{
     UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::namespace::{
-    DelegateLocksRequest, LockResponse, QueryLockRequest, SetLocksRequest,
+    DelegateLocksRequest, GetUsageRequest, LockResponse, QueryLockRequest, QuotaMode,
+    ReserveQuotaRequest, ReserveQuotaResponse, SetLocksRequest,
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
@@ -266,6 +267,23 @@ impl Namespace {
     /// Returns the capacity and usage of the filesystem that contains `dir`.
     pub async fn stat_fs(&self, dir: DirRef) -> Result<StatFsResponse> {
         call!(self.om, StatFs, StatFsRequest { dir: Some(dir) })
+    }
+
+    /// Returns the conditions under which a session may buffer growth in the bucket of `root`.
+    pub async fn quota_mode(&self, root: DirRef) -> Result<QuotaMode> {
+        let request = GetUsageRequest {
+            root: Some(root),
+            ..Default::default()
+        };
+        Ok(call!(self.om, GetUsage, request)?.mode())
+    }
+
+    /// Replaces a session's reservation of a bucket's quota.
+    pub async fn reserve_quota(
+        &self,
+        request: ReserveQuotaRequest,
+    ) -> Result<ReserveQuotaResponse> {
+        call!(self.om, ReserveQuota, request)
     }
 
     /// Creates a file, directory, symlink or special file.

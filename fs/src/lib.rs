@@ -28,6 +28,7 @@ mod name_cache;
 mod objects;
 mod options;
 mod passthrough;
+mod quotas;
 mod snapshot_inodes;
 pub mod vfs;
 mod write_back_queue;

@@ -1,5 +1,5 @@
-//! Authorization of requests. The OM has no ACLs yet: only S3 secrets, bucket snapshots and administrative requests are
-//! restricted.
+//! Authorization of requests. The OM has no ACLs yet: only S3 secrets, bucket snapshots, quotas and administrative
+//! requests are restricted.
 
 use ozone_common::caller::Caller;
 use ozone_common::config::Config;
@@ -88,6 +88,9 @@ pub(crate) async fn authorize(
             bucket,
             action,
         } => check_bucket_owner(user, (volume, bucket), action, replica).await,
+        Access::VolumeOwner { volume, action } => {
+            check_volume_owner(user, volume, action, replica).await
+        }
         Access::SecretOwner(owner) => replica.admins.check_secret(user, Some(owner)),
         Access::S3Admin => replica.admins.check_secret(user, None),
         Access::Admin if replica.admins.is_admin(user) => Ok(()),
@@ -105,6 +108,27 @@ pub(crate) fn internal_only() -> OmError {
         Status::PermissionDenied,
         "this request type is internal to the OM",
     )
+}
+
+async fn check_volume_owner(
+    user: &str,
+    volume: &str,
+    action: &str,
+    replica: &Replica,
+) -> Result<()> {
+    let name = volume.to_owned();
+    let owner = replica
+        .read(move |rows| namespace::volume(rows, &name))
+        .await?
+        .owner;
+    if owner == user || replica.admins.is_admin(user) {
+        return Ok(());
+    }
+    let message = format!(
+        "Only volume owners and Ozone admins can {action}: {volume} is owned by user '{owner}', and '{user}' is not \
+         in {ADMINS_KEY}"
+    );
+    Err(OmError::refused(Status::PermissionDenied, message))
 }
 
 async fn check_bucket_owner(

@@ -22,6 +22,7 @@ use crate::retry_cache::ClientId;
 use crate::rows::{Row, Rows};
 use crate::snapshots::change_log::{self, ChangeLogEntry};
 use crate::tables::{self, Table};
+use crate::usage::{self, PendingUsage};
 
 /// The index of a trial apply, above that of every real command.
 pub(crate) const TRIAL_INDEX: u64 = 1 << 62;
@@ -45,6 +46,8 @@ pub type BatchOverlay = Overlay<ozone_kv::ReadCache<Arc<Db>>>;
 pub struct CommandContext {
     /// Log index.
     pub index: u64,
+    /// The layout whose rules apply the command.
+    pub layout: u32,
     /// The leader's clock when it accepted the command, ns since the epoch.
     pub time_ns: u64,
     /// The leader's default, used if neither the request nor the bucket sets a replication.
@@ -91,8 +94,10 @@ impl CommandContext {
             removal_index: self.index,
             changes: Vec::new(),
             changed: Vec::new(),
+            usage: PendingUsage::default(),
         };
         let response = operation(&mut apply)?;
+        usage::settle(&mut apply)?;
         change_log::write(&mut apply)?;
         let changes = apply.changes;
         rows.apply(apply.rows.into_batch());
@@ -121,6 +126,7 @@ pub struct Apply<'a> {
     pub changes: Vec<Change>,
     /// Entries for the snapshot change log, each with its bucket id.
     pub changed: Vec<(u64, ChangeLogEntry)>,
+    pub usage: PendingUsage,
 }
 
 impl Rows for Apply<'_> {
@@ -339,24 +345,6 @@ impl Apply<'_> {
         self.inode_changed(row.object_id);
         self.store_unchanged(&slot, row.clone())?;
         Ok(row)
-    }
-
-    /// Adds `names` and `bytes` to the usage counters of the bucket that contains `dir`.
-    pub fn account(&mut self, dir: &DirRef, names: i64, bytes: i64) -> Result<()> {
-        let Level::Bucket { volume, bucket, .. } = namespace::level(dir) else {
-            return Ok(());
-        };
-        if names == 0 && bytes == 0 {
-            return Ok(());
-        }
-        let Some(mut row) = namespace::bucket_by_id(self, volume, bucket)? else {
-            return Ok(());
-        };
-        row.used_namespace = self.adjust("used_namespace", row.used_namespace, names);
-        // Not asserted: copies share blocks, so clients can saturate this sum.
-        row.used_bytes = row.used_bytes.saturating_add_signed(bytes);
-        self.put_bucket(&row);
-        Ok(())
     }
 }
 

@@ -426,7 +426,7 @@ impl Blocks {
             capacity: found.capacity(),
             used: found.used(),
             available: found.remaining(),
-            files: 0,
+            ..Default::default()
         };
         *self.space.lock() = Some((now, space));
         Ok(space)

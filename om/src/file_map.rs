@@ -129,13 +129,13 @@ pub struct Change {
     pub extents: Vec<Extent>,
 }
 
-/// Changes the file's map, and returns the growth of its allocation in bytes. The caller must store `row`.
+/// Changes the file's map and its `allocated` bytes. The caller must store `row`.
 pub fn change(
     apply: &mut Apply<'_>,
     referrer: Referrer,
     row: &mut InodeRow,
     mut change: Change,
-) -> Result<i64> {
+) -> Result<()> {
     if apply.command.skip_holes {
         change.holes.clear();
     }
@@ -144,7 +144,6 @@ pub fn change(
         "{:?} has extents both in its row and in extentTable",
         referrer.file
     );
-    let before = row.allocated;
     let mut refs = RefChange::default();
     if row.extents_in_table {
         let mut editor = SegmentEditor::load(&change, referrer.file, apply)?;
@@ -165,8 +164,7 @@ pub fn change(
         }
     }
     row.data_version = apply.index;
-    refs.write(apply, referrer)?;
-    Ok(row.allocated as i64 - before as i64)
+    refs.write(apply, referrer)
 }
 
 fn edit_map(map: &mut Vec<Extent>, change: Change) {

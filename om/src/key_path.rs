@@ -1,6 +1,6 @@
 //! Resolves keys of the object interface to locations in their bucket.
 
-use ozone_proto::namespace::DirRef;
+use ozone_proto::namespace::{DirRef, LocationRow};
 use ozone_proto::om::Status;
 
 use crate::error::{OmError, Result};
@@ -36,6 +36,16 @@ pub fn resolve<'k>(
     };
     let name = path[path.len() - 1];
     Ok(namespace::child(rows, &dir, name)?.map(|found| (dir, name, found)))
+}
+
+/// Returns the id of the directory `key`, and its row with usage and quota.
+pub fn directory(rows: &impl Rows, root: &DirRef, key: &str) -> Result<(u64, LocationRow)> {
+    layout::of(root).check_filesystem()?;
+    let (_, _, found) = resolve(rows, root, key)?.ok_or_else(|| not_found(key))?;
+    let id = found.row.object_id;
+    let row = namespace::directory_location(rows, root.volume_id, root.bucket_id, id)?;
+    let refusal = || OmError::refused(Status::NotADirectory, format!("{key} is not a directory"));
+    Ok((id, row.ok_or_else(refusal)?))
 }
 
 /// Returns the `KEY_NOT_FOUND` refusal.

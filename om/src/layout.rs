@@ -12,7 +12,9 @@ use uuid::Uuid;
 use crate::error::{OmError, Result};
 
 /// Layout of the data that this software reads and writes. Layout 2 added bucket ids to keys (docs/adr/0009).
-pub const LAYOUT_VERSION: u32 = 2;
+pub const LAYOUT_VERSION: u32 = QUOTA_LAYOUT;
+/// The layout that counts the usage of directories, and enforces quotas.
+pub const QUOTA_LAYOUT: u32 = 3;
 
 /// The oldest layout that this software can open.
 pub const FIRST_LAYOUT: u32 = 2;

@@ -6,17 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_proto::hdds::ReplicationFactor;
-use ozone_proto::namespace::{
-    Change, DirRef, InodeRef, OpenHolders, Replication, SessionRow, StatFsRequest, StatFsResponse,
-};
+use ozone_proto::namespace::{Change, DirRef, InodeRef, OpenHolders, Replication, SessionRow};
 use ozone_proto::om::{KeyArgs, LeaderContext, OmRequest, OmResponse};
 use ozone_raft::Tenure;
 use prost::Message;
+use tokio::sync::Notify;
 
 use crate::comparisons::Comparisons;
 use crate::delegations::Delegations;
 use crate::error::{OmError, Result};
+use crate::layout::QUOTA_LAYOUT;
 use crate::leases::{Leases, Notice};
 use crate::locks::Locks;
 use crate::members::check_layout;
@@ -44,6 +43,8 @@ pub struct Leader {
     /// Requests that wait for file locks.
     pub locks: Locks,
     pub(crate) comparisons: Comparisons,
+    /// Wakes the worker that recounts buckets.
+    pub(crate) recount_due: Notify,
 }
 
 /// A leader is also a replica.
@@ -74,6 +75,7 @@ impl Leader {
             leases: Leases::new(replica.clock.clone()),
             locks: Locks::default(),
             comparisons: Comparisons::default(),
+            recount_due: Notify::new(),
             replica,
         };
         let caching = sessions.iter().filter(|session| !session.without_leases);
@@ -121,8 +123,13 @@ impl Leader {
             check_layout(self.common_layout(), body.since_layout())?;
         }
         self.decide(&mut request);
-        let command = request.encode_to_vec().into();
-        Ok(self.tenure.propose(command).await?)
+        let layout = request.leader_context.and_then(|it| it.layout_version);
+        let reply = self.tenure.propose(request.encode_to_vec().into()).await?;
+        if layout < Some(QUOTA_LAYOUT) {
+            // The command may have created a bucket without counters.
+            self.recount_due.notify_one();
+        }
+        Ok(reply)
     }
 
     /// Adds the leader's time and defaults.
@@ -207,23 +214,6 @@ impl Leader {
             .read_cached(move |rows| namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id))
             .await?;
         Ok(bucket.map(|bucket| bucket.replication.unwrap_or(self.default_replication)))
-    }
-
-    /// Returns the usable space for the request's directory: the raw space divided by the replication factor.
-    pub async fn stat_fs(&self, request: &StatFsRequest) -> Result<StatFsResponse> {
-        let space = self.blocks.stat_fs().await?;
-        let dir = *namespace::dir_of(request.dir.as_ref())?;
-        let replication = self.bucket_replication(dir).await?;
-        let copies = match replication.unwrap_or(self.default_replication).factor() {
-            ReplicationFactor::Three => 3,
-            _ => 1,
-        };
-        Ok(StatFsResponse {
-            capacity: space.capacity / copies,
-            used: space.used / copies,
-            available: space.available / copies,
-            files: space.files,
-        })
     }
 
     /// Begins an unlink by the session `by`, and returns the sessions for which the inode must be kept. Opens of the

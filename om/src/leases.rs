@@ -207,6 +207,15 @@ impl Leases {
         }
     }
 
+    /// Sends `change` to all sessions, and waits until each has acknowledged it or its lease has expired.
+    pub(crate) async fn broadcast(&self, change: Change) {
+        let holders: Vec<_> = self.sessions.iter().map(|it| it.value().clone()).collect();
+        let waits = holders
+            .iter()
+            .map(|holder| holder.wait_acked(holder.push(vec![change.clone()]), &*self.clock));
+        join_all(waits).await;
+    }
+
     /// Returns the sessions that may cache the inode.
     pub fn holders(&self, object: u64) -> impl Iterator<Item = u64> + use<> {
         let held = self.holders.get(&object).map(|held| held.clone());

@@ -63,6 +63,7 @@ mod targets;
 mod tenures;
 pub mod tokens;
 pub mod unlink;
+pub mod usage;
 
 pub use error::{OmError, Result};
 pub use server::{OmOptions, OmServer};

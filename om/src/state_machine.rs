@@ -127,7 +127,7 @@ impl OmState {
         }
         let response = apply_request(&request, &command_context(&request, command.index), rows)?;
         let encoded = Bytes::from(response.encode_to_vec());
-        if response.mispredicted() {
+        if response.mispredicted() || response.status() == Status::QuotaReserved {
             // The leader proposes the same call again.
             return Ok(encoded);
         }
@@ -283,6 +283,8 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
     let decided = request.leader_context.unwrap_or_default();
     CommandContext {
         index,
+        // Only a single OM has logged commands without a layout.
+        layout: decided.layout_version.unwrap_or(LAYOUT_VERSION),
         time_ns: decided.time_ns(),
         default_replication: decided.replication,
         scanned_rows: 0.into(),

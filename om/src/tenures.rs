@@ -22,6 +22,7 @@ use crate::leader::Leader;
 use crate::replica::Replica;
 use crate::runner::Runner;
 use crate::server::start;
+use crate::usage::recount::Recount;
 
 /// How long a request waits for an OM that has won an election to begin its tenure.
 const TAKE_OVER_WAIT: Duration = Duration::from_millis(500);
@@ -150,6 +151,7 @@ impl Tenures {
             interval: duration("ozone.om.open.mpu.cleanup.service.interval")?,
             age: duration("ozone.om.open.mpu.expire.threshold")?,
         });
+        workers.spawn(Recount(runner.leader.clone()));
         if let Some(emptier) = EmptyTrash::from_config(&self.config, runner)? {
             workers.spawn(emptier);
         }

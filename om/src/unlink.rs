@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::file_id::FileId;
 use crate::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, layout};
 use crate::rows::Rows;
-use crate::{links, retained_sessions, tables};
+use crate::{links, retained_sessions, tables, usage};
 
 /// Removes the entry `name` of `dir`, whose inode `found` is not a directory. Returns the updated row.
 ///
@@ -31,8 +31,11 @@ pub fn drop_name(
     let mut row = found.row;
     let file = FileId::of(dir, &row);
     if is_shared(&found.slot) {
-        links::remove(apply, file, dir.parent_id, name);
+        links::remove(apply, file, dir, name)?;
+    } else {
+        apply.account(dir, -row.content_usage());
     }
+    apply.account(dir, -usage::of_name(false));
     apply.inode_changed(row.object_id);
     apply.adjust_nlink(&mut row, -1);
     debug_assert!(
@@ -41,11 +44,9 @@ pub fn drop_name(
     );
     row.ctime_ns = apply.time_ns;
     if row.nlink > 0 {
-        apply.account(dir, -1, 0)?;
         apply.store(&found.slot, &row)?;
         return Ok(row);
     }
-    apply.account(dir, -1, -replicated(&row, row.allocated as i64))?;
     namespace::locations::remove(apply, row.object_id, dir);
     let mut death = apply.removal_index;
     if let Slot::Row {
@@ -104,12 +105,6 @@ fn all_sessions(apply: &Apply<'_>) -> Result<Vec<u64>> {
         .iter()
         .filter_map(|(key, _)| tables::parse_number_key::<1>(key));
     Ok(ids.map(|[id]| id).collect())
-}
-
-/// Returns `bytes` multiplied by the file's replication factor.
-pub fn replicated(row: &InodeRow, bytes: i64) -> i64 {
-    let copies = row.replication.as_ref().map_or(1, |r| r.factor.max(1));
-    bytes.saturating_mul(i64::from(copies))
 }
 
 /// Key by which a session's orphans are found. The bucket comes last, because sessions release files by object id.

@@ -29,6 +29,9 @@ enum AdminCommand {
     /// Issues certificates. Run this on the host of a running SCM.
     #[command(subcommand)]
     Cert(CertCommand),
+    /// Shows the usage of volumes, buckets and directories.
+    #[command(subcommand)]
+    Namespace(ozone_cli::AdminNamespaceCommand),
     /// Administers the Ozone Manager.
     #[command(subcommand)]
     Om(ozone_cli::AdminOmCommand),
@@ -109,6 +112,7 @@ pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
         AdminCommand::Scm(args) => scm::run(args, config)
             .await
             .map_or_else(crate::fail, |()| ExitCode::SUCCESS),
+        AdminCommand::Namespace(command) => ozone_cli::run_admin_namespace(command, &config).await,
         AdminCommand::Om(command) => ozone_cli::run_admin_om(command, &config).await,
     }
 }

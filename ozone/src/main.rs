@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use ozone_cli::{FreonArgs, FsArgs, S3Args, ShArgs};
+use ozone_cli::{FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs};
 use ozone_common::config::{Config, ConfigSources};
 use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
 
@@ -99,6 +99,8 @@ enum Command {
     Fs(FsArgs),
     /// Manages the secret keys of S3 users.
     S3(S3Args),
+    /// Repairs the state of running servers.
+    Repair(RepairArgs),
     /// Runs load tests.
     Freon(FreonArgs),
     /// Prints configuration values.
@@ -229,6 +231,7 @@ async fn run(mut args: Args) -> ExitCode {
         Command::S3(s3) => return ozone_cli::run_s3(s3, &config).await,
         Command::Freon(freon) => return ozone_cli::run_freon(freon, &config).await,
         Command::Admin(admin) => return admin::run(admin, config).await,
+        Command::Repair(repair) => return ozone_cli::run_repair(repair, &config).await,
         Command::Getconf(getconf) => return conf::run(&getconf, &config),
         Command::Version => version::print(),
         daemon => match log(None) {

@@ -44,6 +44,7 @@ pub mod address;
 pub mod bucket;
 mod commit;
 mod lock;
+mod quota;
 mod verbs;
 
 pub use generated::hadoop::hdds;

@@ -150,7 +150,9 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
             let message = format!("{message}: a path cannot be both a file and a directory");
             return error_with_message(C::InvalidArgument, message);
         }
-        S::QuotaExceeded => return custom("QuotaExceeded", StatusCode::FORBIDDEN, message),
+        S::QuotaExceeded | S::QuotaError => {
+            return custom("QuotaExceeded", StatusCode::FORBIDDEN, message);
+        }
         S::NoSpace => {
             return custom(
                 "InsufficientStorage",

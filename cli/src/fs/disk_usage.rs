@@ -1,6 +1,9 @@
 //! `-du`, `-df`, `-count`.
 
+use ozone_client::objects::KeyName;
 use ozone_client::ofs::ContentSummary;
+use ozone_client::proto::Amount;
+use ozone_client::wire::om::Status;
 
 use super::display::size;
 use super::error::{BackendError, FsError, Result};
@@ -188,6 +191,10 @@ fn quota_columns([names, names_left, space, space_left]: [String; 4]) -> String 
 /// Returns the four quota columns: the namespace and space quotas, each followed by its remainder.
 async fn quota_of(item: &Item, sum: &ContentSummary, human: bool) -> Result<[String; 4]> {
     let (mut names, mut space) = (-1_i64, -1_i64);
+    let mut used = Amount {
+        space: sum.consumed,
+        names: sum.directories + sum.files,
+    };
     if let FileSystem::Cluster(cluster) = &*item.system {
         let failed = |error| BackendError::Ofs(error).at(&item.text);
         let path = cluster.path(&item.path).map_err(failed)?;
@@ -196,19 +203,33 @@ async fn quota_of(item: &Item, sum: &ContentSummary, human: bool) -> Result<[Str
             ozone_client::ofs::Level::Volume => {
                 let info = objects.info_volume(path.volume()).await;
                 let info = info.map_err(CliError::from)?;
-                names = info.quota_in_namespace();
+                (names, used.names) = (info.quota_in_namespace(), info.used_namespace());
                 space = info.quota_in_bytes().cast_signed();
             }
-            ozone_client::ofs::Level::Bucket => {
-                let info = objects.info_bucket(path.volume(), path.bucket()).await;
-                let info = info.map_err(CliError::from)?;
-                (names, space) = (info.quota_in_namespace(), info.quota_in_bytes());
+            ozone_client::ofs::Level::Bucket | ozone_client::ofs::Level::Key
+                if item.is_directory() =>
+            {
+                let key = path.key();
+                let name = KeyName {
+                    volume: path.volume(),
+                    bucket: path.bucket(),
+                    key: &key,
+                };
+                match objects.usage(name).await {
+                    Ok(found) => {
+                        (space, names) = found.quota.unwrap_or_default().to_signed();
+                        used = found.usage.unwrap_or_default().amount();
+                    }
+                    // A directory of a snapshot, which has no quota.
+                    Err(error) if error.om_status() == Some(Status::InvalidKeyName) => {}
+                    Err(error) => return Err(CliError::from(error).into()),
+                }
             }
             _ => {}
         }
     }
-    let [names, names_left] = quota(names, sum.directories + sum.files, human);
-    let [space, space_left] = quota(space, sum.consumed, human);
+    let [names, names_left] = quota(names, used.names, human);
+    let [space, space_left] = quota(space, used.space, human);
     Ok([names, names_left, space, space_left])
 }
 

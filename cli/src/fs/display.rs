@@ -3,7 +3,7 @@
 use time::{OffsetDateTime, UtcOffset};
 
 /// Formats a size, with a binary prefix if `human` is set.
-pub(super) fn size(bytes: u64, human: bool) -> String {
+pub(crate) fn size(bytes: u64, human: bool) -> String {
     const PREFIXES: [char; 6] = ['K', 'M', 'G', 'T', 'P', 'E'];
     if !human || bytes < 1024 {
         return bytes.to_string();

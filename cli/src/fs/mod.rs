@@ -32,6 +32,8 @@ mod snapshots;
 mod stat;
 mod text;
 
+pub(crate) use display::size;
+
 use std::process::ExitCode;
 
 use futures::future::LocalBoxFuture;

@@ -13,6 +13,7 @@ use clap::Subcommand;
 use crate::address::Address;
 use crate::error::Result;
 use crate::output::print_json;
+use crate::quota::QuotaCommand;
 use crate::replication::ReplicationOptions;
 use crate::shell::Shell;
 use view::KeyDetails;
@@ -35,6 +36,8 @@ pub(crate) enum KeyCommand {
     Delete(Target),
     /// Rename a key within its bucket
     Rename(Rename),
+    #[command(flatten)]
+    Quota(QuotaCommand),
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -86,6 +89,7 @@ impl KeyCommand {
             Self::List(list) => list.run(shell).await,
             Self::Delete(target) => delete::run(target, shell).await,
             Self::Rename(rename) => rename.run(shell).await,
+            Self::Quota(quota) => quota.run(shell, |it| it.key().map(drop)).await,
         }
     }
 }

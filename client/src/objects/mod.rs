@@ -3,6 +3,7 @@
 mod buckets;
 mod keys;
 mod multipart;
+mod quotas;
 mod s3;
 mod snapshots;
 mod upload;
@@ -21,6 +22,7 @@ use crate::{ClientError, OwnSession, Result};
 pub use buckets::NewBucket;
 pub use keys::{KeyName, NewKey};
 pub use multipart::{CopyFrom, UploadsPage};
+pub use quotas::QuotaChange;
 pub use s3::{ListRequest, ListedPage, S3Key};
 pub use snapshots::{BucketName, DiffPage, NewSnapshot, SnapshotPair};
 pub use upload::Upload;

@@ -74,6 +74,7 @@ impl Vfs {
             exclusive: true,
             ..request(caller, &parent, name, node)?
         };
+        self.learn_quota_mode(parent.children()).await;
         self.write_back.wait_for_room().await;
         if let Some(created) = self.queue_create(caller, &parent, &request, None) {
             return created.map(|(attrs, _)| attrs);
@@ -119,6 +120,7 @@ impl Vfs {
             session: &session,
             flags,
         };
+        self.learn_quota_mode(parent.children()).await;
         self.write_back.wait_for_room().await;
         match self.queue_create(caller, &parent, &request, Some(opening)) {
             Some(Ok((attrs, Some(opened)))) => return Ok((attrs, opened)),
@@ -210,6 +212,7 @@ impl Vfs {
             dir: Some(parent.children()),
             name: Bytes::copy_from_slice(name),
         };
+        self.learn_quota_mode(parent.children()).await;
         self.write_back.wait_for_room().await;
         if let Some(attrs) = self.queue_link(caller, &inode, &parent, &request) {
             return Ok(attrs);

@@ -11,6 +11,7 @@ use crate::data::Commit;
 use crate::inode::Inode;
 use crate::leases::RequestEpoch;
 use crate::vfs::Vfs;
+use crate::vfs::quota::write_cost;
 use crate::vfs::write::Write;
 use crate::wire::{Change, WriteMode};
 
@@ -48,7 +49,7 @@ impl Vfs {
             .is_valid(inode.data().delegation.lock().generation())
     }
 
-    /// Admits a write to the buffer. With `finishing`, the rest of a split append needs no lease.
+    /// Admits a write to the buffer, and pays for it from the quota. With `finishing`, the rest of a split append needs no lease.
     pub(super) fn admit(
         &self,
         inode: &Inode,
@@ -57,12 +58,15 @@ impl Vfs {
     ) -> Option<Admission<'_>> {
         let admission = self.recalls.admission.read();
         let leased = self.may_buffer(inode);
+        let (bucket, cost) = (inode.parent().bucket_id, write_cost(inode, write.length));
         if !write.append {
-            return leased.then_some(admission);
+            return (leased && self.quotas.spend(bucket, cost)).then_some(admission);
         }
         let mut delegation = inode.data().delegation.lock();
         let now = self.now();
-        if !(leased || finishing && delegation.is_appending(now)) {
+        if !(leased || finishing && delegation.is_appending(now))
+            || !self.quotas.spend(bucket, cost)
+        {
             return None;
         }
         match write.mode() {

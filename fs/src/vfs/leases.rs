@@ -70,7 +70,10 @@ impl Vfs {
         let return_delegations = self.return_delegations(self.write_back.delegated_except(kept));
         let renew = || self.renew_while_busy(session, seen);
         with_renewals(&*self.clock, return_delegations, renew).await;
+        let quota_notices = self.handle_quota_notices(&renewal.invalidations);
+        with_renewals(&*self.clock, quota_notices, renew).await;
         if renewal.invalidate_all {
+            self.quotas.forget(None);
             self.leases.invalidate_all();
             let dropping = async {
                 // Names and attributes in the kernel expire with the leases. Pages do not.

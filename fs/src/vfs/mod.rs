@@ -40,6 +40,7 @@ pub mod open;
 mod overlay;
 mod own_changes;
 mod pages;
+mod quota;
 mod read;
 mod rename;
 mod revoke;
@@ -74,6 +75,7 @@ use crate::handle::HandleTable;
 use crate::inode::{Inode, InodeTable, ROOT, ROOT_DIR};
 use crate::leases::Leases;
 use crate::locks::Locks;
+use crate::quotas::Quotas;
 use crate::vfs::budget::Budget;
 use crate::vfs::callers::Callers;
 use crate::vfs::sessions::Sessions;
@@ -134,6 +136,7 @@ pub struct Vfs {
     handles: HandleTable,
     locks: Locks,
     budget: Budget,
+    quotas: Quotas,
     timeouts: Timeouts,
     /// Files with uncommitted data.
     dirty: DashMap<u64, Arc<Inode>>,
@@ -206,6 +209,7 @@ impl Vfs {
             handles: HandleTable::default(),
             locks: Locks::default(),
             budget: Budget::new(options.dirty_limit),
+            quotas: Quotas::default(),
             timeouts: Timeouts::new(options.soft, clock.clone()),
             dirty: DashMap::new(),
             flushing: flush::BackgroundFlushes::default(),
@@ -243,6 +247,7 @@ impl Vfs {
         tokio::spawn(batches::send_loop(vfs.clone(), vfs.stop.subscribe()));
         tokio::spawn(open::release_loop(vfs.clone(), queue, vfs.stop.subscribe()));
         tokio::spawn(eviction::eviction_loop(vfs.clone(), vfs.stop.subscribe()));
+        tokio::spawn(quota::reservation_loop(vfs.clone(), vfs.stop.subscribe()));
         Ok(vfs)
     }
 

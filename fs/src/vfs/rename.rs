@@ -62,6 +62,7 @@ impl Vfs {
             whiteout,
             holders: None,
         };
+        self.learn_quota_mode(destination.children()).await;
         self.write_back.wait_for_room().await;
         // The new name must show the old or the new content.
         let replaces = destination.names().lock().find(to.name, &self.leases) != CachedName::Absent;

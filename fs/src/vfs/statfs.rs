@@ -26,12 +26,15 @@ pub struct StatFs {
 }
 
 impl Vfs {
-    /// Returns the cluster's inode counts, and its usable space at the replication factor of the bucket of `ino`.
+    /// Returns the cluster's inode counts, and its usable space at the replication factor of the bucket of `ino`. Under
+    /// a quota, returns its limits and usage.
     pub async fn stat_fs(self: &Arc<Self>, ino: u64) -> Result<StatFs> {
         let dir = self.statfs_dir(ino)?;
         let stat = self.namespace.stat_fs(dir).await?;
         let blocks = |bytes: u64| bytes / u64::from(BLOCK);
-        let files_free = MAX_OBJECT_IDS.saturating_sub(stat.files);
+        let files_free = stat
+            .files_free
+            .unwrap_or(MAX_OBJECT_IDS.saturating_sub(stat.files));
         Ok(StatFs {
             blocks: blocks(stat.capacity),
             free: blocks(stat.capacity.saturating_sub(stat.used)),

@@ -152,6 +152,7 @@ impl Vfs {
             // For cached writes the kernel does this itself.
             self.kill_capabilities(caller, inode).await?;
         }
+        self.learn_quota_mode(inode.parent()).await;
         let (offset, memory) = loop {
             if let Some(buffered) = self.try_buffer(inode, write, &data).await {
                 if write.mode() == WriteMode::Append && !self.may_buffer(inode) {

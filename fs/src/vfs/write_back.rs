@@ -15,6 +15,7 @@ use ozone_client::Session;
 use crate::attr::AttrReply;
 use crate::errno::Result;
 use crate::inode::Inode;
+use crate::quotas::NAME;
 use crate::vfs::flush::FLUSH_CONCURRENCY;
 use crate::vfs::open::Opened;
 use crate::vfs::{Caller, Vfs};
@@ -38,8 +39,11 @@ impl Vfs {
         request: &CreateRequest,
         opening: Option<OpenParams<'_>>,
     ) -> Option<Result<(AttrReply, Option<Opened>)>> {
-        self.defer_change(parent.children().bucket_id, |queue| {
-            if self.cached_child(parent, &request.name)?.is_some() {
+        let bucket = parent.children().bucket_id;
+        self.defer_change(bucket, |queue| {
+            if self.cached_child(parent, &request.name)?.is_some()
+                || !self.quotas.spend(bucket, NAME)
+            {
                 return None;
             }
             let object_id = queue.next_id()?;

@@ -1,4 +1,4 @@
-//! Write-through for files that other clients also use: each write is committed before it returns, and the OM chooses
+//! Write-through for files that other clients also use, and near a quota: each write is committed before it returns, and the OM chooses
 //! the offset of an append (docs/adr/0007).
 
 use std::pin::pin;
@@ -18,6 +18,7 @@ use crate::leases::RequestEpoch;
 use crate::vfs::Vfs;
 use crate::vfs::flush::BACKOFF;
 use crate::vfs::leases::ChangeGuard;
+use crate::vfs::quota::write_cost;
 use crate::vfs::write::Write;
 use crate::wire::{CommitRequest, Extent, WriteMode};
 
@@ -34,7 +35,8 @@ impl Vfs {
         let _changing = (!file.direct).then(|| ChangeGuard::new(inode));
         let start = (self.now(), data.page_reads.load(Ordering::Relaxed));
         let mut writer = data.writer.lock().await;
-        if self.may_buffer(inode) {
+        let (bucket, cost) = (inode.parent().bucket_id, write_cost(inode, write.length));
+        if self.may_buffer(inode) && self.quotas.can_spend(bucket, cost) {
             return Ok(None);
         }
         self.revoke_delegation(inode);

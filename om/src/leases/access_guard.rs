@@ -62,7 +62,7 @@ impl Leases {
         self.enter_during_grace(buckets, session).await
     }
 
-    /// Like [`enter`](Self::enter), for a read. Other sessions may still cache what they have read before.
+    /// Like [`enter`](Self::enter), for a read. Other sessions may still cache their earlier reads.
     pub async fn enter_to_read(&self, buckets: Vec<u64>, session: u64) -> AccessGuard<'_> {
         if !buckets.is_empty() {
             self.grace.wait_for_changes(session, &*self.clock).await;

@@ -34,6 +34,11 @@ pub(crate) enum Access<'a> {
         bucket: &'a str,
         action: &'static str,
     },
+    /// The volume's owner or an administrator. `action` is as above.
+    VolumeOwner {
+        volume: &'a str,
+        action: &'static str,
+    },
     /// The user with this S3 access id, or an S3 administrator.
     SecretOwner(&'a str),
     S3Admin,

@@ -220,6 +220,7 @@ pub fn apply(
             apply.inline_values = inline_values;
             apply.reachable_dirs = std::mem::take(&mut reachable_dirs);
             let inode = apply_part(part, apply);
+            apply.usage.is_buffered = true;
             reachable_dirs = std::mem::take(&mut apply.reachable_dirs);
             Ok((inode?, apply.inline_values))
         });
@@ -290,7 +291,10 @@ fn done(inode: Option<Inode>) -> BatchOutcome {
 
 fn refused(refusal: &OmError) -> BatchOutcome {
     BatchOutcome {
-        status: refusal.status() as u32,
+        status: match refusal.status() {
+            Status::QuotaReserved => Status::QuotaExceeded,
+            other => other,
+        } as u32,
         message: refusal.message(),
         inode: None,
     }

@@ -2,18 +2,20 @@
 
 use ozone_common::names;
 use ozone_proto::bucket::OBJECT_STORE;
-use ozone_proto::namespace::{BucketRow, InodeKind, InodeRow, Replication, VolumeRow};
+use ozone_proto::namespace::{Accounting, BucketRow, InodeKind, InodeRow, Replication, VolumeRow};
 use ozone_proto::om::{BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, Status};
 
 use super::volume_create::container_inode;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
+use crate::layout::QUOTA_LAYOUT;
 use crate::namespace::{self, ROW_VERSION, Slot};
 use crate::operation::{
     Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::rights::Owner;
 use crate::rows::Rows;
+use crate::usage::limits as quotas;
 use crate::{limits, snapshots, tables};
 
 /// The properties of a new bucket.
@@ -134,9 +136,16 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
         used_bytes: 0,
         used_namespace: 0,
         replication: new.replication,
+        accounting: (apply.command.layout >= QUOTA_LAYOUT).then(|| Accounting {
+            counted: true,
+            ..Default::default()
+        }),
         ..Default::default()
     };
-    insert(apply, volume, &bucket)?;
+    insert(apply, volume.clone(), &bucket)?;
+    let unlimited =
+        "Bucket space quota in this volume should be set as volume space quota is already set.";
+    quotas::check_volume_space(apply, &volume, unlimited)?;
     Ok(row)
 }
 
@@ -195,6 +204,7 @@ fn check_name(apply: &Apply<'_>, volume: &VolumeRow, name: &str) -> Result<()> {
 
 /// Inserts a bucket or a link into its volume.
 fn insert(apply: &mut Apply<'_>, volume: VolumeRow, bucket: &BucketRow) -> Result<()> {
+    quotas::check_volume_names(apply, &volume)?;
     apply.put_bucket(bucket);
     apply.put_raw(
         tables::BUCKET_ID,

@@ -16,14 +16,13 @@ use crate::file_id::FileId;
 use crate::file_map::{self, Change};
 use crate::incremental::Steps;
 use crate::leases::Leasable;
-use crate::namespace::{self, Slot, layout};
+use crate::namespace::{self, layout};
 use crate::operation::{
     Access, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor,
     WriteOperation,
 };
 use crate::rows::Rows;
-use crate::unlink::{self, replicated};
-use crate::{block_refs, fencing, inline_packing, limits, tables};
+use crate::{block_refs, fencing, inline_packing, limits, tables, unlink};
 
 /// Bytes that a key or a part may carry inline.
 const MAX_INLINE: usize = 64 << 10;
@@ -137,12 +136,12 @@ pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitRes
         .map(|h| (h.offset, h.offset.saturating_add(h.length)))
         .collect();
     let referrer = unlink::referrer(apply, file, &found.slot)?;
-    let grown = file_map::change(apply, referrer, &mut row, Change { holes, extents })?;
-    if !matches!(found.slot, Slot::Orphan(_)) {
-        apply.account(dir, 0, replicated(&row, grown))?;
-    }
+    let before = row.content_usage();
+    file_map::change(apply, referrer, &mut row, Change { holes, extents })?;
     super::preallocate::apply(request, &mut row)?;
     row.size = row.size.max(size).max(reach);
+    apply.account_content(dir, &found.slot, before, &row)?;
+    apply.usage.is_buffered = request.fencing_token.is_some();
     row.mtime_ns = if request.mtime_ns == 0 {
         apply.time_ns
     } else {

@@ -17,7 +17,7 @@ use crate::operation::{
     Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::rights::Owner;
-use crate::tables;
+use crate::{tables, usage};
 
 const SETGID: u32 = 0o2000;
 /// Maximum length of a symbolic link's target in bytes, as on Linux.
@@ -299,6 +299,7 @@ pub fn insert_entry(
             version: ROW_VERSION,
             parent_id: dir.parent_id,
             name: name.to_vec().into(),
+            ..Default::default()
         };
         apply.put(
             tables::DIRECTORY_ID,
@@ -311,6 +312,6 @@ pub fn insert_entry(
     }
     namespace::locations::set(apply, row.object_id, dir, name);
     apply.name_changed(dir, name);
-    apply.account(dir, 1, 0)?;
+    apply.account(dir, usage::of_name(directory) + row.content_usage());
     apply.touch_directory(dir, i32::from(directory))
 }

@@ -21,7 +21,6 @@ use crate::operation::{
 };
 use crate::rights::{Owner, PRIVILEGED};
 use crate::rows::Rows;
-use crate::unlink::replicated;
 use crate::{etag, inline_packing, limits, tables, unlink};
 
 impl Operation for CommitKeyRequest {
@@ -135,8 +134,7 @@ pub fn put(
     // This command has written the whole map, so its own limits bound the read.
     let file = FileId::of(&dir, &row);
     let (extents, _) = file_map::read(apply, file, &row, 0, u64::MAX, usize::MAX)?;
-    inline_packing::queue::add(apply, &dir, name, &row, &extents)?;
-    apply.account(&dir, 0, replicated(&row, row.allocated as i64))
+    inline_packing::queue::add(apply, &dir, name, &row, &extents)
 }
 
 /// The inode of the committed key.

@@ -58,6 +58,7 @@ impl WriteOperation for DeleteKeyRequest {
 
 pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<DeleteKeyResponse> {
     let args = &request.key_args;
+    apply.usage.is_exempt = true;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
     if request.as_object() {
@@ -123,6 +124,7 @@ impl<'k> Object<'k> {
         apply: &mut Apply<'_>,
         holders: Option<&OpenHolders>,
     ) -> Result<u64> {
+        apply.usage.is_exempt = true;
         let Self {
             dir,
             name,

@@ -1,6 +1,6 @@
 //! Link: adds a hard link. With its second name, an inode moves permanently from `fileTable` to `inodeTable`.
 
-use ozone_proto::namespace::{InodeKind, InodeRow, LinkRequest, LinkResponse};
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, LinkRequest, LinkResponse};
 use ozone_proto::om::Status;
 
 use crate::apply::{Apply, without_location};
@@ -11,7 +11,7 @@ use crate::namespace::{self, ROW_VERSION, Slot, layout};
 use crate::operation::{
     Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
 };
-use crate::{links, tables};
+use crate::{links, tables, usage};
 
 /// As on ext4.
 const MAX_LINKS: u32 = 65_000;
@@ -101,7 +101,11 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
         } => {
             apply.put(tables::FILE, key, &name_row);
             if let Some(first) = tables::parse_child_key(key) {
-                links::add(apply, file, first.parent, first.name);
+                let parent = DirRef {
+                    parent_id: first.parent,
+                    ..dir
+                };
+                links::add(apply, file, &parent, first.name)?;
                 // Log the first name now: purging its directory later would remove it without a change log entry.
                 apply.log_entry_change(first.bucket, first.parent, first.name);
             }
@@ -122,9 +126,9 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
     )?;
     let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, &request.name);
     apply.put(tables::FILE, &key, &name_row);
-    links::add(apply, file, dir.parent_id, &request.name);
+    links::add(apply, file, &dir, &request.name)?;
     apply.name_changed(&dir, &request.name);
-    apply.account(&dir, 1, 0)?;
+    apply.account(&dir, usage::of_name(false));
     let parent = apply.touch_directory(&dir, 0)?;
     Ok(LinkResponse {
         inode: Some(namespace::inode(&dir, &request.name, row)),

@@ -41,6 +41,7 @@ pub mod rename;
 pub mod s3_secret;
 pub mod session;
 pub mod set_attr;
+mod set_property;
 pub mod snapshot_create;
 pub mod snapshot_delete;
 mod snapshot_diff;
@@ -50,6 +51,7 @@ pub mod snapshot_rename;
 mod stat_fs;
 mod tmpfile;
 pub mod unlink;
+mod usage;
 pub mod volume_create;
 pub mod volume_delete;
 mod volume_read;
@@ -76,6 +78,7 @@ registry! {
         CommitMultiPartUploadRequest => CommitMultiPartUploadResponse,
         CompleteMultiPartUploadRequest => CompleteMultiPartUploadResponse,
         CopyKey => CopyKey,
+        CorrectUsage => CorrectUsage,
         Create => Create,
         CreateBucketRequest => CreateBucketResponse,
         CreateKeyRequest => CreateKeyResponse,
@@ -92,6 +95,7 @@ registry! {
         PackInline => PackInline,
         GetS3SecretRequest => GetS3SecretResponse,
         InitiateMultiPartUploadRequest => InitiateMultiPartUploadResponse,
+        LimitBucket => LimitBucket,
         Link => Link,
         OpenSession => OpenSession,
         Purge => Purge,
@@ -102,17 +106,23 @@ registry! {
         Rename => Rename,
         RenameKeyRequest => RenameKeyResponse,
         RenameSnapshotRequest => RenameSnapshotResponse,
+        RepairQuota => RepairQuota,
         ReserveIds => ReserveIds,
+        ReserveQuota => ReserveQuota,
         RevokeS3SecretRequest => RevokeS3SecretResponse,
         SetAttr => SetAttr,
+        SetBucketPropertyRequest => SetBucketPropertyResponse,
+        SetDirectoryQuota => SetDirectoryQuota,
         SetLocks => SetLocks,
         SetS3SecretRequest => SetS3SecretResponse,
+        SetVolumePropertyRequest => SetVolumePropertyResponse,
         Unlink => Unlink,
     }
     read {
         GetAttr => GetAttr,
         GetExtents => GetExtents,
         GetKeyInfoRequest => GetKeyInfoResponse,
+        GetUsage => GetUsage,
         InfoBucketRequest => InfoBucketResponse,
         InfoVolumeRequest => InfoVolumeResponse,
         ListBucketsRequest => ListBucketsResponse,

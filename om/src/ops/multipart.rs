@@ -24,8 +24,8 @@ use crate::error::{OmError, Result, refuse};
 use crate::file_id::FileId;
 use crate::namespace::{self, ROW_VERSION};
 use crate::rows::{Rows, decode};
-use crate::unlink::{self, replicated};
 use crate::{etag, key_path, limits, tables};
+use crate::{unlink, usage};
 
 /// Highest number of a part.
 pub const MAX_PARTS: u32 = 10_000;
@@ -170,7 +170,7 @@ fn put_part(
     }
     let inode = with_content(args, inode, (size, extents), &upload.root, apply)?;
     let inode = InodeRow { nlink: 0, ..inode };
-    apply.account(&upload.root, 0, replicated(&inode, inode.allocated as i64))?;
+    apply.account(&upload.root, usage::of_part(&inode));
     let key = tables::part_key(&upload.row.upload_id, number);
     if let Some(old) = apply.get::<PartRow>(tables::MULTIPART_PARTS, &key)? {
         release_part(upload, old, apply)?;
@@ -189,8 +189,7 @@ fn put_part(
 /// Queues a part for reclamation, and subtracts it from the bucket's usage.
 fn release_part(upload: &Upload, part: PartRow, apply: &mut Apply<'_>) -> Result<()> {
     let inode = part.inode.unwrap_or_default();
-    let bytes = replicated(&inode, inode.allocated as i64);
-    apply.account(&upload.root, 0, -bytes)?;
+    apply.account(&upload.root, -usage::of_part(&inode));
     let (volume, bucket) = (upload.root.volume_id, upload.root.bucket_id);
     unlink::reclaim(apply, volume, bucket, inode, unlink::NEVER_LINKED);
     Ok(())

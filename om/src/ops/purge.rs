@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::file_id::FileId;
 use crate::operation::{Access, LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::rows::{Rows, decode};
-use crate::{file_map, namespace, tables, unlink};
+use crate::{file_map, namespace, tables, unlink, usage};
 
 impl Operation for PurgeRequest {
     type Reply = PurgeResponse;
@@ -48,6 +48,7 @@ impl WriteOperation for PurgeRequest {
 pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeResponse> {
     let mut left = request.limit.max(1) as usize;
     let before = left;
+    apply.usage.is_exempt = true;
     for key in &request.sent_blocks {
         apply.delete(tables::FREED_BLOCK, key);
     }
@@ -135,12 +136,9 @@ fn expand(
     for (child, value) in apply.scan(tables::DIRECTORY, &prefix, None, *left)? {
         let row: InodeRow = decode(tables::DIRECTORY, &value)?;
         apply.delete(tables::DIRECTORY, &child);
-        apply.delete(
-            tables::DIRECTORY_ID,
-            &tables::id_key(dir.volume_id, dir.bucket_id, row.object_id),
-        );
+        usage::limits::remove_directory(apply, &dir, row.object_id)?;
         namespace::locations::remove(apply, row.object_id, &dir);
-        apply.account(&dir, -1, 0)?;
+        apply.account(&dir, -usage::of_name(true));
         unlink::reclaim(apply, dir.volume_id, dir.bucket_id, row, death);
         *left = left.saturating_sub(1);
     }

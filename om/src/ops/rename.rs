@@ -3,7 +3,7 @@
 
 use ozone_proto::namespace::{
     CreateRequest, DirRef, InodeKind, InodeRow, LocationRow, OpenHolders, RenameRequest,
-    RenameResponse,
+    RenameResponse, Usage,
 };
 use ozone_proto::om::Status;
 
@@ -18,7 +18,7 @@ use crate::operation::{
 use crate::rows::Rows;
 use crate::runner::Runner;
 use crate::tables::{self, Table};
-use crate::{inline_packing, limits, links, unlink};
+use crate::{inline_packing, limits, links, unlink, usage};
 
 impl Operation for RenameRequest {
     type Reply = RenameResponse;
@@ -268,6 +268,14 @@ fn row_key(
     layout::of(dir).row_key(apply, dir, name)
 }
 
+/// Returns the usage that moves with the row of an entry. [`links`] accounts for the content of a hard link.
+fn usage_of(apply: &Apply<'_>, dir: &DirRef, row: &InodeRow) -> Result<Usage> {
+    Ok(match namespace::is_dir(row) {
+        true => usage::of_name(true) + usage::below(apply, dir, row.object_id)?,
+        false => usage::of_name(false) + row.content_usage(),
+    })
+}
+
 /// Removes and returns the row of an entry: the inode itself, or a hard link to it.
 fn detach(
     apply: &mut Apply<'_>,
@@ -281,8 +289,9 @@ fn detach(
         .ok_or_else(|| refuse::not_found(name))?;
     apply.delete(table, &key);
     if is_link(&row) {
-        links::remove(apply, FileId::of(dir, &row), dir.parent_id, name);
+        links::remove(apply, FileId::of(dir, &row), dir, name)?;
     }
+    apply.account(dir, -usage_of(apply, dir, &row)?);
     apply.name_changed(dir, name);
     Ok(row)
 }
@@ -294,11 +303,14 @@ fn attach(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeR
     let (table, key) = row_key(apply, dir, name, directory)?;
     apply.put(table, &key, &row);
     namespace::locations::set(apply, id, dir, name);
+    apply.account(dir, usage_of(apply, dir, &row)?);
     if directory {
+        let old = namespace::directory_location(apply, dir.volume_id, dir.bucket_id, id)?;
         let location = LocationRow {
             version: ROW_VERSION,
             parent_id: dir.parent_id,
             name: name.to_vec().into(),
+            ..old.unwrap_or_default()
         };
         apply.put(
             tables::DIRECTORY_ID,
@@ -307,7 +319,7 @@ fn attach(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeR
         );
     } else {
         if is_link(&row) {
-            links::add(apply, FileId::of(dir, &row), dir.parent_id, name);
+            links::add(apply, FileId::of(dir, &row), dir, name)?;
         }
         inline_packing::queue::update_location(apply, dir, name, &row)?;
     }

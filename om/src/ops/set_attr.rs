@@ -19,7 +19,7 @@ use crate::operation::{
     Access, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor,
     WriteOperation,
 };
-use crate::unlink::{self, replicated};
+use crate::unlink;
 
 /// Maximum bytes of an inode's extended attribute names and values: 16 times the limit of ext4 with 4 KiB blocks.
 const MAX_XATTR_BYTES: usize = 64 << 10;
@@ -210,16 +210,14 @@ fn resize(
         _ => return Err(refuse::invalid("only a file's size can be set")),
     }
     limits::file_size(size)?;
+    let before = row.content_usage();
     if size < row.size {
         let change = Change {
             holes: vec![(size, u64::MAX)],
             extents: Vec::new(),
         };
         let referrer = unlink::referrer(apply, FileId::of(dir, row), slot)?;
-        let grown = file_map::change(apply, referrer, row, change)?;
-        if !matches!(slot, Slot::Orphan(_)) {
-            apply.account(dir, 0, replicated(row, grown))?;
-        }
+        file_map::change(apply, referrer, row, change)?;
     }
     if size <= row.size {
         row.preallocated = row.preallocated.min(size);
@@ -229,6 +227,7 @@ fn resize(
     }
     apply.command.caller.drop_privileges_on_write(row);
     row.size = size;
+    apply.account_content(dir, slot, before, row)?;
     row.mtime_ns = apply.time_ns;
     Ok(())
 }

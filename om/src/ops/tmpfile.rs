@@ -11,7 +11,7 @@ use crate::error::{Result, refuse};
 use crate::file_id::FileId;
 use crate::namespace::{self, ROW_VERSION};
 use crate::rows::Rows;
-use crate::unlink::{NEVER_LINKED, replicated, session_orphan_key};
+use crate::unlink::{NEVER_LINKED, session_orphan_key};
 use crate::{inline_packing, tables};
 
 /// Creates the file. It inherits group and ACL from `dir`, which does not change.
@@ -71,7 +71,6 @@ pub(super) fn link(
     row.ctime_ns = apply.time_ns;
     row.update_id = apply.index;
     apply.inode_changed(row.object_id);
-    apply.account(dir, 0, replicated(&row, row.allocated.cast_signed()))?;
     inline_packing::queue::update_location(apply, dir, name, &row)?;
     let parent = create::insert_entry(apply, dir, name, &row)?;
     Ok(LinkResponse {

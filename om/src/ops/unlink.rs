@@ -11,6 +11,7 @@ use crate::namespace::{self, Level, Slot, StoredInode};
 use crate::operation::{
     Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
 };
+use crate::usage;
 use crate::{tables, unlink};
 
 impl Operation for UnlinkRequest {
@@ -54,6 +55,8 @@ impl WriteOperation for UnlinkRequest {
 }
 
 pub fn apply(request: &UnlinkRequest, apply: &mut Apply<'_>) -> Result<UnlinkResponse> {
+    // The content of a hard link may move to a full directory.
+    apply.usage.is_exempt = true;
     let dir = *namespace::dir_of(request.dir.as_ref())?;
     namespace::directory(apply, &dir)?;
     let found = namespace::child(apply, &dir, &request.name)?
@@ -145,10 +148,10 @@ pub fn detach_directory(
         tables::DIRECTORY,
         &tables::child_key(volume, bucket, dir.parent_id, name),
     );
-    apply.delete(tables::DIRECTORY_ID, &tables::id_key(volume, bucket, id));
+    let below = usage::limits::remove_directory(apply, dir, id)?;
     namespace::locations::remove(apply, id, dir);
     apply.name_changed(dir, name);
     apply.inode_changed(id);
-    apply.account(dir, -1, 0)?;
+    apply.account(dir, -(usage::of_name(true) + below));
     apply.touch_directory(dir, -1)
 }

@@ -205,7 +205,7 @@ fn a_batch_of_creates_in_a_directory_that_is_too_deep_ends_early() {
             ..Default::default()
         }
     });
-    for parts in chain.collect::<Vec<_>>().chunks(500) {
+    for parts in chain.collect::<Vec<_>>().chunks(20) {
         let outcomes = om.batch(session, parts.to_vec());
         assert!(outcomes.iter().all(|outcome| outcome.inode.is_some()));
     }

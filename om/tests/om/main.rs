@@ -17,6 +17,7 @@ mod object_view;
 mod objects;
 mod other_cluster;
 mod privileges;
+mod quotas;
 mod request_checks;
 mod requests;
 mod snapshots;

@@ -505,6 +505,7 @@ fn random_histories_match_a_map_and_replay_to_the_same_rows() {
             state: replayed,
             log: Vec::new(),
             default_replication: None,
+            layout: None,
         };
         for (table, rows) in replayed.dump() {
             // The stored Raft position depends on the batching.

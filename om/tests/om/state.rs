@@ -66,6 +66,7 @@ fn apply_is_deterministic_and_the_state_survives_a_restart() {
         state: replayed,
         log: Vec::new(),
         default_replication: None,
+        layout: None,
     };
     let mut again = replayed.dump();
     let mut first = state.clone();

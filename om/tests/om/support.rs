@@ -29,6 +29,8 @@ pub(crate) struct Om {
     pub(crate) state: OmState,
     pub(crate) log: Vec<Command>,
     pub(crate) default_replication: Option<Replication>,
+    /// The layout of commands; `None` for the newest.
+    pub(crate) layout: Option<u32>,
 }
 
 impl Om {
@@ -37,6 +39,7 @@ impl Om {
             state: OmState::open(dir, 4).unwrap(),
             log: Vec::new(),
             default_replication: None,
+            layout: None,
         }
     }
 
@@ -45,6 +48,7 @@ impl Om {
         let decided = Some(LeaderContext {
             time_ns: Some(index * 1_000_000_000),
             replication: self.default_replication,
+            layout_version: self.layout,
             ..Default::default()
         });
         let request = OmRequest {

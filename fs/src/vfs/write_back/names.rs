@@ -9,9 +9,10 @@ use bytes::Bytes;
 use crate::attr::AttrReply;
 use crate::inode::Inode;
 use crate::name_cache::CachedName;
+use crate::quotas::NAME;
 use crate::vfs::{Caller, Vfs};
 use crate::wire::batch_part::Change;
-use crate::wire::{LinkRequest, Precondition, RenameRequest, UnlinkRequest};
+use crate::wire::{Amount, LinkRequest, Precondition, RenameRequest, UnlinkRequest};
 use crate::write_back_queue::{EntryName, Part, QueueGuard};
 
 /// The OM decides about links beyond this count, and about moves to directories below this depth.
@@ -66,7 +67,11 @@ impl Vfs {
                     && self.is_removable(old)
             };
             let changes_parent = directory && source.id != destination.id;
-            if !replaced.as_ref().is_none_or(may_replace)
+            // Any entry adds to the usage of its new directory, which may have a quota.
+            let may_enter =
+                source.id == destination.id || self.quotas.can_spend(bucket, Amount::default());
+            if !may_enter
+                || !replaced.as_ref().is_none_or(may_replace)
                 || (changes_parent && !self.is_outside(destination, inode.id))
             {
                 return None;
@@ -111,7 +116,10 @@ impl Vfs {
                 && !inode.is_directory()
                 && !inode.is_unlinked()
                 && inode.with_row(|row| row.nlink < MAX_LINKS);
-            if !linkable || self.cached_child(parent, &request.name)?.is_some() {
+            if !linkable
+                || self.cached_child(parent, &request.name)?.is_some()
+                || !self.quotas.spend(bucket, NAME)
+            {
                 return None;
             }
             self.inodes.lookup_leased(inode.id)?;

@@ -1,0 +1,349 @@
+//! SetVolumeProperty, SetBucketProperty and SetDirectoryQuota: owners, quotas and the default replication.
+//!
+//! A new quota takes two commands. LimitBucket makes mounts stop buffering without a reservation. After they have sent
+//! their buffers, the request itself sets the limits, so no acknowledged write is refused (docs/quotas.md).
+
+use std::sync::LazyLock;
+
+use ozone_proto::namespace::{
+    BucketRow, Change, LimitBucketRequest, LimitBucketResponse, Quota, QuotaMode, Replication,
+    SetDirectoryQuotaRequest, SetDirectoryQuotaResponse, Usage,
+};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{
+    BucketArgs, SetBucketPropertyRequest, SetBucketPropertyResponse, SetVolumePropertyRequest,
+    SetVolumePropertyResponse, Status, Type,
+};
+
+use crate::apply::Apply;
+use crate::error::{OmError, Result, refuse};
+use crate::layout::QUOTA_LAYOUT;
+use crate::leader::Leader;
+use crate::operation::{
+    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::runner::internal_request;
+use crate::usage::{self, limits as quotas};
+use crate::{key_path, limits, namespace, tables};
+
+/// Ozone's fields are unsigned, with 2^64-1 for no quota.
+fn requested(space: Option<u64>, names: Option<u64>) -> [Option<i64>; 2] {
+    [space, names].map(|limit| limit.map(u64::cast_signed))
+}
+
+impl Operation for SetVolumePropertyRequest {
+    type Reply = SetVolumePropertyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Volume(&self.volume_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for SetVolumePropertyRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(self.owner_name())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let old = namespace::volume(apply, &self.volume_name)?;
+        let mut volume = old.clone();
+        let used = Usage {
+            names: volume.used_namespace.cast_signed(),
+            ..Usage::default()
+        };
+        let quota = Quota::from_signed(volume.quota_bytes, volume.quota_namespace);
+        let wanted = requested(self.quota_in_bytes, self.quota_in_namespace);
+        (volume.quota_bytes, volume.quota_namespace) =
+            quotas::changed("volume", quota, used, wanted)?.to_signed();
+        if self.quota_in_bytes.is_some() {
+            let unlimited = "Can not set volume space quota on volume as some of buckets in this volume have no quota set.";
+            quotas::check_volume_space(apply, &volume, unlimited)?;
+        }
+        volume.owner = self.owner_name.clone().unwrap_or(volume.owner);
+        apply.put_volume(&volume);
+        Ok(SetVolumePropertyResponse {
+            response: Some(volume != old),
+        })
+    }
+}
+
+/// A request without arguments names no bucket, and is refused for that.
+fn args_of(request: &SetBucketPropertyRequest) -> &BucketArgs {
+    static NONE: LazyLock<BucketArgs> = LazyLock::new(BucketArgs::default);
+    request.bucket_args.as_ref().unwrap_or(&NONE)
+}
+
+impl Operation for SetBucketPropertyRequest {
+    type Reply = SetBucketPropertyResponse;
+
+    /// A bucket's owner must not lift the quota that the volume's owner has set.
+    fn access(&self) -> Access<'_> {
+        let args = args_of(self);
+        let volume = &args.volume_name;
+        match (
+            args.quota_in_bytes,
+            args.quota_in_namespace,
+            &args.owner_name,
+        ) {
+            (None, None, None) => Access::BucketOwner {
+                volume,
+                bucket: &args.bucket_name,
+                action: "change their replication",
+            },
+            _ => Access::VolumeOwner {
+                volume,
+                action: "change the quotas and owners of their buckets",
+            },
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        let args = args_of(self);
+        visit(Target::Bucket(&args.volume_name, &args.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for SetBucketPropertyRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(args_of(self).owner_name())
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let args = args_of(self);
+        let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
+        let names = (&*args.volume_name, &*args.bucket_name);
+        limit_bucket(ctx.leader, names, wanted, QuotaMode::Bucket).await
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let args = args_of(self);
+        let mut bucket = not_a_link(apply, &args.volume_name, &args.bucket_name)?;
+        let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
+        let quota = quotas::changed("bucket", bucket.quota(), usage::of_bucket(&bucket), wanted)?;
+        (bucket.quota_bytes, bucket.quota_namespace) = quota.to_signed();
+        quotas::update_mode(&mut bucket, 0);
+        let is_new_owner = args
+            .owner_name
+            .as_ref()
+            .is_none_or(|it| *it != bucket.owner);
+        bucket.owner = args.owner_name.clone().unwrap_or(bucket.owner);
+        if let Some(config) = &args.default_replication_config {
+            let replication = Replication {
+                r#type: config.r#type,
+                factor: config.factor.unwrap_or_default(),
+            };
+            limits::check_replication(&replication)?;
+            bucket.replication = Some(replication);
+        }
+        apply.put_bucket(&bucket);
+        if args.quota_in_bytes.is_some() {
+            let unlimited =
+                "Can not clear bucket spaceQuota because volume spaceQuota is not cleared.";
+            quotas::check_volume_space(
+                apply,
+                &namespace::volume(apply, &bucket.volume)?,
+                unlimited,
+            )?;
+        }
+        Ok(SetBucketPropertyResponse {
+            response: Some(is_new_owner),
+        })
+    }
+}
+
+fn not_a_link(apply: &Apply<'_>, volume: &str, name: &str) -> Result<BucketRow> {
+    let bucket = namespace::bucket_entry(apply, volume, name)?;
+    match namespace::is_link(&bucket) {
+        false => Ok(bucket),
+        true => Err(OmError::refused(
+            Status::NotSupportedOperation,
+            format!(
+                "Cannot set property on link: set it on {}/{}",
+                bucket.source_volume, bucket.source_bucket
+            ),
+        )),
+    }
+}
+
+impl Operation for SetDirectoryQuotaRequest {
+    type Reply = SetDirectoryQuotaResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::BucketOwner {
+            volume: &self.volume,
+            bucket: &self.bucket,
+            action: "change the quotas of directories",
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Key(&self.volume, &self.bucket, &self.key));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for SetDirectoryQuotaRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        // A mistyped path must not slow down the bucket's mounts.
+        let (request, wanted) = (self.clone(), [self.max_space, self.max_names]);
+        let check = move |rows: &crate::store::Store| {
+            let bucket = namespace::bucket(rows, &request.volume, &request.bucket)?;
+            let (_, row) =
+                key_path::directory(rows, &namespace::bucket_root(&bucket), &request.key)?;
+            quotas::changed(
+                "directory",
+                Quota::default(),
+                row.usage.unwrap_or_default(),
+                wanted,
+            )
+        };
+        ctx.leader.read(check).await?;
+        let names = (&*self.volume, &*self.bucket);
+        limit_bucket(ctx.leader, names, wanted, QuotaMode::Directories).await
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let mut bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
+        let root = namespace::bucket_root(&bucket);
+        let (id, mut row) = key_path::directory(apply, &root, &self.key)?;
+        let (old, used) = (row.quota, row.usage.unwrap_or_default());
+        let quota = quotas::changed(
+            "directory",
+            old.unwrap_or_default(),
+            used,
+            [self.max_space, self.max_names],
+        )?;
+        row.quota = Some(quota).filter(|quota| *quota != Quota::default());
+        apply.put(
+            tables::DIRECTORY_ID,
+            &tables::id_key(root.volume_id, root.bucket_id, id),
+            &row,
+        );
+        quotas::update_mode(
+            &mut bucket,
+            i64::from(row.quota.is_some()) - i64::from(old.is_some()),
+        );
+        apply.put_bucket(&bucket);
+        Ok(SetDirectoryQuotaResponse {})
+    }
+}
+
+/// If `wanted` sets a limit, raises the bucket's mode, and waits until all mounts follow it and have sent their buffers.
+async fn limit_bucket(
+    leader: &Leader,
+    (volume, bucket): (&str, &str),
+    wanted: [Option<i64>; 2],
+    mode: QuotaMode,
+) -> Result<()> {
+    if !wanted
+        .iter()
+        .any(|limit| limit.is_some_and(|limit| limit > 0))
+    {
+        return Ok(());
+    }
+    let names = (volume.to_owned(), bucket.to_owned());
+    let row = leader.read(move |rows| namespace::bucket(rows, &names.0, &names.1));
+    let root = namespace::bucket_root(&row.await?);
+    let request = LimitBucketRequest {
+        root: Some(root),
+        mode: mode.into(),
+    };
+    leader
+        .propose_checked(internal_request(
+            Type::LimitBucket,
+            Body::LimitBucket(request),
+        ))
+        .await?;
+    let notice = Change {
+        object_id: root.bucket_id,
+        quota: true,
+        ..Default::default()
+    };
+    leader.leases.broadcast(notice).await;
+    Ok(())
+}
+
+impl Operation for LimitBucketRequest {
+    type Reply = LimitBucketResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for LimitBucketRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let root = namespace::dir_of(self.root.as_ref())?;
+        let bucket = namespace::bucket_by_id(apply, root.volume_id, root.bucket_id)?;
+        let mut bucket = bucket.ok_or_else(|| refuse::no_directory(root.bucket_id))?;
+        let mode = bucket.quota_mode().max(self.mode());
+        bucket.accounting.get_or_insert_default().set_mode(mode);
+        apply.put_bucket(&bucket);
+        Ok(LimitBucketResponse {})
+    }
+}

@@ -1,0 +1,232 @@
+//! GetUsage, ReserveQuota, RepairQuota and CorrectUsage (docs/quotas.md).
+
+use ozone_proto::namespace::{
+    Amount, BucketRow, CorrectUsageRequest, CorrectUsageResponse, DirRef, GetUsageRequest,
+    GetUsageResponse, QuotaMode, RepairQuotaRequest, RepairQuotaResponse, Reservation,
+    ReserveQuotaRequest, ReserveQuotaResponse,
+};
+
+use crate::apply::Apply;
+use crate::error::{Result, refuse};
+use crate::layout::QUOTA_LAYOUT;
+use crate::operation::{
+    Access, LeaseEffects, Operation, ReadOperation, RowBound, Space, Target, Visitor,
+    WriteOperation,
+};
+use crate::rows::Rows;
+use crate::runner::Runner;
+use crate::usage::{self, limits as quotas};
+use crate::{key_path, namespace};
+
+/// A mount may reserve this fraction of the quota that is neither used nor reserved by others.
+const SHARE_DIVISOR: u64 = 8;
+/// A smaller share is not worth its commands: mounts then write through.
+const MIN_SHARE: Amount = Amount {
+    space: 1 << 20,
+    names: 8,
+};
+/// Maximum number of reservations in a bucket. Every change of its usage rewrites them.
+const MAX_RESERVATIONS: usize = 64;
+
+fn bucket_of(rows: &impl Rows, dir: Option<&DirRef>) -> Result<BucketRow> {
+    let dir = namespace::dir_of(dir)?;
+    let bucket = namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id)?;
+    let bucket = bucket.filter(|bucket| !namespace::is_link(bucket));
+    bucket.ok_or_else(|| refuse::no_directory(dir.bucket_id))
+}
+
+impl Operation for GetUsageRequest {
+    type Reply = GetUsageResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Read
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(match &self.root {
+            Some(root) => Target::ObjectId(root.bucket_id),
+            None => Target::Bucket(&self.volume, &self.bucket),
+        });
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl ReadOperation for GetUsageRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        let bucket = match &self.root {
+            Some(root) => bucket_of(rows, Some(root))?,
+            None => namespace::bucket(rows, &self.volume, &self.bucket)?,
+        };
+        let (usage, quota) = match self.key.trim_matches('/') {
+            "" => (usage::of_bucket(&bucket), bucket.quota()),
+            key => {
+                let (_, row) = key_path::directory(rows, &namespace::bucket_root(&bucket), key)?;
+                (row.usage.unwrap_or_default(), row.quota.unwrap_or_default())
+            }
+        };
+        Ok(GetUsageResponse {
+            usage: Some(usage),
+            quota: Some(quota),
+            mode: bucket.quota_mode().into(),
+            recount_due: bucket.is_recount_due(),
+            corrected: bucket.accounting.map_or(0, |state| state.corrected),
+        })
+    }
+}
+
+impl Operation for ReserveQuotaRequest {
+    type Reply = ReserveQuotaResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Write
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+        visit(Target::Blocks(self.root.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for ReserveQuotaRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        if self.session == 0 {
+            return Err(refuse::invalid("a reservation requires a session"));
+        }
+        super::commit::check_session(apply, self.session)?;
+        let mut bucket = bucket_of(apply, self.root.as_ref())?;
+        quotas::drop_ended_reservations(apply, &mut bucket)?;
+        let all = &mut bucket.accounting.get_or_insert_default().reservations;
+        let own = all.extract_if(.., |it| it.session == self.session).last();
+        let has_room = all.len() < MAX_RESERVATIONS;
+        let reserved = own.and_then(|own| own.amount).unwrap_or_default();
+        let kept = reserved.zip(self.keep.unwrap_or_default(), u64::min);
+        let mode = bucket.quota_mode();
+        let share = match self.wants_more && has_room && mode == QuotaMode::Bucket {
+            true => share(&bucket),
+            false => Amount::default(),
+        };
+        // The mount may spend all that it keeps before this reply arrives.
+        let granted = share - self.keep.unwrap_or_default();
+        let own = Some(kept + granted).filter(|amount| *amount != Amount::default());
+        let state = bucket.accounting.get_or_insert_default();
+        state.reservations.extend(own.map(|amount| Reservation {
+            session: self.session,
+            amount: Some(amount),
+        }));
+        apply.put_bucket(&bucket);
+        Ok(ReserveQuotaResponse {
+            granted: Some(granted),
+            share: Some(share),
+            mode: mode.into(),
+        })
+    }
+}
+
+fn share(bucket: &BucketRow) -> Amount {
+    let taken = usage::of_bucket(bucket).amount() + bucket.reserved();
+    bucket.quota().free(taken).zip(MIN_SHARE, |free, least| {
+        Some(free / SHARE_DIVISOR)
+            .filter(|share| *share >= least)
+            .unwrap_or(0)
+    })
+}
+
+impl Operation for RepairQuotaRequest {
+    type Reply = RepairQuotaResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(&self.volume, &self.bucket));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Background
+    }
+}
+
+impl WriteOperation for RepairQuotaRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let mut bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
+        bucket.accounting.get_or_insert_default().recount_due = true;
+        apply.put_bucket(&bucket);
+        Ok(RepairQuotaResponse {})
+    }
+
+    async fn after_apply(&self, _: Option<&Self::Reply>, _: &[u8], runner: &Runner) -> Result<()> {
+        runner.leader.recount_due.notify_one();
+        Ok(())
+    }
+}
+
+impl Operation for CorrectUsageRequest {
+    type Reply = CorrectUsageResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(self.corrections.len())
+    }
+}
+
+impl WriteOperation for CorrectUsageRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let root = *namespace::dir_of(self.root.as_ref())?;
+        apply.usage.is_exempt = true;
+        for correction in &self.corrections {
+            let dir = DirRef {
+                parent_id: correction.directory,
+                ..root
+            };
+            apply.account(&dir, correction.change.unwrap_or_default());
+        }
+        let bucket = namespace::bucket_by_id(apply, root.volume_id, root.bucket_id)?;
+        if let Some((mut bucket, corrected)) = bucket.zip(self.corrected) {
+            let state = bucket.accounting.get_or_insert_default();
+            (state.counted, state.recount_due, state.corrected) = (true, false, corrected);
+            apply.put_bucket(&bucket);
+        }
+        Ok(CorrectUsageResponse {})
+    }
+}

@@ -1,0 +1,358 @@
+//! Usage counters, quotas, reservations and recounts.
+
+use ozone_om::namespace::{self, layout};
+use ozone_om::ops;
+use ozone_om::rows::Rows;
+use ozone_om::usage::recount;
+use ozone_proto::namespace::*;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
+use ozone_proto::om::{BucketArgs, DeleteKeyRequest, KeyArgs, SetBucketPropertyRequest, Status};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+use crate::objects::{args, put};
+use crate::support::{Om, extent, id, inline, rename, unlink};
+
+const MIB: u64 = 1 << 20;
+
+fn usage(om: &Om, key: &str) -> Usage {
+    let request = Body::GetUsage(GetUsageRequest {
+        root: None,
+        volume: "vol".into(),
+        bucket: "bucket".into(),
+        key: key.into(),
+    });
+    match ops::read(&request, &*om.state.store().unwrap()).unwrap() {
+        Reply::GetUsage(reply) => reply.usage.unwrap(),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Sets the quota of a directory, or of the bucket for an empty key.
+fn set_quota(om: &mut Om, key: &str, space: Option<i64>, names: Option<i64>) -> Status {
+    let (volume, bucket) = ("vol".to_owned(), "bucket".to_owned());
+    let body = match key {
+        "" => Body::SetBucketPropertyRequest(SetBucketPropertyRequest {
+            bucket_args: Some(BucketArgs {
+                volume_name: volume,
+                bucket_name: bucket,
+                quota_in_bytes: space.map(i64::cast_unsigned),
+                quota_in_namespace: names.map(i64::cast_unsigned),
+                ..Default::default()
+            }),
+        }),
+        key => Body::SetDirectoryQuota(SetDirectoryQuotaRequest {
+            volume,
+            bucket,
+            key: key.into(),
+            max_space: space,
+            max_names: names,
+        }),
+    };
+    om.call(body).status()
+}
+
+fn delete_tree(key: &str) -> Body {
+    Body::DeleteKeyRequest(DeleteKeyRequest {
+        key_args: KeyArgs {
+            recursive: Some(true),
+            ..args(key)
+        },
+        ..Default::default()
+    })
+}
+
+/// All entries at any depth: path, directory, name and row.
+fn walk(rows: &impl Rows, dir: DirRef, path: &str) -> Vec<(String, DirRef, String, InodeRow)> {
+    let mut all = Vec::new();
+    for (name, found) in layout::of(&dir)
+        .children(rows, &dir, b"", usize::MAX)
+        .unwrap()
+    {
+        let name = String::from_utf8(name).unwrap();
+        let path = format!("{path}{name}/");
+        if namespace::is_dir(&found.row) {
+            all.extend(walk(
+                rows,
+                DirRef {
+                    parent_id: found.row.object_id,
+                    ..dir
+                },
+                &path,
+            ));
+        }
+        all.push((path, dir, name, found.row));
+    }
+    all
+}
+
+/// Compares the counters of the bucket and of each directory with the tree. The content of a file counts for its name
+/// in the oldest directory.
+fn assert_counted(om: &Om, root: DirRef) {
+    let mut all = walk(&*om.state.store().unwrap(), root, "");
+    all.sort_by_key(|(_, dir, ..)| dir.parent_id);
+    let directories = all.iter().filter(|(.., row)| namespace::is_dir(row));
+    for top in directories.map(|(path, ..)| &**path).chain([""]) {
+        let (mut expected, mut seen) = (Usage::default(), std::collections::HashSet::new());
+        for (path, _, _, row) in &all {
+            let is_first = seen.insert(row.object_id);
+            if path.starts_with(top) && path != top {
+                expected.names += 1;
+                expected.directories += i64::from(namespace::is_dir(row));
+                expected.size += i64::from(is_first) * row.size as i64;
+                expected.space += i64::from(is_first) * row.allocated as i64;
+            }
+        }
+        assert_eq!(
+            usage(om, top),
+            expected,
+            "{top:?} after command {}",
+            om.log.len()
+        );
+    }
+}
+
+/// Returns a change of names or content. Many are refused.
+fn random_change(om: &Om, root: DirRef, rng: &mut StdRng) -> Body {
+    let all = walk(&*om.state.store().unwrap(), root, "");
+    let directories = all.iter().filter(|(.., row)| namespace::is_dir(row));
+    let directories: Vec<_> = directories
+        .map(|(.., row)| row.object_id)
+        .chain([root.parent_id])
+        .collect();
+    let target = DirRef {
+        parent_id: *directories.choose(rng).unwrap(),
+        ..root
+    };
+    let new_name = format!("n{}", rng.random_range(0..4));
+    let create = |kind: InodeKind| {
+        let (dir, name) = (Some(target), new_name.clone().into());
+        Body::Create(CreateRequest {
+            dir,
+            name,
+            kind: kind.into(),
+            ..Default::default()
+        })
+    };
+    let Some((path, dir, name, row)) = all.choose(rng) else {
+        return create(InodeKind::Directory);
+    };
+    let r#ref = namespace::inode(dir, name.as_bytes(), row.clone()).r#ref;
+    match rng.random_range(0..20) {
+        0..3 => create(InodeKind::Directory),
+        3..6 => create(InodeKind::File),
+        6..10 => {
+            let extents = vec![inline(
+                rng.random_range(0..300),
+                &vec![1; rng.random_range(1..100)],
+            )];
+            Body::Commit(CommitRequest {
+                r#ref,
+                extents,
+                ..Default::default()
+            })
+        }
+        10 => Body::SetAttr(SetAttrRequest {
+            r#ref,
+            size: Some(rng.random_range(0..400)),
+            ..Default::default()
+        }),
+        11..14 => Body::Link(LinkRequest {
+            source: r#ref,
+            dir: Some(target),
+            name: new_name.into(),
+        }),
+        14..17 => Body::Rename(RenameRequest {
+            exchange: rng.random_bool(0.3),
+            ..rename(*dir, name, target, &new_name)
+        }),
+        17 | 18 => unlink(*dir, name, namespace::is_dir(row), None),
+        _ => delete_tree(path),
+    }
+}
+
+fn corrections(om: &Om, root: DirRef) -> Vec<Correction> {
+    let mut found = Vec::new();
+    let mut report = |correction| {
+        found.extend(correction);
+        Ok(())
+    };
+    recount::compare(&*om.state.store().unwrap(), &root, &mut report).unwrap();
+    found
+}
+
+fn purge_all(om: &mut Om) {
+    while om.rows(ozone_om::tables::DELETED_DIRECTORY) > 0 {
+        om.purge();
+    }
+}
+
+#[test]
+fn the_counters_of_all_directories_follow_random_changes() {
+    let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(1));
+    let mut om = Om::open(dir.path());
+    let (root, _) = om.bucket();
+    for _ in 0..150 {
+        for _ in 0..20 {
+            om.call(random_change(&om, root, &mut rng));
+        }
+        // A hard link outside of a deleted tree gets the content back when the tree is purged.
+        purge_all(&mut om);
+        assert_counted(&om, root);
+        assert_eq!(corrections(&om, root), []);
+    }
+}
+
+#[test]
+fn a_bucket_of_the_older_layout_is_recounted_while_it_changes() {
+    for seed in 0..10 {
+        let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(seed));
+        let mut om = Om::open(dir.path());
+        om.layout = Some(2);
+        let (root, _) = om.bucket();
+        for step in 0..160 {
+            om.layout = om.layout.filter(|_| step < 150);
+            om.call(random_change(&om, root, &mut rng));
+        }
+        for correction in corrections(&om, root) {
+            om.call(random_change(&om, root, &mut rng));
+            let request = CorrectUsageRequest {
+                root: Some(root),
+                corrections: vec![correction],
+                corrected: None,
+            };
+            assert_eq!(om.call(Body::CorrectUsage(request)).status(), Status::Ok);
+        }
+        purge_all(&mut om);
+        assert_counted(&om, root);
+    }
+}
+
+#[test]
+fn a_recursive_deletion_frees_its_quota_before_the_purge() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    om.bucket();
+    assert_eq!(put(&mut om, "a/b/key"), Status::Ok);
+    assert_eq!(set_quota(&mut om, "", Some(6), None), Status::QuotaError);
+    assert_eq!(set_quota(&mut om, "", Some(7), Some(3)), Status::Ok);
+    assert_eq!(
+        put(&mut om, "a/b/key"),
+        Status::Ok,
+        "a replacement adds nothing"
+    );
+    assert_eq!(put(&mut om, "x"), Status::QuotaExceeded);
+    om.call(delete_tree("a"));
+    assert_eq!(put(&mut om, "c/d/key"), Status::Ok);
+    purge_all(&mut om);
+    assert_eq!(
+        usage(&om, ""),
+        Usage {
+            names: 3,
+            directories: 2,
+            size: 7,
+            space: 7
+        }
+    );
+}
+
+#[test]
+fn nested_directory_quotas_limit_writes_and_moves_and_move_with_their_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, _) = om.bucket();
+    let outer = DirRef {
+        parent_id: id(&om.create(root, "o", InodeKind::Directory)),
+        ..root
+    };
+    om.create(outer, "i", InodeKind::Directory);
+    assert_eq!(set_quota(&mut om, "o", Some(12), None), Status::Ok);
+    assert_eq!(set_quota(&mut om, "o/i", None, Some(1)), Status::Ok);
+    let results = ["o/i/a", "o/i/b", "o/toolong", "o/b", "free/large"].map(|key| put(&mut om, key));
+    let (ok, full) = (Status::Ok, Status::QuotaExceeded);
+    assert_eq!(results, [ok, full, full, ok, ok]);
+    assert_eq!(
+        om.call(Body::Rename(rename(root, "free", outer, "free")))
+            .status(),
+        full
+    );
+    assert_eq!(
+        om.call(Body::Rename(rename(outer, "i", root, "i")))
+            .status(),
+        ok
+    );
+    assert_eq!(put(&mut om, "i/b"), full);
+    assert_eq!(
+        set_quota(&mut om, "i/a", Some(100), None),
+        Status::NotADirectory
+    );
+}
+
+fn reserve(om: &mut Om, root: DirRef, session: u64, wants_more: bool) -> u64 {
+    let request = ReserveQuotaRequest {
+        session,
+        root: Some(root),
+        keep: None,
+        wants_more,
+    };
+    match om.call(Body::ReserveQuota(request)).body {
+        Some(Reply::ReserveQuota(reply)) => reply.granted.unwrap().space,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_reservation_serves_only_the_buffered_writes_of_its_session_until_it_ends() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, session) = om.bucket();
+    om.block(session, 1);
+    let file = om.create(root, "file", InodeKind::File);
+    let write = |om: &mut Om, mib: std::ops::Range<u64>, buffered: bool| {
+        let request = CommitRequest {
+            r#ref: file.r#ref.clone(),
+            extents: vec![extent(mib.start * MIB, (mib.end - mib.start) * MIB, 1, 0)],
+            fencing_token: buffered.then_some(u64::MAX),
+            ..Default::default()
+        };
+        om.call_as(session * u64::from(buffered), Body::Commit(request))
+            .status()
+    };
+    set_quota(&mut om, "", Some(80 << 20), None);
+    assert_eq!(reserve(&mut om, root, session, true), 10 * MIB);
+    assert_eq!(write(&mut om, 0..81, false), Status::QuotaExceeded);
+    assert_eq!(write(&mut om, 0..71, false), Status::QuotaReserved);
+    assert_eq!(write(&mut om, 0..70, false), Status::Ok);
+    assert_eq!(write(&mut om, 70..81, true), Status::QuotaExceeded);
+    assert_eq!(write(&mut om, 70..72, true), Status::Ok);
+    assert_eq!(write(&mut om, 72..73, false), Status::QuotaReserved);
+    om.call(Body::CloseSession(CloseSessionRequest {
+        session,
+        ..Default::default()
+    }));
+    assert_eq!(write(&mut om, 72..80, false), Status::Ok);
+}
+
+#[test]
+fn a_command_of_the_older_layout_enforces_nothing_and_writes_no_new_field() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    om.layout = Some(2);
+    let (root, _) = om.bucket();
+    assert_eq!(put(&mut om, "a/key"), Status::Ok);
+    let store = om.state.store().unwrap();
+    let bucket = namespace::bucket(&*store, "vol", "bucket").unwrap();
+    assert_eq!(
+        (bucket.used_namespace, bucket.used_bytes, bucket.accounting),
+        (2, 5, None)
+    );
+    let directory = namespace::child(&*store, &root, b"a")
+        .unwrap()
+        .unwrap()
+        .row
+        .object_id;
+    let row = namespace::directory_location(&*store, root.volume_id, root.bucket_id, directory);
+    assert_eq!(row.unwrap().unwrap().usage, None);
+}

@@ -1,0 +1,170 @@
+//! Arithmetic on usage and quotas.
+
+use std::iter::Sum;
+use std::ops::{Add, AddAssign, Neg, Sub};
+
+use crate::namespace::{Amount, BucketRow, InodeKind, InodeRow, Quota, QuotaMode, Usage};
+
+impl Add for Usage {
+    type Output = Self;
+
+    /// Sparse files and copies that share blocks can make the sums of bytes overflow. Sizes wrap, so that they return to
+    /// the exact value; space saturates, so that it passes no quota.
+    fn add(self, other: Self) -> Self {
+        Self {
+            names: self.names + other.names,
+            directories: self.directories + other.directories,
+            size: self.size.wrapping_add(other.size),
+            space: self.space.saturating_add(other.space),
+        }
+    }
+}
+
+impl AddAssign for Usage {
+    fn add_assign(&mut self, other: Self) {
+        *self = *self + other;
+    }
+}
+
+impl Neg for Usage {
+    type Output = Self;
+
+    fn neg(self) -> Self {
+        Self {
+            names: -self.names,
+            directories: -self.directories,
+            size: self.size.wrapping_neg(),
+            space: self.space.saturating_neg(),
+        }
+    }
+}
+
+impl Sub for Usage {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        self.add(-other)
+    }
+}
+
+impl Sum for Usage {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), Add::add)
+    }
+}
+
+impl Usage {
+    /// Returns the part that quotas limit. Negative values count as 0.
+    pub fn amount(self) -> Amount {
+        Amount {
+            space: self.space.max(0).unsigned_abs(),
+            names: self.names.max(0).unsigned_abs(),
+        }
+    }
+}
+
+impl Amount {
+    /// Combines the two dimensions separately.
+    pub fn zip(self, other: Self, combine: impl Fn(u64, u64) -> u64) -> Self {
+        Self {
+            space: combine(self.space, other.space),
+            names: combine(self.names, other.names),
+        }
+    }
+
+    /// Whether neither dimension of `other` is larger.
+    pub fn covers(self, other: Self) -> bool {
+        self.space >= other.space && self.names >= other.names
+    }
+}
+
+/// Saturates.
+impl Add for Amount {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        self.zip(other, u64::saturating_add)
+    }
+}
+
+/// Saturates at 0.
+impl Sub for Amount {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        self.zip(other, u64::saturating_sub)
+    }
+}
+
+impl Quota {
+    /// Reads the two fields of a volume or bucket, in which values below 1 mean no limit.
+    pub fn from_signed(space: i64, names: i64) -> Self {
+        let limit = |value: i64| (value > 0).then_some(value.unsigned_abs());
+        Self {
+            space: limit(space),
+            names: limit(names),
+        }
+    }
+
+    /// Returns space and names, with -1 for no limit.
+    pub fn to_signed(self) -> (i64, i64) {
+        let signed = |limit: Option<u64>| limit.map_or(-1, u64::cast_signed);
+        (signed(self.space), signed(self.names))
+    }
+
+    /// Returns the rest after `used`: `u64::MAX` without a limit.
+    pub fn free(self, used: Amount) -> Amount {
+        let free = |limit: Option<u64>, used| limit.map_or(u64::MAX, |it| it.saturating_sub(used));
+        Amount {
+            space: free(self.space, used.space),
+            names: free(self.names, used.names),
+        }
+    }
+}
+
+impl InodeRow {
+    /// Returns the usage of a file's content. Holes take no space.
+    pub fn content_usage(&self) -> Usage {
+        if self.kind() != InodeKind::File {
+            return Usage::default();
+        }
+        let copies = self.replication.map_or(1, |it| it.factor.max(1));
+        Usage {
+            size: self.size.cast_signed(),
+            space: self.allocated.cast_signed().saturating_mul(copies.into()),
+            ..Usage::default()
+        }
+    }
+}
+
+impl BucketRow {
+    pub fn quota(&self) -> Quota {
+        Quota::from_signed(self.quota_bytes, self.quota_namespace)
+    }
+
+    /// Returns the mode that mounts must follow. A quota from an older layout has none stored.
+    pub fn quota_mode(&self) -> QuotaMode {
+        let own = match self.quota() == Quota::default() {
+            true => QuotaMode::Unlimited,
+            false => QuotaMode::Bucket,
+        };
+        own.max(self.accounting.as_ref().map_or(own, |state| state.mode()))
+    }
+
+    /// Whether the counters are complete. Quotas are enforced only then.
+    pub fn is_counted(&self) -> bool {
+        self.accounting.as_ref().is_some_and(|state| state.counted)
+    }
+
+    pub fn is_recount_due(&self) -> bool {
+        let state = self.accounting.as_ref();
+        state.is_none_or(|state| state.recount_due || !state.counted)
+    }
+
+    /// Returns the sum of all reservations.
+    pub fn reserved(&self) -> Amount {
+        let all = self.accounting.iter().flat_map(|state| &state.reservations);
+        all.filter_map(|it| it.amount)
+            .fold(Amount::default(), Add::add)
+    }
+}
