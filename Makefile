@@ -125,6 +125,7 @@ soak: root tools test-binaries
 	STEPS=$${STEPS:-100000} cargo test -p ozone-tests-wire --test wire -- scm_replicas:: --nocapture
 	for faults in FAULTS=kill-om FAULTS=kill-scm '' 'OMS=5 SCMS=5'; do env $$faults MINUTES=$${MINUTES:-10} CLIENTS=$${CLIENTS:-32} \
 	  cargo test -p ozone-tests --test history -- only_pause --nocapture || exit 1; done
+	QUOTA_MIB=$${QUOTA_MIB:-1024} CLIENTS=$${CLIENTS:-32} cargo test -p ozone-tests --test history -- failover::quota --nocapture
 	SEEDS=$${SEEDS:-5000} REPEATED_SEEDS=100 cargo test -p ozone-simulation -- --nocapture
 	cargo run -p ozone-lease-model -- --states $${STATES:-8000000}
 	for round in $$(seq $${REPEAT:-5}); do echo "soak: outages, round $$round"; \

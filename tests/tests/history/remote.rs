@@ -113,6 +113,7 @@ impl Remote {
             _ if output.status.success() => Ok(output.stdout),
             "No such file or directory" => Err(Outcome::Missing),
             "File exists" => Err(Outcome::Exists),
+            _ if error.contains("quota of") => Err(Outcome::Failed("EDQUOT".to_owned())),
             reason => Err(Outcome::Failed(reason.replace(char::is_numeric, ""))),
         }
     }

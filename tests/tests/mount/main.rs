@@ -20,6 +20,7 @@ mod permissions;
 mod posix;
 mod queued_names;
 mod queued_uploads;
+mod quotas;
 mod shared_content;
 mod shared_names;
 mod short_circuit;

@@ -69,7 +69,7 @@ impl Interface {
 
     /// Adds the last run of `content` to a file that has the others. If there are no others, the file must not exist.
     /// For S3, `fsync` selects a multipart upload.
-    fn extend(&mut self, path: &str, content: &[Run], fsync: bool) -> Checked {
+    pub(super) fn extend(&mut self, path: &str, content: &[Run], fsync: bool) -> Checked {
         let (is_new, last) = (content.len() == 1, content[content.len() - 1]);
         match self {
             Self::Mount(worker) => {
@@ -113,7 +113,7 @@ impl Interface {
         }
     }
 
-    fn read(&mut self, path: &str) -> Checked<Vec<Run>> {
+    pub(super) fn read(&mut self, path: &str) -> Checked<Vec<Run>> {
         let bytes = match self {
             Self::Mount(worker) => return Ok(runs(&worker.call(&format!("cat {path}"))?)),
             Self::S3(remote) => remote.read(Via::S3, path),

@@ -8,5 +8,6 @@ mod ledger;
 mod load;
 mod network;
 mod pauses;
+mod quota;
 mod rounds;
 mod survival;

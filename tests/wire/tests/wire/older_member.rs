@@ -109,3 +109,35 @@ fn a_newer_command_waits_for_the_oldest_scm() {
     });
     cluster.succeed(&enter);
 }
+
+#[test]
+fn quotas_wait_for_the_oldest_om() {
+    let cluster = start();
+    let limit = [
+        "sh",
+        "bucket",
+        "setquota",
+        "vol1/bucket1",
+        "--namespace-quota",
+        "4",
+    ];
+    with_older_member(&cluster, "om", "metadata/ratis", || {
+        cluster.succeed(&["freon", "ockg", "-n", "3", "-s", "10", "-p", "dir"]);
+        assert_needs_upgrade(&cluster, &limit);
+    });
+    wait_for(Duration::from_secs(120), || {
+        let status = cluster.succeed(&["repair", "om", "quota", "status"]);
+        (status == "/vol1/bucket1 : corrected directories: 2\n")
+            .then_some(())
+            .ok_or(status)
+    });
+    let summary = cluster.succeed(&["admin", "namespace", "summary", "/vol1/bucket1/dir"]);
+    assert!(summary.ends_with("Keys : 3\n"), "{summary}");
+    cluster.succeed(&limit);
+    assert!(
+        !cluster
+            .ozone(&["fs", "-touch", "/vol1/bucket1/fifth"])
+            .status
+            .success()
+    );
+}

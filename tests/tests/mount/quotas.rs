@@ -1,0 +1,283 @@
+//! Quotas as programs and administrators see them.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::statvfs::statvfs;
+use nix::unistd::Pid;
+use ozone_tests::content::{number, rng};
+use ozone_tests::s3::S3;
+use ozone_tests::shell::errno;
+use ozone_tests::tree::Change;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions};
+use serde_json::Value;
+
+const MIB: u64 = 1 << 20;
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
+
+fn run(cluster: &Cluster, line: &str) -> String {
+    let output = cluster.ozone(&line.split(' ').collect::<Vec<_>>());
+    assert!(
+        output.status.success() && output.stderr.is_empty(),
+        "{line}: {output:?}"
+    );
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn json(cluster: &Cluster, line: &str) -> Value {
+    serde_json::from_str(&run(cluster, line)).unwrap()
+}
+
+/// Writes until the quota is full. The error must come from `write`, and all bytes before it must last.
+fn fill(path: &Path, piece: usize) -> u64 {
+    let (mut file, mut written) = (File::create(path).unwrap(), 0);
+    let error = loop {
+        match file.write(&vec![7; piece]) {
+            Ok(count) => written += count as u64,
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(errno(Err::<(), _>(error)), Errno::EDQUOT);
+    file.sync_all().unwrap();
+    assert_eq!(fs::metadata(path).unwrap().len(), written);
+    written
+}
+
+#[test]
+fn the_write_that_exceeds_a_quota_fails_itself_although_most_are_buffered() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    // The mount still buffers these bytes when the quota is set.
+    let mut early = File::create(bucket.join("early")).unwrap();
+    early.write_all(&vec![1; MIB as usize]).unwrap();
+    cluster.sh("bucket setquota vol/bucket --space-quota 200MB");
+    let space = statvfs(&bucket).unwrap();
+    assert_eq!(
+        [space.blocks(), space.blocks_available()].map(|it| it * space.fragment_size()),
+        [200 * MIB, 199 * MIB]
+    );
+
+    assert_eq!(fill(&bucket.join("large"), 64 << 10), 199 * MIB);
+    let synchronous = cluster.metric_sum("fs_write_through_total");
+    assert!(
+        synchronous < 199 * 16 / 4,
+        "{synchronous} writes were not buffered"
+    );
+    assert_eq!(
+        json(&cluster, "sh bucket info vol/bucket")["usedBytes"],
+        200 * MIB
+    );
+    early
+        .write_all_at(b"an overwrite needs no space", 0)
+        .unwrap();
+    early.sync_all().unwrap();
+    fs::remove_file(bucket.join("large")).unwrap();
+    assert_eq!(fill(&bucket.join("again"), 1 << 20), 199 * MIB);
+    cluster.sh("bucket clrquota vol/bucket --space-quota");
+    fs::write(bucket.join("more"), vec![2; MIB as usize]).unwrap();
+}
+
+#[test]
+fn the_create_that_exceeds_a_quota_fails_itself_in_a_delegated_bucket() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.sh("bucket setquota vol/bucket --namespace-quota 2000");
+    cluster.await_delegation(&bucket);
+    let (before, creates) = (
+        fs::read_dir(&bucket).unwrap().count(),
+        cluster.om_requests("Create"),
+    );
+    let created = (0..).take_while(|n| match fs::write(bucket.join(format!("f{n}")), "x") {
+        Ok(()) => true,
+        refused => {
+            assert_eq!(errno(refused), Errno::EDQUOT);
+            false
+        }
+    });
+    assert_eq!(before + created.count(), 2000);
+    assert!(
+        cluster.om_requests("Create") - creates < 1500,
+        "creates are not buffered"
+    );
+    assert_eq!(errno(fs::create_dir(bucket.join("dir"))), Errno::EDQUOT);
+    assert_eq!(
+        errno(fs::hard_link(bucket.join("f0"), bucket.join("link"))),
+        Errno::EDQUOT
+    );
+    File::open(&bucket).unwrap().sync_all().unwrap();
+    assert_eq!(statvfs(&bucket).unwrap().files_free(), 0);
+    assert_eq!(
+        json(&cluster, "sh bucket info vol/bucket")["usedNamespace"],
+        2000
+    );
+}
+
+#[test]
+fn the_reservation_of_a_stopped_mount_ends_with_its_session() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.sh("bucket setquota vol/bucket --space-quota 16MB");
+    let other = cluster.mount_again();
+    let file = File::create(other.path().join("vol/bucket/first")).unwrap();
+    wait_for(TIMEOUT, || {
+        file.write_all_at(&[1; 4096], 0).unwrap();
+        (cluster.om_requests("ReserveQuota") > 0)
+            .then_some(())
+            .ok_or("no reservation".to_owned())
+    });
+    file.sync_all().unwrap();
+    let pid = Pid::from_raw(other.pid().cast_signed());
+    kill(pid, Signal::SIGSTOP).unwrap();
+    let written = fill(&bucket.join("second"), 4096 * 45);
+    kill(pid, Signal::SIGCONT).unwrap();
+    assert_eq!(written, (16 * MIB - 4096) / (4096 * 45) * (4096 * 45));
+}
+
+#[test]
+fn a_directory_quota_holds_on_every_interface() {
+    let cluster = Cluster::start(ClusterOptions::with_fso_buckets());
+    let s3 = S3::of(&cluster, "root");
+    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
+    let bucket = cluster.bucket("s3v", "bucket");
+    let home = bucket.join("home/bilbo");
+    fs::create_dir_all(home.join("deep")).unwrap();
+    fs::write(bucket.join("outside"), "moved in?").unwrap();
+    cluster.sh("key setquota s3v/bucket/home/bilbo --space-quota 1MB");
+    assert_eq!(fill(&home.join("deep/file"), 64 << 10), MIB);
+    assert_eq!(statvfs(&home.join("deep")).unwrap().blocks_available(), 0);
+    assert!(statvfs(&bucket).unwrap().blocks_available() > 0);
+    assert_eq!(
+        errno(fs::rename(bucket.join("outside"), home.join("inside"))),
+        Errno::EDQUOT
+    );
+    assert_eq!(
+        s3.call("PUT", "/bucket/home/bilbo/key", b"x").code(),
+        "QuotaExceeded"
+    );
+    let put = format!(
+        "key put s3v/bucket/home/bilbo/key {}",
+        bucket.join("outside").display()
+    );
+    assert!(
+        cluster
+            .sh_refused(&put)
+            .starts_with("QUOTA_EXCEEDED The DiskSpace quota of directory:bilbo")
+    );
+    let quota = json(
+        &cluster,
+        "admin namespace quota /s3v/bucket/home/bilbo --json",
+    );
+    assert_eq!([&quota["allowed"], &quota["used"]], [MIB, MIB]);
+    let count = run(&cluster, "fs -count -u /s3v/bucket/home/bilbo");
+    assert_eq!(
+        count.split_whitespace().take(4).collect::<Vec<_>>(),
+        ["none", "inf", "1048576", "0"]
+    );
+    let du = run(&cluster, "admin namespace du -f -n /s3v/bucket");
+    assert_eq!(
+        du,
+        "  1 MB        /s3v/bucket/home/\n  9 B         /s3v/bucket/outside\n"
+    );
+    run(&cluster, "fs -rm -r -skipTrash /s3v/bucket/home/bilbo/deep");
+    cluster.sh(&put);
+}
+
+#[test]
+fn a_volume_quota_bounds_the_quotas_and_the_number_of_its_buckets() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    cluster.sh("volume create vol --space-quota 10GB --namespace-quota 2");
+    cluster.sh("bucket create vol/six --space-quota 6GB");
+    cluster.sh("bucket link vol/six vol/link");
+    for (line, expected) in [
+        (
+            "bucket create vol/third --space-quota 1GB",
+            "QUOTA_EXCEEDED The namespace quota of Volume:vol",
+        ),
+        (
+            "volume setquota vol --namespace-quota 1",
+            "QUOTA_ERROR Cannot update volume quota",
+        ),
+        (
+            "volume setquota vol --space-quota 5GB",
+            "QUOTA_EXCEEDED Total buckets quota",
+        ),
+        (
+            "bucket setquota vol/six --space-quota 11GB",
+            "QUOTA_EXCEEDED Total buckets quota",
+        ),
+        (
+            "bucket clrquota vol/six --space-quota",
+            "QUOTA_ERROR Can not clear bucket spaceQuota",
+        ),
+        (
+            "bucket setquota vol/link --space-quota 1GB",
+            "NOT_SUPPORTED_OPERATION",
+        ),
+        (
+            "volume setquota vol",
+            "At least one of the quota set flag is required.",
+        ),
+        (
+            "volume setquota vol --space-quota -1",
+            "Invalid value for space quota: -1",
+        ),
+    ] {
+        let error = cluster.sh_refused(line);
+        assert!(error.starts_with(expected), "{line}: {error}");
+    }
+    cluster.sh("volume clrquota vol --namespace-quota");
+    assert_eq!(
+        errno(fs::create_dir(cluster.mountpoint().join("vol/unlimited"))),
+        Errno::EDQUOT
+    );
+    cluster.sh("volume clrquota vol --space-quota");
+    cluster.bucket("vol", "unlimited");
+    assert!(
+        cluster
+            .sh_refused("volume setquota vol --space-quota 1TB")
+            .starts_with("QUOTA_ERROR Can not set")
+    );
+    assert_eq!(
+        json(&cluster, "sh volume update vol --user bilbo")["owner"],
+        "bilbo"
+    );
+    assert_eq!(
+        json(&cluster, "sh bucket update vol/six --user frodo")["owner"],
+        "frodo"
+    );
+    cluster.sh("bucket set-replication-config vol/six -t RATIS -r ONE");
+    assert_eq!(
+        json(&cluster, "sh bucket info vol/six")["replicationConfig"]["requiredNodes"],
+        1
+    );
+}
+
+#[test]
+fn a_recount_corrects_nothing_after_random_changes_and_a_crash() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let (bucket, mut rng) = (cluster.bucket("vol", "bucket"), rng());
+    cluster.sh("bucket setquota vol/bucket --space-quota 1GB --namespace-quota 10000");
+    for _ in 0..2 {
+        for _ in 0..number("STEPS", 1000) {
+            let result = Change::random(&mut rng).apply(&bucket);
+            assert!(result.is_ok() || errno(result) != Errno::EDQUOT);
+        }
+        cluster.kill9();
+        cluster.restart();
+    }
+    assert_eq!(
+        run(&cluster, "repair om quota"),
+        "/vol/bucket : corrected directories: 0\n"
+    );
+    let counts = &json(&cluster, "admin namespace summary / --json")["countStats"];
+    let entries = ozone_tests::tree::scan(&bucket).len() as u64;
+    assert_eq!(
+        counts["numDir"].as_u64().unwrap() + counts["numKey"].as_u64().unwrap(),
+        entries
+    );
+}
