@@ -11,7 +11,7 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 
 /// Serializes a value in Ozone's style, without a trailing newline.
-pub(crate) fn pretty(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+pub fn pretty(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     let mut text = Vec::new();
     let mut serializer = serde_json::Serializer::with_formatter(&mut text, Pretty::default());
     value.serialize(&mut serializer)?;
@@ -47,19 +47,25 @@ impl Array {
 
 /// Milliseconds since the epoch, printed as `2020-07-28T12:31:50.112Z`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Instant(pub(crate) u64);
+pub struct Instant(pub u64);
 
-impl Serialize for Instant {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+impl std::fmt::Display for Instant {
+    /// A time after the year 9999 is printed as its number.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let form = format_description!(
             "[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z"
         );
-        let nanos = i128::from(self.0) * 1_000_000;
-        let text = OffsetDateTime::from_unix_timestamp_nanos(nanos)
-            .map_err(serde::ser::Error::custom)?
-            .format(form)
-            .map_err(serde::ser::Error::custom)?;
-        serializer.serialize_str(&text)
+        let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(self.0) * 1_000_000);
+        match time.ok().and_then(|time| time.format(form).ok()) {
+            Some(text) => f.write_str(&text),
+            None => write!(f, "{}", self.0),
+        }
+    }
+}
+
+impl Serialize for Instant {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 

@@ -128,7 +128,7 @@ fn replication(kind: Kind, replicas: &str) -> Result<Replication> {
 /// `replicationConfig` of a bucket or key.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ReplicationView {
+pub struct ReplicationView {
     replication_factor: &'static str,
     required_nodes: i32,
     minimum_nodes: i32,
@@ -136,7 +136,7 @@ pub(crate) struct ReplicationView {
 }
 
 impl ReplicationView {
-    pub(crate) fn new(kind: ReplicationType, factor: ReplicationFactor) -> Self {
+    pub fn new(kind: ReplicationType, factor: ReplicationFactor) -> Self {
         Self {
             replication_factor: factor.as_str_name(),
             required_nodes: factor.into(),

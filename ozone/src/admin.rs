@@ -1,8 +1,16 @@
 //! `ozone admin`. The `cert` commands issue certificates for users and joining servers. They run on an SCM host: read
 //! access to the CA key there allows issuing a certificate for any identity.
 
+mod balancer;
+mod container;
+mod datanode;
+mod drain;
+mod pipeline;
 mod safemode;
 mod scm;
+mod target;
+mod usage;
+mod view;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -14,6 +22,7 @@ use ozone_common::config::Config;
 use ozone_common::units::parse_duration;
 use ozone_scm::{CertificateFor, ScmOptions};
 
+use self::target::{Admin, Target};
 use crate::daemon::text;
 use crate::output;
 
@@ -29,6 +38,26 @@ enum AdminCommand {
     /// Issues certificates. Run this on the host of a running SCM.
     #[command(subcommand)]
     Cert(CertCommand),
+    /// Lists, inspects, creates and closes containers.
+    Container(OnScm<container::Command>),
+    /// Evens out the utilization of datanodes.
+    #[command(name = "containerbalancer")]
+    ContainerBalancer(OnScm<balancer::Command>),
+    /// Lists datanodes, and takes them out of service.
+    Datanode(OnScm<datanode::Command>),
+    /// Lists, creates and closes pipelines.
+    Pipeline(OnScm<pipeline::Command>),
+    /// Lists the datanodes by health or by location.
+    #[command(name = "printTopology")]
+    PrintTopology {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        args: datanode::TopologyArgs,
+    },
+    /// Starts and stops the repair of containers.
+    #[command(name = "replicationmanager")]
+    ReplicationManager(OnScm<balancer::ReplicationCommand>),
     /// Shows the usage of volumes, buckets and directories.
     #[command(subcommand)]
     Namespace(ozone_cli::AdminNamespaceCommand),
@@ -39,6 +68,28 @@ enum AdminCommand {
     Safemode(safemode::SafeModeArgs),
     /// Administers the Storage Container Managers.
     Scm(scm::ScmAdminArgs),
+}
+
+/// A group of commands that SCM's leader answers.
+#[derive(Args)]
+struct OnScm<C: Subcommand> {
+    #[command(flatten)]
+    target: Target,
+    /// Prints JSON.
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    command: C,
+}
+
+impl<C: Subcommand> OnScm<C> {
+    async fn run(
+        self,
+        config: Config,
+        run: impl AsyncFnOnce(C, &Admin) -> Result<(), String>,
+    ) -> Result<(), String> {
+        run(self.command, &self.target.admin(config, self.json).await?).await
+    }
 }
 
 #[derive(Subcommand)]
@@ -102,19 +153,28 @@ pub(crate) fn expand_options(mut words: Vec<OsString>) -> Vec<OsString> {
 }
 
 pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
-    match args.command {
-        AdminCommand::Cert(cert) => run_cert(cert, config)
-            .await
-            .map_or_else(crate::fail, |()| ExitCode::SUCCESS),
-        AdminCommand::Safemode(args) => safemode::run(args, config)
-            .await
-            .unwrap_or_else(crate::fail),
-        AdminCommand::Scm(args) => scm::run(args, config)
-            .await
-            .map_or_else(crate::fail, |()| ExitCode::SUCCESS),
-        AdminCommand::Namespace(command) => ozone_cli::run_admin_namespace(command, &config).await,
-        AdminCommand::Om(command) => ozone_cli::run_admin_om(command, &config).await,
-    }
+    let done = match args.command {
+        AdminCommand::Cert(cert) => run_cert(cert, config).await,
+        AdminCommand::Container(args) => args.run(config, container::run).await,
+        AdminCommand::ContainerBalancer(args) => args.run(config, balancer::run).await,
+        AdminCommand::Datanode(args) => args.run(config, datanode::run).await,
+        AdminCommand::Pipeline(args) => args.run(config, pipeline::run).await,
+        AdminCommand::PrintTopology { target, args } => {
+            datanode::print_topology(args, &target, config).await
+        }
+        AdminCommand::ReplicationManager(args) => args.run(config, balancer::run_replication).await,
+        AdminCommand::Scm(args) => scm::run(args, config).await,
+        AdminCommand::Safemode(args) => {
+            return safemode::run(args, config)
+                .await
+                .unwrap_or_else(crate::fail);
+        }
+        AdminCommand::Namespace(command) => {
+            return ozone_cli::run_admin_namespace(command, &config).await;
+        }
+        AdminCommand::Om(command) => return ozone_cli::run_admin_om(command, &config).await,
+    };
+    done.map_or_else(crate::fail, |()| ExitCode::SUCCESS)
 }
 
 async fn run_cert(cert: CertCommand, config: Config) -> Result<(), String> {

@@ -19,6 +19,9 @@ use tonic::{Response, Status};
 
 use crate::server::ScmOptions;
 
+/// Enough for the status of ten thousand datanodes.
+const MAX_REPLY: usize = 128 << 20;
+
 /// Sends calls to the first SCM that accepts them.
 pub(crate) struct Caller {
     channels: Arc<Channels>,
@@ -75,7 +78,7 @@ pub enum AdminError {
     Unavailable(String),
 }
 
-/// The client of `ozone admin safemode` and `ozone admin scm`.
+/// The client of the `ozone admin` commands that SCM answers.
 pub struct AdminClient(Caller);
 
 impl AdminClient {
@@ -94,7 +97,8 @@ impl AdminClient {
         Ok(Self(Caller::new(options, servers, identity, deadline)))
     }
 
-    async fn call<T, R>(
+    /// Sends a call to the leader. `send` may run several times.
+    pub async fn call<T, R>(
         &self,
         send: impl Fn(ScmAdminServiceClient<Channel>) -> R,
     ) -> Result<T, AdminError>
@@ -103,7 +107,9 @@ impl AdminClient {
     {
         match self
             .0
-            .call(|channel| send(ScmAdminServiceClient::new(channel)))
+            .call(|channel| {
+                send(ScmAdminServiceClient::new(channel).max_decoding_message_size(MAX_REPLY))
+            })
             .await
         {
             Ok(response) => Ok(response.into_inner()),

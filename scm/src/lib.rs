@@ -12,7 +12,9 @@
 //! [`init`] or [`bootstrap`] formats the directories, and [`ScmServer::start`] runs an SCM in this process.
 #![allow(rustdoc::private_intra_doc_links)]
 
+mod admin;
 mod authority;
+mod balancer;
 mod block;
 mod client;
 mod container;
@@ -49,5 +51,6 @@ pub use issue::{CertificateFor, issue};
 pub use layout::{Identity, LAYOUT_VERSION, Layout};
 #[doc(hidden)]
 pub use lock::enforce_lock_order;
+pub use node::space::Space;
 pub use server::{Addresses, ScmOptions, ScmServer};
 pub use setup::{bootstrap, bootstrap_unless_primary, init, init_if_primary};

@@ -15,6 +15,7 @@ use crate::container::{Container, LifeCycleState};
 use crate::pipeline::{Pipeline, PipelineState, Replication};
 use crate::rows::{
     CertificateRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, SafeModeRow, SequenceRow,
+    ServicesRow,
 };
 
 /// A row mutation produced by an applied command.
@@ -38,6 +39,7 @@ pub(crate) enum Change {
     /// Updates the totals of the deletion queue.
     DeletedBlocksSummary(DeletedBlocksSummary),
     SafeMode(SafeModeRow),
+    Services(ServicesRow),
     /// Stores an issued certificate under its big-endian serial number.
     Certificate {
         serial: Vec<u8>,
@@ -60,6 +62,7 @@ pub(crate) struct Model {
     keys_version: u64,
     deleted: DeletedBlocksSummary,
     safe_mode: SafeModeRow,
+    services: ServicesRow,
     /// Derived: ids of open containers by pipeline.
     open_containers: HashMap<PipelineId, BTreeSet<ContainerId>>,
     /// Derived: ids of open pipelines by replication.
@@ -141,6 +144,10 @@ impl Model {
         &self.safe_mode
     }
 
+    pub(crate) fn services(&self) -> &ServicesRow {
+        &self.services
+    }
+
     /// Whether a change keeps the invariants of the replicated state: lifecycles only move forward, members are
     /// fixed, counters and sequence ids never decrease, and a new key is the newest.
     pub(crate) fn allows(&self, change: &Change) -> bool {
@@ -203,6 +210,7 @@ impl Model {
             }
             Change::DeletedBlocksSummary(summary) => self.deleted = summary.clone(),
             Change::SafeMode(row) => self.safe_mode = row.clone(),
+            Change::Services(row) => self.services = row.clone(),
             Change::DeletedBlocks(..)
             | Change::DeletedBlocksRemoved(_)
             | Change::Certificate { .. } => {}

@@ -239,7 +239,8 @@ impl Scm {
     /// Returns the delay until the datanode's next heartbeat in ms, or 0 for the configured interval.
     fn next_heartbeat(&self, id: DatanodeId, now: Duration) -> u64 {
         let opening = self.store.model().pipelines().any(|pipeline| {
-            pipeline.is_alive() && !pipeline.is_open() && pipeline.members.contains(&id)
+            pipeline.state == ozone_proto::hdds::PipelineState::PipelineAllocated
+                && pipeline.members.contains(&id)
         });
         let is_new = self
             .nodes

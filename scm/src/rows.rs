@@ -4,11 +4,13 @@
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_proto::hdds::{DatanodeDetailsProto, LifeCycleState, PipelineState, ReplicationType};
+use ozone_proto::scm::BalancerRun;
 use ozone_security::secret_keys::SecretKey;
 use prost::Message;
 use uuid::Uuid;
 
 use crate::container::Container;
+use crate::node::{Absence, OperationalState};
 use crate::pipeline::{Pipeline, Replication};
 
 /// The version of the rows that this software writes.
@@ -126,6 +128,8 @@ pub(crate) struct DatanodeRow {
     pub(crate) layout_version: u32,
     #[prost(uint64, tag = "4")]
     pub(crate) registered_ms: u64,
+    #[prost(message, optional, tag = "5")]
+    pub(crate) absence: Option<Absence>,
 }
 
 /// Row of `deletedBlocks`.
@@ -202,6 +206,25 @@ pub(crate) struct SafeModeRow {
     pub(crate) exits: u64,
 }
 
+/// Row of `statefulServiceConfig`: the services that administrators start and stop.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ServicesRow {
+    #[prost(uint32, tag = "1")]
+    pub(crate) version: u32,
+    #[prost(bool, tag = "2")]
+    pub(crate) replication_stopped: bool,
+    #[prost(message, optional, tag = "3")]
+    pub(crate) balancer: Option<BalancerRun>,
+}
+
+impl ServicesRow {
+    pub(crate) fn running_balancer(&self) -> Option<&BalancerRun> {
+        self.balancer
+            .as_ref()
+            .filter(|run| run.stop_reason.is_empty())
+    }
+}
+
 /// The replicated record of a datanode.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Datanode {
@@ -210,6 +233,15 @@ pub(crate) struct Datanode {
     pub(crate) layout_version: u32,
     /// Time of the first registration or the last change of details, in ms since the epoch.
     pub(crate) registered_ms: u64,
+    /// `None` while the datanode is in service.
+    pub(crate) absence: Option<Absence>,
+}
+
+impl Datanode {
+    pub(crate) fn state(&self) -> OperationalState {
+        self.absence
+            .map_or(OperationalState::InService, |it| it.state())
+    }
 }
 
 pub(crate) fn uuid_bytes(id: impl Into<Uuid>) -> Vec<u8> {
@@ -319,6 +351,7 @@ impl Row for Datanode {
             details: Some(self.details.clone()),
             layout_version: self.layout_version,
             registered_ms: self.registered_ms,
+            absence: self.absence,
         }
     }
 
@@ -329,6 +362,7 @@ impl Row for Datanode {
             details,
             layout_version: row.layout_version,
             registered_ms: row.registered_ms,
+            absence: row.absence,
         })
     }
 
@@ -390,6 +424,7 @@ macro_rules! plain_rows {
 
 plain_rows!(
     DeletedBlocksRow in "deletedBlocks",
+    ServicesRow in "statefulServiceConfig",
     SequenceRow in "sequenceId",
     CertificateRow in "validCerts",
     SafeModeRow in "statefulServiceConfig",

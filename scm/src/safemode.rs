@@ -288,6 +288,7 @@ impl Scm {
     /// Wakes the workers that rest during safe mode and on followers.
     pub(crate) fn resume_workers(&self) {
         self.workers.wake(deleted_blocks::NAME);
+        self.workers.wake(crate::balancer::NAME);
         self.request_replication_sweep();
     }
 }

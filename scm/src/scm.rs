@@ -1,6 +1,6 @@
 //! The state shared by SCM's services and workers, and the coordinator's work queue.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,22 +17,25 @@ use tokio::sync::watch;
 
 use crate::authority::Authority;
 use crate::block::{Allocator, LocalIds};
+use crate::container::Container;
 use crate::container::replicas::Replicas;
 use crate::coordinator;
 use crate::deleted_blocks::Deletions;
 use crate::layout::Identity;
 use crate::lock::Mutex;
 use crate::log::Log;
-use crate::node::Nodes;
+use crate::node::{NodeView, Nodes};
 use crate::pipeline::reports::PipelineReports;
 use crate::pipeline::{Pipeline, wire as pipeline_wire};
-use crate::replication;
+use crate::replication::{self, Move};
 use crate::safemode::SafeMode;
 use crate::settings::Settings;
 use crate::state_machine::Store;
 
 /// How long a report handler waits for the coordinator, so that its response can carry the resulting commands.
 const PASS_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of containers that a task handles before it yields.
+pub(crate) const CONTAINER_PAGE: usize = 1000;
 
 /// A running SCM.
 pub(crate) struct Scm {
@@ -56,6 +59,8 @@ pub(crate) struct Scm {
     pub(crate) workers: Workers,
     pub(crate) work_queue: WorkQueue,
     pub(crate) replication_queue: replication::CheckQueue,
+    /// The moves of the balancer's current iteration, which the replication worker executes.
+    pub(crate) moves: Mutex<BTreeMap<ContainerId, Move>>,
 }
 
 /// The coordinator's pending work, with the tickets of requested and completed passes.
@@ -151,6 +156,45 @@ impl Scm {
         tokio::select! {
             _ = done.wait_for(|done| *done >= ticket) => {}
             () = self.clock.sleep(PASS_WAIT_TIMEOUT) => {}
+        }
+    }
+
+    /// Returns all datanodes in id order, with their operational states.
+    pub(crate) fn node_views(&self) -> Vec<NodeView> {
+        let mut views = self.nodes.views();
+        let model = self.store.model();
+        for view in &mut views {
+            view.state = model
+                .datanode(view.id)
+                .map_or(view.state, |node| node.state());
+        }
+        views
+    }
+
+    /// Returns the datanodes that may receive new data.
+    pub(crate) fn writable_nodes(&self) -> Vec<DatanodeId> {
+        let writable = self.node_views().into_iter().filter(NodeView::is_writable);
+        writable.map(|node| node.id).collect()
+    }
+
+    /// Returns the next containers after `after`, few enough to handle without yielding. Empty at the end.
+    pub(crate) fn containers_after(&self, after: Option<&Arc<Container>>) -> Vec<Arc<Container>> {
+        let from = ContainerId(after.map_or(0, |last| last.id.get() + 1));
+        let model = self.store.model();
+        model
+            .containers_from(from)
+            .take(CONTAINER_PAGE)
+            .cloned()
+            .collect()
+    }
+
+    /// Visits all containers in id order, and yields between pages.
+    pub(crate) async fn for_each_container(&self, mut visit: impl FnMut(&Container)) {
+        let mut page = self.containers_after(None);
+        while !page.is_empty() {
+            page.iter().for_each(|container| visit(container));
+            tokio::task::yield_now().await;
+            page = self.containers_after(page.last());
         }
     }
 

@@ -26,6 +26,7 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 
 use crate::authority::{Authority, CertificatePolicy};
+use crate::balancer::Balancer;
 use crate::block::{Allocator, LocalIds};
 use crate::container::replicas::Replicas;
 use crate::coordinator::Coordinator;
@@ -279,6 +280,7 @@ impl ScmServer {
             workers: Workers::new(clock.clone()),
             work_queue: WorkQueue::new(),
             replication_queue: replication::CheckQueue::default(),
+            moves: Default::default(),
             authority,
             identity,
             settings,
@@ -344,6 +346,7 @@ fn start_workers(scm: &Arc<Scm>) {
     scm.workers.spawn(Coordinator::new(scm.clone()));
     scm.workers.spawn(BlockDeletion::new(scm.clone()));
     scm.workers.spawn(Replicator::new(scm.clone()));
+    scm.workers.spawn(Balancer::new(scm.clone()));
 }
 
 async fn start_http(

@@ -40,6 +40,8 @@ pub(crate) const POSITION_KEY: &[u8] = b"#TRANSACTIONINFO";
 const DELETED_SUMMARY_KEY: &[u8] = b"DeletedBlocksSummary";
 /// Key of the decisions on safe mode in [`STATEFUL_SERVICE_CONFIG`].
 const SAFE_MODE_KEY: &[u8] = b"SafeMode";
+/// Key of the replication manager's and the balancer's state in [`STATEFUL_SERVICE_CONFIG`].
+const SERVICES_KEY: &[u8] = b"Services";
 
 pub(crate) const ALL: &[TableSpec] = &[
     TableSpec::lookup(PIPELINES),
@@ -94,6 +96,13 @@ pub(crate) fn write(target: &mut impl WriteTarget, change: &Change) {
                 row.encode_row(),
             );
         }
+        Change::Services(row) => {
+            target.put(
+                STATEFUL_SERVICE_CONFIG,
+                SERVICES_KEY.to_vec(),
+                row.encode_row(),
+            );
+        }
         Change::Certificate { serial, row, scm } => {
             let table = if *scm { VALID_SCM_CERTS } else { VALID_CERTS };
             target.put(table, serial.clone(), row.encode_row());
@@ -122,6 +131,9 @@ pub(crate) fn load(db: &Db) -> Result<Model, TableError> {
     }
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, SAFE_MODE_KEY)? {
         model.apply(&Change::SafeMode(Row::decode_row(&value)?));
+    }
+    if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, SERVICES_KEY)? {
+        model.apply(&Change::Services(Row::decode_row(&value)?));
     }
     Ok(model)
 }

@@ -8,7 +8,7 @@ use ozone_common::config::{Config, scm_addresses, scm_nodes};
 use ozone_proto::scm::GetSafeModeResponse;
 use ozone_scm::AdminError;
 
-use super::scm::{DEADLINE, Target, connect};
+use super::target::{DEADLINE, Target, connect};
 use crate::daemon::text;
 use crate::output;
 

@@ -6,58 +6,15 @@ use clap::{Args, Subcommand};
 use ozone_cli::{ReplicaReport, ReplicaSummary, TableSummary, format_table};
 use ozone_common::config::{Config, HostPort};
 use ozone_proto::scm::{ScmMember, ScmReplica, ScmTableChecksum};
-use ozone_scm::{AdminClient, ScmOptions};
+use ozone_scm::AdminClient;
 use serde_json::{Value, json};
 
+use super::target::{DEADLINE, Target, connect};
 use crate::daemon::{blocking, text};
 use crate::output;
 
-/// How long a command waits for a leader's reply.
-pub(super) const DEADLINE: Duration = Duration::from_secs(30);
 /// How long `checksum` waits. Every SCM scans its whole database.
 const CHECKSUM_DEADLINE: Duration = Duration::from_secs(600);
-/// The port of an address that names none.
-const CLIENT_PORT: u16 = 9860;
-
-/// Selects the SCMs that a command calls.
-#[derive(Args)]
-pub(super) struct Target {
-    /// Address of an SCM. Default: the configured SCMs.
-    #[arg(long, global = true, value_name = "HOST:PORT")]
-    pub(super) scm: Option<String>,
-    /// The SCM service, if several are configured.
-    #[arg(long, global = true, value_name = "ID")]
-    service_id: Option<String>,
-}
-
-impl Target {
-    /// Returns `config` with the selected service.
-    pub(super) fn select(&self, config: Config) -> Result<Config, String> {
-        match &self.service_id {
-            Some(id) => config
-                .with([("ozone.scm.default.service.id", id.as_str())])
-                .map_err(text),
-            None => Ok(config),
-        }
-    }
-}
-
-/// Returns a client of the SCM at `address`, or of the configured SCMs.
-pub(super) async fn connect(
-    config: &Config,
-    address: Option<&str>,
-    deadline: Duration,
-) -> Result<AdminClient, String> {
-    let parse = |address| {
-        HostPort::parse_with(address, CLIENT_PORT)
-            .map_err(|_| format!("--scm is {address:?}: expected host:port"))
-    };
-    let address = address.map(parse).transpose()?.map(text);
-    let options = ScmOptions::new(config.clone());
-    blocking(move || AdminClient::new(&options, address, deadline))
-        .await?
-        .map_err(text)
-}
 
 /// Arguments of `ozone admin scm`.
 #[derive(Args)]

@@ -119,12 +119,7 @@ impl Scm {
                 return Ok(choose::candidates(open, &request.excluded));
             }
             let left = deadline.saturating_sub(self.clock.monotonic());
-            let usable = self
-                .nodes
-                .views()
-                .iter()
-                .filter(|node| node.is_usable())
-                .count();
+            let usable = self.writable_nodes().len();
             let needed = request.replication.replicas();
             if usable < needed || left.is_zero() {
                 return Err(ScmError::NoPipeline {
@@ -139,7 +134,7 @@ impl Scm {
         }
     }
 
-    fn open_pipelines(&self, replication: Replication) -> Vec<Arc<Pipeline>> {
+    pub(crate) fn open_pipelines(&self, replication: Replication) -> Vec<Arc<Pipeline>> {
         let model = self.store.model();
         let open = model.open_pipelines(replication).iter();
         open.filter_map(|id| model.pipeline(*id).cloned()).collect()
@@ -241,7 +236,7 @@ impl Scm {
         });
     }
 
-    async fn create_container(
+    pub(crate) async fn create_container(
         &self,
         pipeline: PipelineId,
         owner: &str,

@@ -98,6 +98,12 @@ impl Replicas {
         used.max().unwrap_or(0)
     }
 
+    /// Returns the containers of which a datanode reports a replica.
+    pub(crate) fn containers_of(&self, node: DatanodeId) -> BTreeSet<ContainerId> {
+        let maps = self.maps.read();
+        maps.by_node.get(&node).cloned().unwrap_or_default()
+    }
+
     /// Returns the number of replicas on a datanode.
     pub(crate) fn count_of(&self, node: DatanodeId) -> usize {
         let maps = self.maps.read();

@@ -14,10 +14,11 @@ use crate::error::ScmError;
 use crate::node::{CommandKey, Health, NodeCommand};
 use crate::ops::{AddPipeline, ClosePipeline, Command, OpenPipeline, RemovePipeline};
 use crate::pipeline::Pipeline;
-use crate::pipeline::create::{NewPipeline, plan};
-use crate::pipeline::reports::MemberReport;
+use crate::pipeline::create::{Limits, NewPipeline, plan};
+use crate::pipeline::reports::{CloseRequest, MemberReport};
 use crate::pipeline::transition::{Decision, MemberStatus, PipelineView, decide};
 use crate::rows::uuid_bytes;
+use crate::scm::Scm;
 
 /// For this long after registration, an unreported pipeline does not count as missing: the datanode may still be
 /// opening it.
@@ -30,7 +31,8 @@ impl Coordinator {
     pub(super) async fn reconcile_pipelines(&self, now: Duration) -> Result<bool, ScmError> {
         let transitions = self.pipeline_transitions(now);
         let mut changed = self.propose_all(transitions).await?;
-        let planned = self.plan_pipelines();
+        let planned = self.scm.plan_pipelines(self.scm.settings.pipelines);
+        let planned = planned.into_iter().map(Command::AddPipeline).collect();
         changed += self.propose_all(planned).await?;
         Ok(changed > 0)
     }
@@ -69,16 +71,11 @@ impl Coordinator {
 
     fn pipeline_transitions(&self, now: Duration) -> Vec<Command> {
         let (at_ms, busy) = (self.scm.clock.wall_ms(), self.busy_pipelines());
-        let usable = self
-            .scm
-            .nodes
-            .views()
-            .iter()
-            .filter(|node| node.is_usable())
-            .count();
+        let usable = self.scm.writable_nodes().len();
         let mut commands = Vec::new();
         for pipeline in self.pipelines() {
             let close_request = self.scm.reports.close_request(&pipeline);
+            let close_request = close_request.or_else(|| self.absent_member(&pipeline));
             let decision = decide(&PipelineView {
                 pipeline: &pipeline,
                 members: &self.member_statuses(&pipeline, now),
@@ -107,37 +104,23 @@ impl Coordinator {
         commands
     }
 
+    /// Requests the replacement of a pipeline with a member that is out of service.
+    fn absent_member(&self, pipeline: &Pipeline) -> Option<CloseRequest> {
+        let model = self.scm.store.model();
+        let mut members = pipeline.members.iter().filter_map(|id| model.datanode(*id));
+        let absent = members.find(|member| member.absence.is_some())?;
+        Some(CloseRequest {
+            reason: format!("{} is {}", absent.id, absent.state().as_str_name()),
+            can_wait: true,
+        })
+    }
+
     /// Returns the pipelines that have closing or quasi-closed containers.
     fn busy_pipelines(&self) -> HashSet<PipelineId> {
         let model = self.scm.store.model();
         let in_transition = model.in_transition().filter_map(|id| model.container(id));
         let closing = in_transition.filter(|container| container.state != LifeCycleState::Deleting);
         closing.map(|container| container.pipeline).collect()
-    }
-
-    fn plan_pipelines(&self) -> Vec<Command> {
-        let views = self.scm.nodes.views();
-        let model = self.scm.store.model();
-        // `AddPipeline` accepts only datanodes whose registration is persisted.
-        let usable = views
-            .iter()
-            .filter(|v| v.is_usable() && model.datanode(v.id).is_some());
-        let usable: Vec<_> = usable.map(|view| view.id).collect();
-        let alive = model
-            .pipelines()
-            .map(AsRef::as_ref)
-            .filter(|p: &&Pipeline| p.is_alive());
-        let planned = plan(&usable, alive, self.scm.settings.pipelines);
-        let command = |new: NewPipeline| {
-            Command::AddPipeline(AddPipeline {
-                id: uuid_bytes(self.scm.rng.uuid()),
-                factor: new.replication.factor() as i32,
-                members: new.members.iter().map(|m| uuid_bytes(*m)).collect(),
-                suggested_leader: uuid_bytes(new.leader),
-                at_ms: self.scm.clock.wall_ms(),
-            })
-        };
-        planned.into_iter().map(command).collect()
     }
 
     /// Commands datanodes to create missing pipelines and to leave closed or unknown ones.
@@ -210,6 +193,31 @@ impl Coordinator {
             resend_interval: RESEND_INTERVAL,
         };
         self.scm.nodes.queue_command(member, command, now);
+    }
+}
+
+impl Scm {
+    /// Returns the pipelines that `limits` allow in addition to the existing ones.
+    pub(crate) fn plan_pipelines(&self, limits: Limits) -> Vec<AddPipeline> {
+        let mut writable = self.writable_nodes();
+        let model = self.store.model();
+        // `AddPipeline` accepts only datanodes whose registration is persisted.
+        writable.retain(|id| model.datanode(*id).is_some());
+        let alive = model
+            .pipelines()
+            .map(AsRef::as_ref)
+            .filter(|p: &&Pipeline| p.is_alive());
+        let command = |new: NewPipeline| AddPipeline {
+            id: uuid_bytes(self.rng.uuid()),
+            factor: new.replication.factor() as i32,
+            members: new.members.iter().map(|m| uuid_bytes(*m)).collect(),
+            suggested_leader: uuid_bytes(new.leader),
+            at_ms: self.clock.wall_ms(),
+        };
+        plan(&writable, alive, limits)
+            .into_iter()
+            .map(command)
+            .collect()
     }
 }
 

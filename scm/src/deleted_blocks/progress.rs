@@ -15,7 +15,7 @@ const MAX_IN_FLIGHT: usize = 100_000;
 pub(crate) struct Holders {
     /// Datanodes that report a replica.
     pub(crate) nodes: BTreeSet<DatanodeId>,
-    /// The replication factor. With fewer `nodes`, a replica is still unreported.
+    /// The replication factor, plus the replicas that are being replaced. With fewer `nodes`, a replica is still unreported.
     pub(crate) needed: usize,
 }
 

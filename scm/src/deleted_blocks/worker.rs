@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::progress::{Holders, Step};
 use crate::container::id_to_wire;
 use crate::error::ScmError;
-use crate::node::{CommandKey, NodeCommand};
+use crate::node::{CommandKey, NodeCommand, is_decommission};
 use crate::ops::{Command, RemoveDeletedBlocks};
 use crate::rows::DeletedBlocksRow;
 use crate::scm::Scm;
@@ -166,9 +166,17 @@ impl BlockDeletion {
             return None;
         }
         let replicas = self.scm.replicas.of(&container);
+        // The replacement of a replica may have been copied before the deletion, so it must execute the deletion too.
+        let moved_from = self.scm.moves.lock().get(&id).map(|planned| planned.source);
+        let model = self.scm.store.model();
+        let is_replaced = |node: &&DatanodeId| {
+            let state = model.datanode(**node).map(|node| node.state());
+            moved_from == Some(**node) || state.is_some_and(is_decommission)
+        };
+        let nodes: BTreeSet<_> = replicas.iter().map(|replica| replica.node).collect();
         Some(Holders {
-            nodes: replicas.iter().map(|replica| replica.node).collect(),
-            needed: container.replication.replicas(),
+            needed: container.replication.replicas() + nodes.iter().filter(is_replaced).count(),
+            nodes,
         })
     }
 

@@ -1,14 +1,16 @@
 //! Datanode management: [`admission`], liveness ([`health`], [`uptime`]), reports ([`registry`], [`report_order`]) and
-//! [`commands`]. Except for datanode identities, this is soft state that is rebuilt from reports.
+//! [`commands`]. Except for datanode identities and their [`absence`], this is soft state that is rebuilt from reports.
 
+mod absence;
 pub(crate) mod admission;
 pub(crate) mod commands;
 pub(crate) mod health;
 pub(crate) mod registry;
 pub(crate) mod report_order;
-mod space;
+pub(crate) mod space;
 pub(crate) mod uptime;
 
+pub(crate) use absence::{Absence, OperationalState, is_decommission, is_maintenance};
 pub(crate) use commands::{CommandKey, NodeCommand};
 pub(crate) use health::Health;
 pub(crate) use registry::{NodeView, Nodes, Registration};

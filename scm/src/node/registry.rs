@@ -14,7 +14,7 @@ use super::health::HealthTimeouts;
 use super::report_order::ReportSequence;
 use super::space::Space;
 use super::uptime::Uptime;
-use super::{CommandKey, Health, NodeCommand};
+use super::{CommandKey, Health, NodeCommand, OperationalState};
 use crate::lock::{Mutex, Rank, RwLock};
 
 /// Maximum number of commands per heartbeat response.
@@ -29,12 +29,25 @@ pub(crate) struct NodeView {
     pub(crate) registered: bool,
     /// Free space in bytes.
     pub(crate) remaining: u64,
+    /// Replicated, so the registry does not know it: see [`crate::scm::Scm::node_views`].
+    pub(crate) state: OperationalState,
 }
 
 impl NodeView {
-    /// Whether the datanode may receive new data.
+    /// Whether the datanode answers.
     pub(crate) fn is_usable(&self) -> bool {
         self.registered && self.health == Health::Healthy
+    }
+
+    /// Whether the datanode may receive new data.
+    pub(crate) fn is_writable(&self) -> bool {
+        self.is_usable() && self.state == OperationalState::InService
+    }
+
+    /// Finds a datanode in a list that is sorted by id.
+    pub(crate) fn find(nodes: &[Self], id: DatanodeId) -> Option<&Self> {
+        let index = nodes.binary_search_by_key(&id, |node| node.id);
+        nodes.get(index.ok()?)
     }
 }
 
@@ -331,14 +344,12 @@ impl Nodes {
             .map(|node| node.details.clone())
     }
 
-    /// Returns the total space of all datanodes that are not dead.
-    pub(crate) fn space(&self) -> Space {
+    /// Returns the total space of the datanodes that are `counted` and not dead.
+    pub(crate) fn space(&self, counted: impl Fn(DatanodeId) -> bool) -> Space {
         let state = self.state.read();
-        let alive = state
-            .nodes
-            .values()
-            .filter(|node| node.health != Health::Dead);
-        Space::of(alive.flat_map(|node| &node.storage))
+        let all = state.nodes.iter();
+        let alive = all.filter(|(id, node)| node.health != Health::Dead && counted(**id));
+        Space::of(alive.flat_map(|(_, node)| &node.storage))
     }
 
     /// Returns the status of all datanodes in id order.
@@ -367,6 +378,7 @@ fn view(id: DatanodeId, node: &Node) -> NodeView {
         health: node.health,
         registered: node.registered.is_some(),
         remaining: node.space().remaining,
+        state: OperationalState::InService,
     }
 }
 
@@ -477,9 +489,9 @@ mod tests {
         let nodes = nodes();
         let disks = vec![disk(100, false), disk(1000, true)];
         register(&nodes, 1, disks, Duration::ZERO);
-        assert_eq!(nodes.space().capacity, 100);
-        assert_eq!(nodes.space().remaining, 99);
+        assert_eq!(nodes.space(|_| true).capacity, 100);
+        assert_eq!(nodes.space(|_| true).remaining, 99);
         nodes.refresh(Duration::from_secs(10));
-        assert_eq!(nodes.space(), Space::default());
+        assert_eq!(nodes.space(|_| true), Space::default());
     }
 }

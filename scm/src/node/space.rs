@@ -6,16 +6,21 @@ use ozone_proto::scm::StorageReport;
 
 /// Disk space of one or more datanodes, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Space {
-    pub(crate) capacity: u64,
+pub struct Space {
+    pub capacity: u64,
     /// Used by containers.
-    pub(crate) used: u64,
-    pub(crate) remaining: u64,
+    pub used: u64,
+    pub remaining: u64,
 }
 
 impl Space {
+    /// Returns the bytes that containers can fill. Utilization is their used share.
+    pub fn attainable(self) -> u64 {
+        self.used.saturating_add(self.remaining)
+    }
+
     /// Sums the disks that have not failed. A filesystem shared by several volumes or datanodes counts once.
-    pub(super) fn of<'a>(disks: impl Iterator<Item = &'a StorageReport>) -> Self {
+    pub fn of<'a>(disks: impl Iterator<Item = &'a StorageReport>) -> Self {
         let mut sum = Self::default();
         let mut seen: HashMap<&str, u64> = HashMap::new();
         for disk in disks.filter(|disk| !disk.failed) {

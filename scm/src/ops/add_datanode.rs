@@ -24,6 +24,7 @@ impl AddDatanode {
             details,
             layout_version: self.layout_version,
             registered_ms: self.at_ms,
+            absence: None,
         })
     }
 }
@@ -39,8 +40,11 @@ impl Op for AddDatanode {
             .ok_or(Refusal::Malformed("a datanode needs details with a uuid"))
     }
 
-    fn apply(&self, _: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
-        out.extend(self.datanode().map(Change::Datanode));
+    fn apply(&self, view: View<'_>, out: &mut Vec<Change>) -> Result<Outcome, QueueError> {
+        out.extend(self.datanode().map(|new| {
+            let absence = view.model.datanode(new.id).and_then(|old| old.absence);
+            Change::Datanode(Datanode { absence, ..new })
+        }));
         Ok(Outcome::Done)
     }
 }

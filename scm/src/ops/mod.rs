@@ -10,11 +10,14 @@ pub(crate) mod add_deleted_blocks;
 pub(crate) mod add_pipeline;
 pub(crate) mod close_pipeline;
 pub(crate) mod container_state;
+pub(crate) mod deactivate_pipeline;
 pub(crate) mod open_pipeline;
 pub(crate) mod remove_deleted_blocks;
 pub(crate) mod remove_pipeline;
 pub(crate) mod rotate_secret_key;
 pub(crate) mod sequence_range;
+pub(crate) mod services;
+pub(crate) mod set_operational_state;
 pub(crate) mod set_safe_mode;
 pub(crate) mod store_certificate;
 #[cfg(test)]
@@ -27,18 +30,21 @@ pub(crate) use add_deleted_blocks::{AddDeletedBlocks, ContainerBlocks};
 pub(crate) use add_pipeline::AddPipeline;
 pub(crate) use close_pipeline::ClosePipeline;
 pub(crate) use container_state::MoveContainer;
+pub(crate) use deactivate_pipeline::DeactivatePipeline;
 pub(crate) use open_pipeline::OpenPipeline;
 pub(crate) use remove_deleted_blocks::RemoveDeletedBlocks;
 pub(crate) use remove_pipeline::RemovePipeline;
 pub(crate) use rotate_secret_key::RotateSecretKey;
 pub(crate) use sequence_range::SequenceRange;
+pub(crate) use services::{SetBalancer, SetReplicationManager};
+pub(crate) use set_operational_state::SetOperationalState;
 pub(crate) use set_safe_mode::SetSafeMode;
 pub(crate) use store_certificate::StoreCertificate;
 
 use crate::model::{Change, QueueError, View};
 
 /// Newest version of commands that this software applies. A newer entry stops the state machine.
-pub(crate) const COMMAND_VERSION: u32 = 3;
+pub(crate) const COMMAND_VERSION: u32 = 4;
 /// The version that every release can apply.
 pub(crate) const FIRST_VERSION: u32 = 2;
 
@@ -60,7 +66,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
     )]
     pub(crate) command: Option<Command>,
 }
@@ -96,6 +102,14 @@ pub(crate) enum Command {
     AddCopies(AddCopies),
     #[prost(message, tag = "15")]
     SetSafeMode(SetSafeMode),
+    #[prost(message, tag = "16")]
+    SetOperationalState(SetOperationalState),
+    #[prost(message, tag = "17")]
+    DeactivatePipeline(DeactivatePipeline),
+    #[prost(message, tag = "18")]
+    SetReplicationManager(SetReplicationManager),
+    #[prost(message, tag = "19")]
+    SetBalancer(SetBalancer),
 }
 
 impl Command {
@@ -116,6 +130,10 @@ impl Command {
             Self::StoreCertificate(op) => op,
             Self::AddCopies(op) => op,
             Self::SetSafeMode(op) => op,
+            Self::SetOperationalState(op) => op,
+            Self::DeactivatePipeline(op) => op,
+            Self::SetReplicationManager(op) => op,
+            Self::SetBalancer(op) => op,
         }
     }
 
@@ -123,6 +141,10 @@ impl Command {
     pub(crate) fn version(&self) -> u32 {
         match self {
             Self::SetSafeMode(_) => 3,
+            Self::SetOperationalState(_)
+            | Self::DeactivatePipeline(_)
+            | Self::SetReplicationManager(_)
+            | Self::SetBalancer(_) => 4,
             _ => FIRST_VERSION,
         }
     }

@@ -67,7 +67,7 @@ pub(crate) struct Pipeline {
     /// Also the id of the pipeline's Raft group.
     pub(crate) id: PipelineId,
     pub(crate) replication: Replication,
-    /// ALLOCATED until the members report the pipeline, then OPEN, then CLOSED.
+    /// ALLOCATED until the members report the pipeline, then OPEN, then CLOSED. A DORMANT one gets no new blocks.
     pub(crate) state: PipelineState,
     pub(crate) members: Vec<DatanodeId>,
     /// The member that should lead, so that leaders are spread evenly.
@@ -77,12 +77,8 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Whether the pipeline is allocated or open.
     pub(crate) fn is_alive(&self) -> bool {
-        matches!(
-            self.state,
-            PipelineState::PipelineAllocated | PipelineState::PipelineOpen
-        )
+        self.state != PipelineState::PipelineClosed
     }
 
     pub(crate) fn is_open(&self) -> bool {

@@ -144,9 +144,8 @@ pub(crate) fn decide(view: &PipelineView<'_>) -> Decision {
     }
     match view.pipeline.state {
         PipelineState::PipelineAllocated => view.decide_allocated(),
-        PipelineState::PipelineOpen => view.decide_open(),
+        PipelineState::PipelineOpen | PipelineState::PipelineDormant => view.decide_open(),
         PipelineState::PipelineClosed => view.decide_closed(),
-        PipelineState::PipelineDormant => Decision::Keep,
     }
 }
 

@@ -12,19 +12,17 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::scm::{self as wire, command::Body};
 use tokio_util::sync::CancellationToken;
 
-use super::{ReplicationTask, decide};
+use super::{ReplicationTask, ReplicationView, decide};
 use crate::container::replicas::Replica;
 use crate::container::{Container, id_to_wire};
 use crate::error::ScmError;
-use crate::node::{CommandKey, NodeCommand};
+use crate::node::{CommandKey, Health, NodeCommand};
 use crate::ops::Command;
 use crate::ops::add_copies::{AddCopies, Copy};
 use crate::rows::uuid_bytes;
-use crate::scm::Scm;
+use crate::scm::{CONTAINER_PAGE, Scm};
 
 pub(crate) const NAME: &str = "scm-replication";
-/// Number of containers checked before the worker yields.
-const PAGE_SIZE: usize = 1000;
 /// Delay before a postponed task or a refused deletion is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// Delay before a failed copy is retried between the same datanodes.
@@ -45,6 +43,8 @@ pub(crate) struct Replicator {
     last_retry: Duration,
     /// Monotonic time of the last check of all containers.
     last_sweep: Option<Duration>,
+    /// Monotonic time of the last check of the datanodes that are out of service.
+    last_drain_check: Duration,
     /// The term that the other fields belong to.
     term: Option<u64>,
 }
@@ -67,6 +67,38 @@ impl Worker for Replicator {
                 ..Self::new(self.scm.clone())
             };
         }
+        let interval = self.scm.settings.replication_interval;
+        let result = async {
+            let is_stopped = self.scm.store.model().services().replication_stopped;
+            if !is_stopped {
+                self.run_checks(gate).await?;
+            }
+            self.check_drains().await
+        };
+        match result.await {
+            Ok(false) if self.postponed.is_empty() => Ok(Next::After(interval)),
+            Ok(_) => Ok(Next::After(interval.min(RETRY_DELAY))),
+            Err(ScmError::NotLeader | ScmError::ShuttingDown) => Ok(Next::WhenWoken),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl Replicator {
+    pub(crate) fn new(scm: Arc<Scm>) -> Self {
+        Self {
+            scm,
+            in_flight: HashMap::new(),
+            failed: HashMap::new(),
+            postponed: BTreeSet::new(),
+            last_retry: Duration::ZERO,
+            last_sweep: None,
+            last_drain_check: Duration::ZERO,
+            term: None,
+        }
+    }
+
+    async fn run_checks(&mut self, gate: &CancellationToken) -> Result<(), ScmError> {
         let now = self.scm.clock.monotonic();
         let interval = self.scm.settings.replication_interval;
         let mut checks = self.scm.replication_queue.take();
@@ -86,7 +118,7 @@ impl Worker for Replicator {
         let sweep = self
             .last_sweep
             .is_none_or(|last| now.saturating_sub(last) >= interval);
-        let result = if checks.all || sweep {
+        if checks.all || sweep {
             self.last_sweep = Some(now);
             self.check_all(gate).await
         } else {
@@ -99,27 +131,19 @@ impl Worker for Replicator {
                 found.cloned().collect()
             };
             self.check_in_pages(&containers).await
-        };
-        match result {
-            Ok(()) if self.postponed.is_empty() => Ok(Next::After(interval)),
-            Ok(()) => Ok(Next::After(interval.min(RETRY_DELAY))),
-            Err(ScmError::NotLeader | ScmError::ShuttingDown) => Ok(Next::WhenWoken),
-            Err(error) => Err(error.into()),
         }
     }
-}
 
-impl Replicator {
-    pub(crate) fn new(scm: Arc<Scm>) -> Self {
-        Self {
-            scm,
-            in_flight: HashMap::new(),
-            failed: HashMap::new(),
-            postponed: BTreeSet::new(),
-            last_retry: Duration::ZERO,
-            last_sweep: None,
-            term: None,
+    /// Ends drains and maintenances that are due, and returns whether any is pending. This worker does it, because a
+    /// replica that it is about to delete must not count.
+    async fn check_drains(&mut self) -> Result<bool, ScmError> {
+        let (now, pending) = (self.scm.clock.monotonic(), self.scm.pending_absences());
+        if !pending.is_empty() && now >= self.last_drain_check + RETRY_DELAY {
+            self.last_drain_check = now;
+            let is_changing = |id| self.in_flight.contains_key(&id);
+            self.scm.advance_absences(&pending, is_changing).await?;
         }
+        Ok(!pending.is_empty())
     }
 
     /// Drops the failed task of a container and deprioritizes its datanodes.
@@ -135,27 +159,18 @@ impl Replicator {
     }
 
     async fn check_all(&mut self, gate: &CancellationToken) -> Result<(), ScmError> {
-        let mut from = ContainerId(1);
-        while !gate.is_cancelled() {
-            let page: Vec<Arc<Container>> = {
-                let model = self.scm.store.model();
-                model
-                    .containers_from(from)
-                    .take(PAGE_SIZE)
-                    .cloned()
-                    .collect()
-            };
-            let Some(last) = page.last() else { break };
-            from = ContainerId(last.id.get() + 1);
+        let mut page = self.scm.containers_after(None);
+        while !page.is_empty() && !gate.is_cancelled() {
             self.check(&page).await?;
             tokio::task::yield_now().await;
+            page = self.scm.containers_after(page.last());
         }
         Ok(())
     }
 
     /// Yields between pages: after a datanode's death, all its containers may be waiting for a free slot.
     async fn check_in_pages(&mut self, containers: &[Arc<Container>]) -> Result<(), ScmError> {
-        for page in containers.chunks(PAGE_SIZE) {
+        for page in containers.chunks(CONTAINER_PAGE) {
             if let Err(error) = self.check(page).await {
                 self.postponed
                     .extend(containers.iter().map(|container| container.id));
@@ -182,9 +197,12 @@ impl Replicator {
     async fn check(&mut self, containers: &[Arc<Container>]) -> Result<(), ScmError> {
         let now = self.scm.clock.monotonic();
         let timeout = self.scm.settings.replication_timeout;
-        let nodes = self.scm.nodes.views();
-        self.in_flight
-            .retain(|_, (_, at)| now.saturating_sub(*at) < timeout);
+        let nodes = self.scm.node_views();
+        let scm = &self.scm;
+        self.in_flight.retain(|_, (task, at)| {
+            let age = now.saturating_sub(*at);
+            age < timeout && !is_lost(scm, *task, age, now)
+        });
         self.failed
             .retain(|_, at| now.saturating_sub(*at) < timeout);
         let mut scheduled = Vec::new();
@@ -209,7 +227,14 @@ impl Replicator {
                 true => usize::MAX,
                 false => busy(id),
             };
-            let Some(task) = decide(container, &replicas, &nodes, load) else {
+            let planned = self.scm.moves.lock().get(&container.id).copied();
+            let view = ReplicationView {
+                container,
+                replicas: &replicas,
+                nodes: &nodes,
+            };
+            let task = planned.and_then(|planned| planned.next_task(&view));
+            let Some(task) = task.or_else(|| decide(container, &replicas, &nodes, load)) else {
                 continue;
             };
             let at_limit = busy(task.receiver()) >= self.scm.settings.replication_limit;
@@ -303,6 +328,23 @@ impl Replicator {
             self.postponed.insert(id);
         }
     }
+}
+
+/// Whether a copy that was scheduled `age` ago will never end, because its source has died or restarted since. A deletion
+/// may still be running, so it is never given up early.
+fn is_lost(scm: &Scm, task: ReplicationTask, age: Duration, now: Duration) -> bool {
+    let ReplicationTask::Copy { source, .. } = task else {
+        return false;
+    };
+    let is_dead = scm
+        .nodes
+        .view(source)
+        .is_none_or(|node| node.health == Health::Dead);
+    is_dead
+        || scm
+            .nodes
+            .age(source, now)
+            .is_none_or(|registered| registered < age)
 }
 
 fn retry_delay(task: ReplicationTask) -> Duration {

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use ozone_common::ids::ContainerId;
 use ozone_proto::scm::scm_admin_service_server::ScmAdminService;
 use ozone_proto::scm::{
-    CloseContainerRequest, CloseContainerResponse, CompareReplicasRequest, CompareReplicasResponse,
-    DatanodeUsage, DecommissionScmRequest, DecommissionScmResponse, GetRolesRequest,
-    GetRolesResponse, GetSafeModeRequest, GetSafeModeResponse, ListContainersRequest,
-    ListContainersResponse, SetSafeModeRequest, SetSafeModeResponse, StatusRequest, StatusResponse,
-    TransferLeadershipRequest, TransferLeadershipResponse,
+    self as wire, CloseContainerRequest, CloseContainerResponse, CompareReplicasRequest,
+    CompareReplicasResponse, DatanodeUsage, DecommissionScmRequest, DecommissionScmResponse,
+    GetRolesRequest, GetRolesResponse, GetSafeModeRequest, GetSafeModeResponse,
+    ListContainersRequest, ListContainersResponse, SetSafeModeRequest, SetSafeModeResponse,
+    StatusRequest, StatusResponse, TransferLeadershipRequest, TransferLeadershipResponse,
 };
 use ozone_security::identity::Role;
 use tonic::{Request, Response, Status};
 
 use super::status;
-use crate::container::{Container, LifeCycleState, id_from_wire};
+use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
 use crate::ops::{Command, SetSafeMode};
 use crate::scm::Scm;
@@ -34,6 +34,9 @@ impl ScmAdminService for AdminService {
         request: Request<StatusRequest>,
     ) -> Result<Response<StatusResponse>, Status> {
         self.admit(&request)?;
+        if request.get_ref().leader_only {
+            self.reply(self.0.log.require_leader())?;
+        }
         Ok(Response::new(self.summary()))
     }
 
@@ -42,6 +45,7 @@ impl ScmAdminService for AdminService {
         request: Request<ListContainersRequest>,
     ) -> Result<Response<ListContainersResponse>, Status> {
         self.admit(&request)?;
+        self.reply(self.0.log.require_leader())?;
         let request = request.into_inner();
         let start = ContainerId(u64::try_from(request.start).unwrap_or(0));
         let count = usize::try_from(request.count).map_or(PAGE_SIZE, |count| count.min(PAGE_SIZE));
@@ -49,11 +53,7 @@ impl ScmAdminService for AdminService {
             let model = self.0.store.model();
             model.containers_from(start).take(count).cloned().collect()
         };
-        let containers = containers.iter().map(|container| {
-            let mut info = container.to_proto();
-            info.used_bytes = info.used_bytes.max(self.0.replicas.used_bytes(container));
-            info
-        });
+        let containers = containers.iter().map(|it| self.0.container_to_wire(it));
         Ok(Response::new(ListContainersResponse {
             containers: containers.collect(),
         }))
@@ -119,6 +119,98 @@ impl ScmAdminService for AdminService {
         self.admit_administrator(&request)?;
         self.reply(self.0.compare_replicas().await)
     }
+
+    async fn set_operational_state(
+        &self,
+        request: Request<wire::SetOperationalStateRequest>,
+    ) -> Result<Response<wire::DrainProgressResponse>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.set_operational_state(request.get_ref()).await)
+    }
+
+    async fn get_drain_progress(
+        &self,
+        request: Request<wire::GetDrainProgressRequest>,
+    ) -> Result<Response<wire::DrainProgressResponse>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(Ok(self.0.all_drain_progress().await))
+    }
+
+    async fn get_container(
+        &self,
+        request: Request<wire::GetContainerRequest>,
+    ) -> Result<Response<wire::GetContainerResponse>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.describe_container(request.get_ref().container_id))
+    }
+
+    async fn get_container_report(
+        &self,
+        request: Request<wire::GetContainerReportRequest>,
+    ) -> Result<Response<wire::ContainerReport>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(Ok(self.0.container_report().await))
+    }
+
+    async fn create_container(
+        &self,
+        request: Request<wire::CreateContainerRequest>,
+    ) -> Result<Response<wire::GetContainerResponse>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.create_requested_container(request.get_ref()).await)
+    }
+
+    async fn create_pipeline(
+        &self,
+        request: Request<wire::CreatePipelineRequest>,
+    ) -> Result<Response<ozone_proto::hdds::Pipeline>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.create_pipeline(request.get_ref().factor).await)
+    }
+
+    async fn set_pipeline_state(
+        &self,
+        request: Request<wire::SetPipelineStateRequest>,
+    ) -> Result<Response<wire::AdminDone>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.set_pipeline_state(request.get_ref()).await)
+    }
+
+    async fn set_replication_manager(
+        &self,
+        request: Request<wire::SetReplicationManagerRequest>,
+    ) -> Result<Response<wire::AdminDone>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(
+            self.0
+                .set_replication_manager(request.get_ref().stopped)
+                .await,
+        )
+    }
+
+    async fn start_balancer(
+        &self,
+        request: Request<wire::StartBalancerRequest>,
+    ) -> Result<Response<wire::BalancerStatus>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.start_balancer(request.into_inner()).await)
+    }
+
+    async fn stop_balancer(
+        &self,
+        request: Request<wire::StopBalancerRequest>,
+    ) -> Result<Response<wire::AdminDone>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.stop_balancer().await)
+    }
+
+    async fn get_balancer(
+        &self,
+        request: Request<wire::GetBalancerRequest>,
+    ) -> Result<Response<wire::BalancerStatus>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(Ok(self.0.balancer_status()))
+    }
 }
 
 /// The roles that may call this service.
@@ -141,6 +233,12 @@ impl AdminService {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Authorizes an administrator's call that only the leader answers.
+    fn admit_as_leader<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        self.admit_administrator(request)?;
+        self.reply(self.0.log.require_leader()).map(drop)
     }
 
     fn reply<T>(&self, outcome: Result<T, ScmError>) -> Result<Response<T>, Status> {
@@ -174,11 +272,7 @@ impl AdminService {
 
     async fn close(&self, id: i64) -> Result<(), ScmError> {
         self.0.log.require_leader()?;
-        let unknown = || ScmError::NotFound(format!("container {id} does not exist"));
-        let id = id_from_wire(id).ok_or_else(unknown)?;
-        if self.0.store.model().container(id).is_none() {
-            return Err(unknown());
-        }
+        let id = self.0.known_container(id)?.id;
         self.0.work_queue.request_close(id);
         self.0.wait_for_pass().await;
         Ok(())
@@ -198,12 +292,13 @@ impl AdminService {
             }
             (model.pipelines().cloned().collect(), model.deleted().blocks)
         };
+        let replication_stopped = scm.store.model().services().replication_stopped;
         let datanodes = scm
             .nodes
             .status()
             .into_iter()
             .map(|(id, node)| DatanodeUsage {
-                datanode: Some(node.details.as_ref().clone()),
+                datanode: Some(scm.with_operational_state(id, node.details.as_ref().clone())),
                 health: node.health.to_string(),
                 storage: node.storage,
                 container_count: u32::try_from(scm.replicas.count_of(id)).unwrap_or(u32::MAX),
@@ -218,6 +313,7 @@ impl AdminService {
             pending_deleted_blocks: pending,
             open_containers: open,
             closed_containers: closed,
+            replication_stopped,
         }
     }
 }

@@ -23,6 +23,7 @@ use crate::block::allocate::{AllocatedBlock, BlockRequest};
 use crate::block::choose::ExcludeList;
 use crate::container::{Container, id_from_wire, id_to_wire};
 use crate::error::ScmError;
+use crate::node::is_decommission;
 use crate::pipeline::{Replication, wire};
 use crate::scm::Scm;
 use crate::transport::require;
@@ -224,7 +225,15 @@ impl BlockService {
         body: &GetContainerLocationsRequest,
     ) -> Result<GetContainerLocationsResponse, ScmError> {
         self.0.log.require_leader()?;
-        let space = self.0.nodes.space();
+        let space = {
+            let model = self.0.store.model();
+            let is_leaving = |id| {
+                model
+                    .datanode(id)
+                    .is_some_and(|node| is_decommission(node.state()))
+            };
+            self.0.nodes.space(|id| !is_leaving(id))
+        };
         let locations = body.container_i_ds.iter().map(|id| ContainerLocation {
             container_id: *id,
             pipeline: id_from_wire(*id).and_then(|id| self.location(id)),

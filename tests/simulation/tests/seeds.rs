@@ -10,7 +10,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-const DEFAULT_SEEDS: u64 = 50;
+const DEFAULT_SEEDS: u64 = 200;
 /// Lines at the end of its output that the report of a failed seed shows.
 const TAIL: usize = 40;
 /// No seed starts after this many have failed.

@@ -111,7 +111,7 @@ impl FakeOm {
     pub(crate) async fn status(&self) -> StatusResponse {
         self.admin
             .clone()
-            .status(StatusRequest {})
+            .status(StatusRequest::default())
             .await
             .unwrap()
             .into_inner()

@@ -1,0 +1,321 @@
+//! `ozone admin container`. Options and output are those of Apache Ozone.
+
+use clap::{Args, Subcommand};
+use ozone_cli::json::Instant;
+use ozone_proto::hdds::{ContainerInfoProto, LifeCycleState};
+use ozone_proto::scm::{
+    CloseContainerRequest, ContainerSample, CreateContainerRequest, GetContainerReportRequest,
+    GetContainerRequest, GetContainerResponse, ListContainersRequest, ReplicaInfo,
+};
+use serde_json::{Value, json};
+
+use super::target::{Admin, call, or_stdin, print_json};
+use super::view::{
+    ReplicationArgs, node_json, pipeline_json, pipeline_line, pipeline_state, replication_json,
+};
+
+const STATES: [&str; 7] = [
+    "OPEN",
+    "CLOSING",
+    "QUASI_CLOSED",
+    "CLOSED",
+    "DELETING",
+    "DELETED",
+    "RECOVERING",
+];
+const HEALTH_STATES: [&str; 8] = [
+    "HEALTHY",
+    "UNDER_REPLICATED",
+    "OVER_REPLICATED",
+    "MISSING",
+    "UNHEALTHY",
+    "EMPTY",
+    "OPEN_UNHEALTHY",
+    "QUASI_CLOSED_STUCK",
+];
+/// Containers in one request.
+const PAGE_SIZE: u32 = 4096;
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Lists containers as JSON.
+    List(ListArgs),
+    /// Shows containers with their replicas.
+    Info {
+        /// Container ids; - reads them from standard input.
+        #[arg(required = true, allow_negative_numbers = true)]
+        ids: Vec<String>,
+        /// Also prints the pipeline.
+        #[arg(long)]
+        verbose: bool,
+    },
+    /// Counts the containers by state and by health.
+    Report,
+    /// Closes a container, so that it takes no more blocks.
+    Close {
+        /// Container id.
+        id: i64,
+    },
+    /// Creates an empty container. SCM does that by itself when it needs one.
+    Create {
+        /// The service that it is for.
+        #[arg(short, long, default_value = "OZONE")]
+        owner: String,
+        #[command(flatten)]
+        replication: ReplicationArgs,
+    },
+}
+
+#[derive(Args)]
+pub(super) struct ListArgs {
+    /// The first container id.
+    #[arg(short, long, default_value_t = 0)]
+    start: i64,
+    /// Maximum number of containers.
+    #[arg(short, long, default_value_t = 20)]
+    count: usize,
+    /// Lists all containers.
+    #[arg(short, long)]
+    all: bool,
+    /// Only containers in this state.
+    #[arg(long, value_parser = STATES)]
+    state: Option<String>,
+    #[command(flatten)]
+    replication: ReplicationArgs,
+}
+
+pub(super) async fn run(command: Command, admin: &Admin) -> Result<(), String> {
+    match command {
+        Command::List(args) => list(args, admin).await,
+        Command::Info { ids, verbose } => info(or_stdin(ids).await?, verbose, admin).await,
+        Command::Report => report(admin).await,
+        Command::Close { id: container_id } => {
+            let found = call!(admin.get_container(GetContainerRequest { container_id }))?;
+            match found.container.unwrap_or_default().state() {
+                LifeCycleState::Open => {
+                    call!(admin.close_container(CloseContainerRequest { container_id })).map(drop)
+                }
+                state => admin.confirm(&format!(
+                    "Container {container_id} is in {} state",
+                    state.as_str_name().to_lowercase()
+                )),
+            }
+        }
+        Command::Create { owner, replication } => {
+            let factor = replication.factor();
+            let new = call!(admin.create_container(CreateContainerRequest {
+                factor: factor.into(),
+                owner
+            }))?;
+            let id = new.container.as_ref().map_or(0, |it| it.container_id);
+            let line = format!(
+                "Container {id} is created with replication config RATIS/{}.",
+                factor.as_str_name()
+            );
+            admin.print(info_json(&new), [line])
+        }
+    }
+}
+
+fn to_json(container: &ContainerInfoProto) -> Value {
+    let state = container.state();
+    json!({
+        "state": state.as_str_name(),
+        "stateEnterTime": Instant(container.state_enter_time().unsigned_abs()),
+        "replicationConfig": replication_json(container.replication_factor()),
+        "usedBytes": container.used_bytes,
+        "numberOfKeys": container.number_of_keys,
+        "owner": container.owner,
+        "containerID": container.container_id,
+        "sequenceId": container.sequence_id(),
+        "pipelineID": { "id": container.pipeline_id.as_ref().map(|id| id.text()) },
+        "open": matches!(state, LifeCycleState::Open | LifeCycleState::Closing),
+        "deleted": state == LifeCycleState::Deleted,
+    })
+}
+
+async fn list(args: ListArgs, admin: &Admin) -> Result<(), String> {
+    let (mut start, mut found) = (args.start, Vec::new());
+    let limit = if args.all { usize::MAX } else { args.count };
+    let matches = |it: &&ContainerInfoProto| {
+        args.replication.matches(it.replication_factor())
+            && args
+                .state
+                .as_ref()
+                .is_none_or(|state| state == it.state().as_str_name())
+    };
+    while found.len() <= limit {
+        let page = call!(admin.list_containers(ListContainersRequest {
+            start,
+            count: PAGE_SIZE
+        }))?
+        .containers;
+        let Some(last) = page.last() else { break };
+        start = last.container_id + 1;
+        found.extend(page.iter().filter(matches).map(to_json));
+    }
+    if found.len() > limit {
+        eprintln!(
+            "Displaying {limit} containers. Container list has more containers: use --all or --start."
+        );
+        found.truncate(limit);
+    }
+    print_json(&found.into())
+}
+
+fn replica_state(replica: &ReplicaInfo) -> &'static str {
+    let state = replica
+        .replica
+        .as_ref()
+        .map(|it| it.state())
+        .unwrap_or_default();
+    state.as_str_name().trim_start_matches("REPLICA_")
+}
+
+fn info_json(info: &GetContainerResponse) -> Value {
+    let replica = |replica: &ReplicaInfo| {
+        let report = replica.replica.clone().unwrap_or_default();
+        json!({
+            "containerID": report.container_id,
+            "state": replica_state(replica),
+            "datanodeDetails": replica.datanode.as_ref().map(node_json),
+            "sequenceId": report.bcsid,
+            "keyCount": report.block_count,
+            "bytesUsed": report.used_bytes,
+        })
+    };
+    let mut container = info.container.as_ref().map(to_json).unwrap_or_default();
+    container["healthState"] = info.health.as_str().into();
+    json!({
+        "writePipelineID": container["pipelineID"],
+        "containerInfo": container,
+        "pipeline": info.pipeline.as_ref().map(pipeline_json),
+        "replicas": info.replicas.iter().map(replica).collect::<Value>(),
+    })
+}
+
+fn info_text(info: &GetContainerResponse, verbose: bool) -> String {
+    let container = info.container.clone().unwrap_or_default();
+    let pipeline_id = container.pipeline_id.clone().unwrap_or_default().text();
+    let location = |replica: &ReplicaInfo| {
+        let node = replica.datanode.clone().unwrap_or_default();
+        format!("{}/{}", node.uuid(), node.host_name)
+    };
+    let replica = |replica: &ReplicaInfo| {
+        let (state, sequence_id) = (
+            replica_state(replica),
+            replica.replica.as_ref().map_or(0, |it| it.bcsid),
+        );
+        format!(
+            "State: {state}; ReplicaIndex: 0; SequenceId: {sequence_id}; Location: {}",
+            location(replica)
+        )
+    };
+    [
+        format!("Container id: {}", container.container_id),
+        match info.pipeline.as_ref().filter(|_| verbose) {
+            Some(pipeline) => format!("Pipeline Info: {}", pipeline_line(pipeline)),
+            None => format!("Pipeline id: {pipeline_id}"),
+        },
+        format!("Write PipelineId: {pipeline_id}"),
+        format!(
+            "Write Pipeline State: {}",
+            info.pipeline.as_ref().map_or("CLOSED", pipeline_state)
+        ),
+        format!("Container State: {}", container.state().as_str_name()),
+        format!("SequenceId: {}", container.sequence_id()),
+        format!(
+            "Datanodes: [{}]",
+            info.replicas
+                .iter()
+                .map(location)
+                .collect::<Vec<_>>()
+                .join(",\n")
+        ),
+        format!(
+            "Replicas: [{}]",
+            info.replicas
+                .iter()
+                .map(replica)
+                .collect::<Vec<_>>()
+                .join(",\n")
+        ),
+    ]
+    .join("\n")
+}
+
+async fn info(ids: Vec<String>, verbose: bool, admin: &Admin) -> Result<(), String> {
+    let parse = |text: &String| text.parse::<i64>().ok().filter(|id| *id > 0);
+    let invalid: Vec<_> = ids
+        .iter()
+        .filter(|id| parse(id).is_none())
+        .cloned()
+        .collect();
+    if !invalid.is_empty() {
+        return Err(format!(
+            "Container IDs must be positive integers. Invalid container IDs: {}",
+            invalid.join(" ")
+        ));
+    }
+    let mut all = Vec::new();
+    for container_id in ids.iter().filter_map(parse) {
+        all.push(call!(
+            admin.get_container(GetContainerRequest { container_id })
+        )?);
+    }
+    let json = match &all[..] {
+        [only] => info_json(only),
+        all => all.iter().map(info_json).collect(),
+    };
+    let texts: Vec<_> = all.iter().map(|it| info_text(it, verbose)).collect();
+    admin.print(json, [texts.join("\n\n")])
+}
+
+async fn report(admin: &Admin) -> Result<(), String> {
+    let report = call!(admin.get_container_report(GetContainerReportRequest {}))?;
+    let group = |name: &'static str| -> (&str, ContainerSample) {
+        let found = report.groups.iter().find(|group| group.name == name);
+        (
+            name,
+            found
+                .and_then(|group| group.containers.clone())
+                .unwrap_or_default(),
+        )
+    };
+    let (states, health) = (STATES.map(group), HEALTH_STATES.map(group));
+    let problems = || {
+        health
+            .iter()
+            .filter(|(name, sample)| *name != "HEALTHY" && sample.count > 0)
+    };
+    let heading = |title: String| format!("{title}\n{}", "=".repeat(title.len()));
+    let mut lines = vec![heading(format!(
+        "Container Summary Report generated at {}",
+        Instant(report.time_ms)
+    ))];
+    for (title, groups) in [("State", &states[..]), ("Health", &health[..])] {
+        lines.push(format!(
+            "\n{}",
+            heading(format!("Container {title} Summary"))
+        ));
+        lines.extend(
+            groups
+                .iter()
+                .map(|(name, sample)| format!("{name}: {}", sample.count)),
+        );
+    }
+    lines.extend(problems().map(|(name, sample)| {
+        let ids: Vec<_> = sample.ids.iter().map(|id| format!("#{id}")).collect();
+        format!(
+            "\nFirst {} {name} containers:\n{}",
+            ids.len(),
+            ids.join(", ")
+        )
+    }));
+    let json = json!({
+        "reportTimeStamp": report.time_ms,
+        "stats": states.iter().chain(&health).map(|(name, sample)| (*name, sample.count)).collect::<Value>(),
+        "samples": problems().map(|(name, sample)| (*name, sample.ids.clone())).collect::<Value>(),
+    });
+    admin.print(json, lines)
+}

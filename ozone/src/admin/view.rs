@@ -1,0 +1,139 @@
+//! Datanodes, pipelines and sizes as Apache Ozone's `admin` commands print them.
+
+use clap::ValueEnum;
+use ozone_cli::ReplicationView;
+use ozone_cli::json::Instant;
+use ozone_proto::hdds::{
+    DatanodeDetailsProto, NodeOperationalState, Pipeline, ReplicationFactor, ReplicationType,
+};
+use serde_json::{Value, json};
+
+/// The location of every datanode: there are no racks yet.
+pub(super) const RACK: &str = "/default-rack";
+
+/// A number of replicas on the command line.
+#[derive(Clone, Copy, ValueEnum)]
+#[value(rename_all = "UPPER")]
+pub(super) enum Factor {
+    #[value(alias = "1")]
+    One,
+    #[value(alias = "3")]
+    Three,
+}
+
+impl From<Factor> for ReplicationFactor {
+    fn from(factor: Factor) -> Self {
+        match factor {
+            Factor::One => Self::One,
+            Factor::Three => Self::Three,
+        }
+    }
+}
+
+/// The options that select a replication.
+#[derive(clap::Args)]
+pub(super) struct ReplicationArgs {
+    /// Replication type.
+    #[arg(short = 't', long = "type", alias = "replication-type", ignore_case = true, value_parser = ["RATIS"])]
+    kind: Option<String>,
+    /// Number of replicas.
+    #[arg(short, long, short_alias = 'f', aliases = ["factor", "filter-by-factor", "replication-factor"], ignore_case = true)]
+    replication: Option<Factor>,
+}
+
+impl ReplicationArgs {
+    pub(super) fn matches(&self, factor: ReplicationFactor) -> bool {
+        self.replication
+            .is_none_or(|wanted| factor == wanted.into())
+    }
+
+    /// Returns the factor of something new.
+    pub(super) fn factor(&self) -> ReplicationFactor {
+        self.replication.unwrap_or(Factor::One).into()
+    }
+}
+
+pub(super) fn replication_json(factor: ReplicationFactor) -> Value {
+    json!(ReplicationView::new(ReplicationType::Ratis, factor))
+}
+
+/// Formats a size as `251.97 GB`.
+pub(super) fn size(bytes: u64) -> String {
+    let units = [("PB", 50), ("TB", 40), ("GB", 30), ("MB", 20), ("KB", 10)];
+    match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
+        Some((name, shift)) => format!("{:.2} {name}", bytes as f64 / (1_u64 << shift) as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
+/// Formats a datanode as `uuid(host/ip)`.
+pub(super) fn node_name(node: &DatanodeDetailsProto) -> String {
+    format!("{}({}/{})", node.uuid(), node.host_name, node.ip_address)
+}
+
+pub(super) fn node_json(node: &DatanodeDetailsProto) -> Value {
+    use NodeOperationalState as State;
+    let (state, ports) = (node.persisted_op_state(), node.ports.iter());
+    json!({
+        "id": node.uuid(),
+        "hostName": node.host_name,
+        "ipAddress": node.ip_address,
+        "ports": ports.map(|port| json!({ "name": port.name, "value": port.value })).collect::<Value>(),
+        "persistedOpState": state.as_str_name(),
+        "persistedOpStateExpiryEpochSec": node.persisted_op_state_expiry(),
+        "decommissioned": matches!(state, State::Decommissioning | State::Decommissioned),
+        "maintenance": matches!(state, State::EnteringMaintenance | State::InMaintenance),
+        "networkFullPath": format!("{RACK}/{}", node.uuid()),
+        "networkLocation": RACK,
+        "networkName": node.uuid(),
+    })
+}
+
+/// Appends the fields of one JSON object to another.
+pub(super) fn merged(mut object: Value, more: Value) -> Value {
+    if let (Value::Object(fields), Value::Object(more)) = (&mut object, more) {
+        fields.extend(more);
+    }
+    object
+}
+
+pub(super) fn pipeline_state(pipeline: &Pipeline) -> &'static str {
+    pipeline
+        .state()
+        .as_str_name()
+        .trim_start_matches("PIPELINE_")
+}
+
+pub(super) fn has_member(pipeline: &Pipeline, node: &DatanodeDetailsProto) -> bool {
+    pipeline
+        .members
+        .iter()
+        .any(|member| member.uuid == node.uuid)
+}
+
+pub(super) fn pipeline_line(pipeline: &Pipeline) -> String {
+    let member = |node| format!(" {{{}, ReplicaIndex: 0}},", node_name(node));
+    format!(
+        "Pipeline{{ Id: {}, Nodes: [{}], ReplicationConfig: RATIS/{}, State:{}, leaderId:{}, CreationTimestamp{}[Etc/UTC]}}",
+        pipeline.id.text(),
+        pipeline.members.iter().map(member).collect::<String>(),
+        pipeline.factor().as_str_name(),
+        pipeline_state(pipeline),
+        pipeline.leader_id(),
+        Instant(pipeline.creation_time_stamp()),
+    )
+}
+
+pub(super) fn pipeline_json(pipeline: &Pipeline) -> Value {
+    let nodes: Value = pipeline.members.iter().map(node_json).collect();
+    json!({
+        "id": { "id": pipeline.id.text() },
+        "replicationConfig": replication_json(pipeline.factor()),
+        "nodesInOrder": nodes,
+        "nodes": nodes,
+        "leaderId": pipeline.leader_id,
+        "creationTimestamp": Instant(pipeline.creation_time_stamp()),
+        "pipelineState": pipeline_state(pipeline),
+        "open": pipeline_state(pipeline) == "OPEN",
+    })
+}

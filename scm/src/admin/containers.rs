@@ -1,0 +1,183 @@
+//! Containers and pipelines.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ozone_common::ids::PipelineId;
+use ozone_proto::hdds::{self, ReplicationType};
+use ozone_proto::scm as wire;
+
+use crate::container::replicas::Replica;
+use crate::container::{Container, id_from_wire, id_to_wire};
+use crate::error::ScmError;
+use crate::ops::{ClosePipeline, Command, DeactivatePipeline, OpenPipeline};
+use crate::pipeline::create::Limits;
+use crate::pipeline::{PipelineState, Replication};
+use crate::replication::drain::add_to_sample;
+use crate::replication::{ReplicationView, health_of};
+use crate::rows::{uuid_bytes, uuid_from};
+use crate::scm::Scm;
+
+/// Maximum length of a container's owner, in bytes.
+const MAX_OWNER: usize = 255;
+
+fn replication(factor: i32) -> Result<Replication, ScmError> {
+    Replication::from_proto(ReplicationType::Ratis.into(), factor).ok_or_else(|| {
+        ScmError::Unsupported {
+            requested: format!("factor {factor}"),
+        }
+    })
+}
+
+impl Scm {
+    pub(crate) fn known_container(&self, id: i64) -> Result<Arc<Container>, ScmError> {
+        let found = id_from_wire(id).and_then(|id| self.store.model().container(id).cloned());
+        found.ok_or_else(|| ScmError::NotFound(format!("container {id} does not exist")))
+    }
+
+    /// Encodes a container with its reported size.
+    pub(crate) fn container_to_wire(&self, container: &Container) -> hdds::ContainerInfoProto {
+        let (mut info, replicas) = (container.to_proto(), self.replicas.of(container));
+        let largest = |of: fn(&Replica) -> u64| replicas.iter().map(of).max();
+        info.used_bytes = largest(|it| it.used_bytes).unwrap_or(info.used_bytes);
+        info.number_of_keys = largest(|it| it.blocks).unwrap_or(info.number_of_keys);
+        info
+    }
+
+    pub(crate) fn describe_container(
+        &self,
+        id: i64,
+    ) -> Result<wire::GetContainerResponse, ScmError> {
+        let container = &*self.known_container(id)?;
+        let (replicas, nodes) = (&self.replicas.of(container), &self.node_views());
+        let pipeline = self.store.model().pipeline(container.pipeline).cloned();
+        let describe = |replica: &Replica| wire::ReplicaInfo {
+            datanode: self
+                .details(replica.node)
+                .map(|it| self.with_operational_state(replica.node, it)),
+            replica: Some(wire::ContainerReplica {
+                container_id: id,
+                state: replica.state.into(),
+                used_bytes: replica.used_bytes,
+                block_count: replica.blocks,
+                bcsid: replica.sequence_id,
+                ..Default::default()
+            }),
+        };
+        Ok(wire::GetContainerResponse {
+            container: Some(self.container_to_wire(container)),
+            pipeline: pipeline.map(|pipeline| self.pipeline_to_wire(&pipeline)),
+            replicas: replicas.iter().map(describe).collect(),
+            health: health_of(&ReplicationView {
+                container,
+                replicas,
+                nodes,
+            })
+            .to_owned(),
+        })
+    }
+
+    /// Groups all containers by lifecycle state, and by health.
+    pub(crate) async fn container_report(&self) -> wire::ContainerReport {
+        let (mut groups, nodes) = (BTreeMap::new(), &self.node_views());
+        self.for_each_container(|container| {
+            let replicas = &self.replicas.of(container);
+            let health = health_of(&ReplicationView {
+                container,
+                replicas,
+                nodes,
+            });
+            for name in [container.state.as_str_name(), health] {
+                add_to_sample(groups.entry(name).or_default(), container.id);
+            }
+        })
+        .await;
+        let group = |(name, sample): (&str, _)| wire::ContainerGroup {
+            name: name.to_owned(),
+            containers: Some(sample),
+        };
+        wire::ContainerReport {
+            time_ms: self.clock.wall_ms(),
+            groups: groups.into_iter().map(group).collect(),
+        }
+    }
+
+    pub(crate) async fn create_requested_container(
+        &self,
+        request: &wire::CreateContainerRequest,
+    ) -> Result<wire::GetContainerResponse, ScmError> {
+        if let Some(reason) = self.safe_mode_reason() {
+            return Err(ScmError::SafeMode { reason });
+        }
+        if request.owner.len() > MAX_OWNER {
+            return Err(ScmError::BadRequest(format!(
+                "the owner has over {MAX_OWNER} bytes"
+            )));
+        }
+        let replication = replication(request.factor)?;
+        let pipeline = self.open_pipelines(replication).pop().ok_or_else(|| {
+            ScmError::Refused(format!(
+                "no {replication} pipeline is open: see `ozone admin pipeline list`"
+            ))
+        })?;
+        let id = self.create_container(pipeline.id, &request.owner).await?;
+        self.describe_container(id_to_wire(id))
+    }
+
+    /// Creates a pipeline that the coordinator has not: within the limits, it creates all but the optional single ones.
+    pub(crate) async fn create_pipeline(&self, factor: i32) -> Result<hdds::Pipeline, ScmError> {
+        let replication = replication(factor)?;
+        let mut possible = self
+            .plan_pipelines(Limits {
+                ones: true,
+                ..self.settings.pipelines
+            })
+            .into_iter();
+        let refusal = || {
+            ScmError::Refused(format!(
+                "Cannot create pipeline {replication}: all healthy datanodes have their maximum number of pipelines"
+            ))
+        };
+        let add = possible
+            .find(|add| add.factor == factor)
+            .ok_or_else(refusal)?;
+        let id = uuid_from(&add.id);
+        self.log.propose(Command::AddPipeline(add)).await?;
+        self.request_pass();
+        let pipeline = id.and_then(|id| self.store.model().pipeline(id).cloned());
+        Ok(self.pipeline_to_wire(&*pipeline.ok_or_else(refusal)?))
+    }
+
+    pub(crate) async fn set_pipeline_state(
+        &self,
+        request: &wire::SetPipelineStateRequest,
+    ) -> Result<wire::AdminDone, ScmError> {
+        let name = &request.pipeline_id;
+        let found = name
+            .parse::<PipelineId>()
+            .ok()
+            .and_then(|id| self.store.model().pipeline(id).cloned());
+        let pipeline =
+            found.ok_or_else(|| ScmError::NotFound(format!("pipeline {name} does not exist")))?;
+        let (id, at_ms) = (uuid_bytes(pipeline.id), self.clock.wall_ms());
+        let command = match request.state() {
+            PipelineState::PipelineClosed => Command::ClosePipeline(ClosePipeline { id, at_ms }),
+            PipelineState::PipelineDormant => {
+                Command::DeactivatePipeline(DeactivatePipeline { id })
+            }
+            PipelineState::PipelineOpen if pipeline.state != PipelineState::PipelineAllocated => {
+                Command::OpenPipeline(OpenPipeline { id })
+            }
+            _ => {
+                return Err(ScmError::Refused(format!(
+                    "pipeline {name} opens once its members report it"
+                )));
+            }
+        };
+        self.log.propose(command).await?;
+        let closing: Vec<_> = self.store.model().in_transition().collect();
+        self.work_queue.mark(closing);
+        self.wait_for_pass().await;
+        Ok(wire::AdminDone {})
+    }
+}

@@ -1,0 +1,7 @@
+//! The work behind `ozone admin datanode`, `container`, `pipeline`, `replicationmanager` and `containerbalancer`.
+//!
+//! [`crate::service::admin`] has checked that the caller is an administrator, and that this SCM is the leader.
+
+mod containers;
+mod datanodes;
+mod services;

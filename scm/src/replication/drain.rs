@@ -1,0 +1,233 @@
+//! Decides when a datanode that leaves service can be switched off (docs/operations.md).
+//!
+//! The coordinator replaces its pipelines, and the replication worker copies its containers. A drain ends when neither
+//! has work left. Nothing about it is stored but the operational state, so the next leader continues it.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
+use ozone_proto::scm::{ContainerSample, DrainProgress};
+
+use super::ReplicationView;
+use crate::container::replicas::Replica;
+use crate::container::{Container, LifeCycleState, id_to_wire};
+use crate::error::ScmError;
+use crate::node::{Absence, NodeView, is_maintenance};
+use crate::ops::{Command, SetOperationalState};
+use crate::pipeline::Pipeline;
+use crate::rows::uuid_bytes;
+use crate::scm::Scm;
+
+/// Number of ids in a [`ContainerSample`], as in Apache Ozone.
+const SAMPLE_SIZE: usize = 100;
+
+/// Counts a container in a sample.
+pub(crate) fn add_to_sample(sample: &mut ContainerSample, id: ContainerId) {
+    sample.count += 1;
+    if sample.ids.len() < SAMPLE_SIZE {
+        sample.ids.push(id_to_wire(id));
+    }
+}
+
+/// One datanode's drain, while its containers are checked.
+struct Drain {
+    node: DatanodeId,
+    /// The containers that the datanode reports. `None` if it does not answer, so that it may have any it was given.
+    held: Option<BTreeSet<ContainerId>>,
+    /// Its pipelines, including the closed ones.
+    pipelines: HashSet<PipelineId>,
+    /// Pipelines that continue without the datanode.
+    spared: HashSet<PipelineId>,
+    progress: DrainProgress,
+}
+
+impl Drain {
+    /// A container that is not closed may get its first block as long as its pipeline exists.
+    fn concerns(&self, container: &Container, replicas: &[Replica]) -> bool {
+        let is_unclosed = matches!(
+            container.state,
+            LifeCycleState::Open | LifeCycleState::Closing
+        );
+        (is_unclosed && self.pipelines.contains(&container.pipeline))
+            || self
+                .held
+                .as_ref()
+                .is_none_or(|held| held.contains(&container.id))
+            || replicas.iter().any(|replica| replica.node == self.node)
+    }
+
+    fn check(&mut self, view: &ReplicationView<'_>, is_changing: bool) {
+        let container = view.container;
+        let sample = match container.state {
+            _ if !self.concerns(container, view.replicas) => return,
+            LifeCycleState::Deleting | LifeCycleState::Deleted => return,
+            LifeCycleState::Open | LifeCycleState::Closing
+                if self.spared.contains(&container.pipeline) =>
+            {
+                return;
+            }
+            LifeCycleState::Closed if !is_changing && view.suffices(view.safe().count()) => return,
+            LifeCycleState::Closed => &mut self.progress.under_replicated,
+            LifeCycleState::QuasiClosed
+                if view.is_member_lost() && view.has_enough_quasi_closed() =>
+            {
+                return;
+            }
+            _ => &mut self.progress.unclosed,
+        };
+        add_to_sample(sample.get_or_insert_default(), container.id);
+        let sizes = view.replicas.iter().map(|replica| replica.used_bytes);
+        self.progress.bytes += sizes.max().unwrap_or(0);
+    }
+}
+
+/// Whether a pipeline stays open during the maintenance of `node`: it cannot be replaced, and keeps its quorum.
+fn is_spared(pipeline: &Pipeline, node: DatanodeId, nodes: &[NodeView]) -> bool {
+    let is = |id, check: fn(&NodeView) -> bool| NodeView::find(nodes, id).is_some_and(check);
+    let others = pipeline
+        .members
+        .iter()
+        .filter(|id| is(**id, NodeView::is_writable));
+    let writable = nodes.iter().filter(|node| node.is_writable());
+    is(node, |node| is_maintenance(node.state))
+        && others.count() >= pipeline.replication.quorum()
+        && writable.count() < pipeline.replication.replicas()
+}
+
+fn is_drained(progress: &DrainProgress) -> bool {
+    progress.pipelines == 0 && progress.unclosed.is_none() && progress.under_replicated.is_none()
+}
+
+impl Scm {
+    /// Returns the progress of each datanode in `leaving`, if all datanodes had the states in `nodes`. The replicas of a
+    /// container that `is_changing` are not relied on.
+    pub(crate) async fn drain_progress(
+        &self,
+        leaving: &[DatanodeId],
+        nodes: &[NodeView],
+        is_changing: impl Fn(ContainerId) -> bool,
+    ) -> Vec<DrainProgress> {
+        let mut drains: Vec<_> = leaving
+            .iter()
+            .map(|id| self.begin_check(*id, nodes))
+            .collect();
+        if !drains.is_empty() {
+            self.for_each_container(|container| {
+                for drain in drains
+                    .iter_mut()
+                    .filter(|drain| container.may_be_on(drain.node))
+                {
+                    let replicas = &self.replicas.of(container);
+                    let view = ReplicationView {
+                        container,
+                        replicas,
+                        nodes,
+                    };
+                    drain.check(&view, is_changing(container.id));
+                }
+            })
+            .await;
+        }
+        drains.into_iter().map(|drain| drain.progress).collect()
+    }
+
+    fn begin_check(&self, node: DatanodeId, nodes: &[NodeView]) -> Drain {
+        let held = self.nodes.report_sequence(node).and_then(|sequence| {
+            // A registration is complete only with its report.
+            let _guard = sequence.lock();
+            let view = self.nodes.view(node).filter(NodeView::is_usable);
+            view.map(|_| self.replicas.containers_of(node))
+        });
+        let (pipelines, absence): (Vec<Arc<Pipeline>>, _) = {
+            let model = self.store.model();
+            let own = model.pipelines().filter(|it| it.members.contains(&node));
+            (
+                own.cloned().collect(),
+                model.datanode(node).and_then(|it| it.absence),
+            )
+        };
+        let alive = pipelines.iter().filter(|it| it.is_alive());
+        let spared = alive.clone().filter(|it| is_spared(it, node, nodes));
+        let spared: HashSet<_> = spared.map(|pipeline| pipeline.id).collect();
+        let progress = DrainProgress {
+            datanode: self
+                .details(node)
+                .map(|details| self.with_operational_state(node, details)),
+            since_ms: absence.map_or(0, |absence| absence.since_ms),
+            pipelines: u32::try_from(alive.count() - spared.len()).unwrap_or(u32::MAX),
+            ..DrainProgress::default()
+        };
+        Drain {
+            node,
+            held,
+            pipelines: pipelines.iter().map(|it| it.id).collect(),
+            spared,
+            progress,
+        }
+    }
+
+    /// Returns the datanodes that are being drained, or whose maintenance has an end.
+    pub(crate) fn pending_absences(&self) -> Vec<(DatanodeId, Absence)> {
+        let model = self.store.model();
+        let all = model
+            .datanodes()
+            .filter_map(|node| Some((node.id, node.absence?)));
+        all.filter(|(_, absence)| absence.goal().is_some() || absence.until_ms.is_some())
+            .collect()
+    }
+
+    /// Records the ends of drains and of maintenances.
+    pub(super) async fn advance_absences(
+        &self,
+        pending: &[(DatanodeId, Absence)],
+        is_changing: impl Fn(ContainerId) -> bool,
+    ) -> Result<(), ScmError> {
+        let now_ms = self.clock.wall_ms();
+        let (expired, mut draining): (Vec<_>, Vec<_>) = pending
+            .iter()
+            .copied()
+            .partition(|(_, absence)| absence.until_ms.is_some_and(|end| end <= now_ms));
+        for (node, absence) in expired {
+            self.change_absence(node, absence, None).await?;
+        }
+        draining.retain(|(_, absence)| absence.goal().is_some());
+        let ids: Vec<_> = draining.iter().map(|(node, _)| *node).collect();
+        let progress = self
+            .drain_progress(&ids, &self.node_views(), is_changing)
+            .await;
+        for ((node, absence), progress) in draining.into_iter().zip(progress) {
+            if let Some(goal) = absence.goal().filter(|_| is_drained(&progress)) {
+                let state = goal.into();
+                self.change_absence(node, absence, Some(Absence { state, ..absence }))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn change_absence(
+        &self,
+        node: DatanodeId,
+        from: Absence,
+        to: Option<Absence>,
+    ) -> Result<(), ScmError> {
+        let set = SetOperationalState {
+            nodes: vec![uuid_bytes(node)],
+            absence: to,
+            expected: Some(from),
+        };
+        match self.log.propose(Command::SetOperationalState(set)).await {
+            Ok(_) => {
+                let state = to.unwrap_or_default().state().as_str_name();
+                tracing::info!(%node, state, "datanode changed its operational state");
+                self.request_pass();
+                self.request_replication_sweep();
+                Ok(())
+            }
+            // An administrator was faster.
+            Err(ScmError::Refused(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
