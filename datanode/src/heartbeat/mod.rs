@@ -104,7 +104,8 @@ impl Heartbeats {
                 }
                 Err(Failure::Refused(reason)) => {
                     endpoint.record_refusal(reason);
-                    REFUSED_RETRY_DELAY
+                    self.sleep(REFUSED_RETRY_DELAY).await;
+                    Duration::ZERO
                 }
                 Err(Failure::Unreachable(cause)) => {
                     endpoint.warn_unreachable(&cause);
@@ -213,10 +214,11 @@ impl Endpoint {
         if !response.accepted {
             return Err(Failure::Refused(response.error));
         }
-        node.tokens.update_keys(&response.secret_keys);
         let c_time = u64::try_from(response.c_time).unwrap_or(0);
         let joined = shared.join.join(node, &response.cluster_id, c_time).await;
         joined.map_err(|error: StartError| Failure::Refused(error.to_string()))?;
+        // Only now: an SCM of another cluster accepts a new datanode too.
+        node.tokens.update_keys(&response.secret_keys);
         (self.registered, self.accepted) = (true, true);
         self.keys_version = 0;
         self.seen_changes = changes;

@@ -137,6 +137,7 @@ pub struct Vfs {
     locks: Locks,
     budget: Budget,
     quotas: Quotas,
+    repeated_opens: crate::alias::RepeatedOpens,
     timeouts: Timeouts,
     /// Files with uncommitted data.
     dirty: DashMap<u64, Arc<Inode>>,
@@ -210,6 +211,7 @@ impl Vfs {
             locks: Locks::default(),
             budget: Budget::new(options.dirty_limit),
             quotas: Quotas::default(),
+            repeated_opens: Default::default(),
             timeouts: Timeouts::new(options.soft, clock.clone()),
             dirty: DashMap::new(),
             flushing: flush::BackgroundFlushes::default(),

@@ -113,10 +113,14 @@ impl Vfs {
         kernel: &dyn BackingRegistry,
     ) -> Result<Opened> {
         let ino = self.ino(node);
-        if self.kernel_view(ino, |file| file.refuses_open(node, caller.pid)) == Some(true) {
-            return Err(Errno::ESTALE.into());
+        let opened = match self.repeated_opens.refuses(node, caller.pid) {
+            true => Err(Errno::ESTALE.into()),
+            false => self.open(caller, ino, flags, kernel).await,
+        };
+        if opened.as_ref().is_err_and(|error| error.is(Errno::ESTALE)) {
+            self.repeated_opens.expect(caller.pid);
         }
-        let mut opened = self.open(caller, ino, flags, kernel).await?;
+        let mut opened = opened?;
         if ino != node {
             opened.direct |= opened.backing_file.is_none();
             opened.keep_cache = false;

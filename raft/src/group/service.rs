@@ -262,6 +262,7 @@ fn explain_wait<'a>(
         .flat_map(|(_, reply)| *reply)
         .any(|reply| reply.initialized);
     let reason = match (is_empty, has_state) {
+        (false, _) if silent.is_empty() => "no leader yet, although all members answer",
         (false, _) => "no leader: start a majority of the members",
         (true, true) => {
             "cannot join yet: a majority of the existing members must run, and none with this node id"
