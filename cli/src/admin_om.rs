@@ -128,6 +128,9 @@ async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
     }
 }
 
+/// Longer than an election, and than the wait for an OM that has never answered.
+const ROLES_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
+
 /// One OM, as the leader sees it.
 struct Role {
     node: String,
@@ -143,7 +146,15 @@ async fn roles(client: &Client) -> Result<Vec<Role>> {
             _ => None,
         },
     );
-    let roles = list.await?.into_iter().filter_map(|info| {
+    let no_leader = |_| {
+        CliError::Argument(
+            "No OM leads: start a majority of the OMs. Their logs name the silent ones.".to_owned(),
+        )
+    };
+    let list = tokio::time::timeout(ROLES_TIMEOUT, list)
+        .await
+        .map_err(no_leader)?;
+    let roles = list?.into_iter().filter_map(|info| {
         let role = info.om_role?;
         Some(Role {
             node: role.node_id,

@@ -2,6 +2,7 @@
 
 use clap::builder::EnumValueParser;
 use clap::{Subcommand, ValueEnum};
+use ozone_client::objects::{BucketName, Page};
 use ozone_client::proto::Replication;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
 use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
@@ -107,6 +108,9 @@ pub(crate) struct List {
     uri: String,
     #[command(flatten)]
     options: ListOptions,
+    /// Print only buckets that have snapshots
+    #[arg(long)]
+    has_snapshot: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -276,11 +280,25 @@ impl List {
         let objects = shell.client(&address).await?.objects();
         let mut listing = Listing::default();
         while let Some(page) = pages.next() {
-            let buckets = objects.list_buckets(volume, &page).await?;
-            pages.advance(
-                buckets.len(),
-                buckets.last().map(|b| b.bucket_name.as_str()),
-            );
+            let all = objects.list_buckets(volume, &page).await?;
+            let (last, mut buckets) = (all.last().map(|b| b.bucket_name.clone()), Vec::new());
+            for info in all {
+                let (bucket, first) = (
+                    info.bucket_name.as_str(),
+                    Page {
+                        limit: 1,
+                        ..Page::default()
+                    },
+                );
+                let of = BucketName { volume, bucket };
+                if !self.has_snapshot
+                    || (info.source_bucket.is_none()
+                        && !objects.list_snapshots(of, &first).await?.is_empty())
+                {
+                    buckets.push(info);
+                }
+            }
+            pages.advance(buckets.len(), last.as_deref());
             listing
                 .print(buckets.into_iter().map(BucketView::from))
                 .await?;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use ozone_client::objects::{KeyName, Objects};
+use ozone_client::wire::om::KeyInfo;
 use ozone_client::{Client, FileReader};
 
 use crate::error::{CliError, Result};
@@ -12,7 +13,7 @@ const READ_SIZE: u64 = 4 << 20;
 /// An open key and its read position.
 pub(crate) struct Content {
     key: String,
-    size: u64,
+    pub(crate) info: KeyInfo,
     at: u64,
     reader: FileReader,
 }
@@ -31,7 +32,7 @@ impl Content {
         };
         Ok(Self {
             key: display_path,
-            size: info.data_size,
+            info,
             at: 0,
             reader,
         })
@@ -39,8 +40,11 @@ impl Content {
 
     /// Returns the next buffers, or an empty list at the end.
     pub(crate) async fn next(&mut self) -> Result<Vec<Bytes>> {
-        debug_assert!(self.at <= self.size, "read past the end of the key");
-        let want = (self.size - self.at).min(READ_SIZE);
+        debug_assert!(
+            self.at <= self.info.data_size,
+            "read past the end of the key"
+        );
+        let want = (self.info.data_size - self.at).min(READ_SIZE);
         if want == 0 {
             return Ok(Vec::new());
         }
@@ -49,7 +53,7 @@ impl Content {
             return Err(CliError::ShortRead {
                 key: self.key.clone(),
                 got: self.at,
-                size: self.size,
+                size: self.info.data_size,
             });
         }
         self.at += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();

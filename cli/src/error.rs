@@ -9,7 +9,7 @@ use ozone_common::config::{AddressError, ConfigError};
 /// Exit code for an invalid command line.
 const EXIT_USAGE: u8 = 2;
 /// Exit code for a failed command.
-const EXIT_FAILURE: u8 = 255;
+pub(crate) const EXIT_FAILURE: u8 = 255;
 
 /// The reason a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +79,7 @@ impl CliError {
 
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Self::MissingSubcommand { .. } => EXIT_USAGE,
+            Self::MissingSubcommand { .. } | Self::Address(_) => EXIT_USAGE,
             _ => EXIT_FAILURE,
         }
     }

@@ -22,7 +22,7 @@ pub(crate) struct ListOptions {
     )]
     length: i64,
     /// Print all entries
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with = "length")]
     pub(crate) all: bool,
     /// Start the listing after this entry
     #[arg(

@@ -30,7 +30,9 @@ pub(crate) struct QuotaOptions {
 impl QuotaOptions {
     /// Parses the space quota, in bytes.
     pub(crate) fn space(&self) -> Result<Option<i64>> {
-        quota("space", self.space.as_deref(), |text| parse_size(text).ok())
+        quota("space", self.space.as_deref(), |text| {
+            parse_size(text).ok().filter(|_| !text.contains('.'))
+        })
     }
 
     /// Parses the namespace quota, a number of buckets or keys.

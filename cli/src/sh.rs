@@ -11,6 +11,7 @@ use ozone_common::request;
 use crate::bucket::BucketCommand;
 use crate::error::{CliError, Result};
 use crate::key::KeyCommand;
+use crate::script;
 use crate::shell::Shell;
 use crate::snapshot::SnapshotCommand;
 use crate::volume::VolumeCommand;
@@ -26,6 +27,12 @@ pub struct ShArgs {
     /// Print full error details
     #[arg(long, global = true)]
     verbose: bool,
+    /// Run this command line; may be repeated, and stops at the first failure
+    #[arg(long, value_name = "COMMAND", conflicts_with = "interactive")]
+    execute: Vec<String>,
+    /// Read command lines from standard input
+    #[arg(long)]
+    interactive: bool,
     #[command(subcommand)]
     noun: Option<Noun>,
 }
@@ -62,18 +69,30 @@ enum Noun {
 /// command line, and 255 if the command failed.
 pub fn run_sh(args: ShArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
     Box::pin(async move {
-        let (shell, verbose) = (Shell::new(config), args.verbose);
-        let work = async {
-            let outcome = run(args, &shell).await;
-            shell.close().await;
-            outcome
-        };
-        let outcome = request::begin("sh", work).await;
-        if let (Err(error), true) = (&outcome, verbose) {
-            print_stderr(&error.details());
+        match &args.noun {
+            None if args.interactive => script::interact(config).await,
+            None if !args.execute.is_empty() => script::execute(&args.execute, config).await,
+            _ => run_command(args, config).await,
         }
-        exit(outcome)
     })
+}
+
+pub(crate) async fn run_command(args: ShArgs, config: &Config) -> ExitCode {
+    if args.interactive || !args.execute.is_empty() {
+        let remedy = "--execute and --interactive cannot be part of another command";
+        return exit(Err(CliError::Argument(remedy.to_owned())));
+    }
+    let (shell, verbose) = (Shell::new(config), args.verbose);
+    let work = async {
+        let outcome = run(args, &shell).await;
+        shell.close().await;
+        outcome
+    };
+    let outcome = request::begin("sh", Box::pin(work)).await;
+    if let (Err(error), true) = (&outcome, verbose) {
+        print_stderr(&error.details());
+    }
+    exit(outcome)
 }
 
 /// Prints the error, if any, to stderr and returns the exit code.
@@ -251,7 +270,12 @@ mod tests {
             let shell = Shell::new(&config);
             let error = run(parse(line).unwrap(), &shell).await.unwrap_err();
             assert_eq!(error.report(), expected, "{line}");
-            assert_eq!(error.exit_code(), 255);
+            let is_address = expected.contains("name") || expected.contains("URI");
+            assert_eq!(
+                error.exit_code(),
+                if is_address { 2 } else { 255 },
+                "{line}"
+            );
         }
     }
 }

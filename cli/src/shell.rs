@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ozone_client::{Client, ClientConfig, ClientError};
+use ozone_common::caller::Caller;
 use ozone_common::config::Config;
 use tokio::sync::OnceCell;
 
@@ -11,6 +12,9 @@ use crate::error::Result;
 
 /// How long to wait for an unreachable OM. Short, because the shell is interactive.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Names the user while security is off, as in Hadoop.
+const USER_VARIABLE: &str = "HADOOP_USER_NAME";
 
 /// Fails immediately if no OM host name resolves: retrying cannot fix a mistyped name.
 async fn check_hosts(servers: &[String]) -> Result<()> {
@@ -27,7 +31,14 @@ async fn check_hosts(servers: &[String]) -> Result<()> {
 
 /// Connects to the configured cluster, allowing [`CONNECT_TIMEOUT`] for the first reply.
 pub(crate) async fn connect(config: &Config) -> Result<Client> {
+    let is_secure = config.get_bool("ozone.security.enabled")?;
     let mut config = ClientConfig::from_config(config)?;
+    if let Some(user) = std::env::var(USER_VARIABLE)
+        .ok()
+        .filter(|user| !is_secure && !user.is_empty())
+    {
+        config.caller = Caller::named(&user);
+    }
     config.first_deadline = CONNECT_TIMEOUT;
     check_hosts(&config.om).await?;
     Ok(Client::connect(config).await?)

@@ -38,7 +38,7 @@ pub use session::{Session, WantedBuckets};
 
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {
-    pub use ozone_proto::{hdds, om};
+    pub use ozone_proto::{UNFENCED, hdds, om};
 }
 
 /// A connection to a cluster, on behalf of one caller. Cheap to clone.

@@ -48,7 +48,7 @@ pub fn crc32c_parts(parts: &[&[u8]]) -> u32 {
     crc.value()
 }
 
-/// An incremental CRC-32C.
+/// An incremental CRC, by default CRC-32C.
 #[derive(Debug)]
 pub struct RunningCrc {
     digest: Digest,
@@ -63,6 +63,13 @@ impl Default for RunningCrc {
 }
 
 impl RunningCrc {
+    /// Returns a CRC-32 with the polynomial of IEEE 802.3, which Apache Ozone's file checksums use.
+    pub fn ieee() -> Self {
+        Self {
+            digest: Digest::new(CrcAlgorithm::Crc32IsoHdlc),
+        }
+    }
+
     pub fn update(&mut self, data: &[u8]) {
         self.digest.update(data);
     }

@@ -1,6 +1,7 @@
 //! Foundations for all crates: names and ids, configuration, checksums, telemetry, and the injectable interfaces
 //! (clock, disk, network, randomness) that simulations and fault tests replace.
 
+pub mod audit;
 pub mod caller;
 pub mod checksum;
 pub mod clock;

@@ -39,6 +39,8 @@ macro_rules! table {
 }
 
 table! {
+    AUDIT_LOST_LINES = Counter("audit_lost_lines_total", "lines", []):
+        "Lines that are missing in the audit log, because its disk was slow or failed.";
     DATANODE_SHARED_BLOCK_FILES = Counter("datanode_shared_block_files_total", "files", []):
         "Block files passed to local mounts for FUSE passthrough.";
     DATANODE_DETACHED_BLOCK_FILES = Counter("datanode_detached_block_files_total", "files", []):

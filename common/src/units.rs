@@ -1,7 +1,7 @@
 //! Parsing and formatting of sizes and durations for configuration and the command line.
 //!
-//! Size units are powers of 1024 (`KB`, `MB`, `GB`, `TB`, `PB`). Duration units are `ns us ms s m h d`. Only integers
-//! are accepted: `1.5GB` is rejected, as it is for quotas.
+//! Size units are powers of 1024 (`KB`, `MB`, `GB`, `TB`, `PB`). Duration units are `ns us ms s m h d`. Both may be
+//! in either case. Only sizes may have a fraction.
 
 use std::time::Duration;
 
@@ -35,25 +35,32 @@ const NANOS: [(&str, u64); 7] = [
     ("d", 86_400_000_000_000),
 ];
 
-/// Parses `5GB`, `256 mb`, `16K` or a bare number of bytes.
+/// Parses `1.5GB`, `256 mb`, `16K` or a bare number of bytes.
 pub fn parse_size(text: &str) -> Result<u64, UnitError> {
     let bad = || UnitError {
         what: "size",
         text: text.to_owned(),
-        expected: "a whole number with B, KB, MB, GB, TB or PB, such as 256MB",
+        expected: "a number with B, KB, MB, GB, TB or PB, such as 256MB",
     };
     let (number, unit) = split(text);
-    let number: u64 = number.parse().map_err(|_| bad())?;
     let unit = unit.to_ascii_uppercase();
     if unit.is_empty() {
-        return Ok(number);
+        return number.parse().map_err(|_| bad());
     }
     let shift = SIZE_UNITS
         .iter()
         .find(|(name, _)| *name == unit || (name.len() == 2 && name[..1] == unit))
         .map(|(_, shift)| *shift)
         .ok_or_else(bad)?;
-    number.checked_mul(1u64 << shift).ok_or_else(bad)
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    let whole = whole
+        .parse::<u64>()
+        .ok()
+        .and_then(|whole| whole.checked_mul(1 << shift));
+    let part = format!("0.{fraction}").parse::<f64>().map_err(|_| bad())? * (1_u64 << shift) as f64;
+    whole
+        .and_then(|whole| whole.checked_add(part as u64))
+        .ok_or_else(bad)
 }
 
 /// Parses `30s`, `500ms`, `7d`; a bare number counts milliseconds.
@@ -68,7 +75,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     let unit = if unit.is_empty() { "ms" } else { unit };
     let nanos = NANOS
         .iter()
-        .find(|(name, _)| *name == unit)
+        .find(|(name, _)| name.eq_ignore_ascii_case(unit))
         .map(|(_, nanos)| *nanos)
         .ok_or_else(bad)?;
     let total = number.checked_mul(nanos).ok_or_else(bad)?;
@@ -102,7 +109,7 @@ pub fn format_duration(duration: Duration) -> String {
 fn split(text: &str) -> (&str, &str) {
     let text = text.trim();
     let end = text
-        .find(|c: char| !c.is_ascii_digit())
+        .find(|c: char| !c.is_ascii_digit() && c != '.')
         .unwrap_or(text.len());
     (&text[..end], text[end..].trim())
 }
@@ -124,7 +131,9 @@ mod tests {
 
     #[test]
     fn fractions_negatives_and_overflow_are_refused() {
-        for text in ["1.5GB", "-1", "", "GB", "5XB", "99999999999PB"] {
+        assert_eq!(parse_size("1.5GB").unwrap(), 3 << 29);
+        assert_eq!(parse_duration("1H").unwrap(), Duration::from_secs(3600));
+        for text in ["1.5", "1.2.3GB", "-1", "", "GB", "5XB", "99999999999PB"] {
             assert!(parse_size(text).is_err(), "{text}");
         }
         for text in ["1.5s", "-1", "", "5 weeks", "99999999999999d"] {

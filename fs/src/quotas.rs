@@ -107,6 +107,10 @@ impl Quotas {
     pub(crate) fn begin_renewals(&self, only_used: bool) -> Vec<Renewal> {
         let generation = self.generation();
         let begin = |bucket: &mut Bucket| {
+            // No notice tells that the last directory quota is gone.
+            bucket.mode = bucket
+                .mode
+                .filter(|mode| only_used || *mode != QuotaMode::Directories);
             let wants_more = std::mem::take(&mut bucket.is_used);
             if !wants_more {
                 bucket.share.filter(|_| !only_used)?;

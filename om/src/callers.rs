@@ -19,7 +19,7 @@ use crate::operation::WriteOperation;
 use crate::rights;
 
 /// The user whose certificate may act for others.
-const SUPERUSER: &str = "root";
+pub(crate) const SUPERUSER: &str = "root";
 /// How long a result of the user database is cached.
 const CACHE_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of cached users.

@@ -54,6 +54,12 @@ pub fn parts(row: &InodeRow) -> Option<UploadedParts> {
     })
 }
 
+/// Returns the generation that the key must have, which is the log index of its last change.
+pub fn expected_generation(args: &KeyArgs) -> Option<u64> {
+    args.expected_data_generation
+        .filter(|generation| *generation != MUST_NOT_EXIST)
+}
+
 /// Refuses a conditional request if `existing` does not meet its preconditions.
 pub fn check_conditions(args: &KeyArgs, existing: Option<&InodeRow>) -> Result<()> {
     if args.expected_data_generation == Some(MUST_NOT_EXIST) && existing.is_some() {

@@ -13,7 +13,7 @@ use crate::error::{OmError, Result};
 
 /// Layout of the data that this software reads and writes. Layout 2 added bucket ids to keys (docs/adr/0009).
 pub const LAYOUT_VERSION: u32 = QUOTA_LAYOUT;
-/// The layout that counts the usage of directories, and enforces quotas.
+/// The layout that counts the usage of directories, enforces quotas, and checks the generation of a key.
 pub const QUOTA_LAYOUT: u32 = 3;
 
 /// The oldest layout that this software can open.

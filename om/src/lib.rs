@@ -5,6 +5,7 @@
 
 pub mod admins;
 pub mod apply;
+mod audit;
 pub mod background;
 pub mod block_refs;
 pub mod block_writer;

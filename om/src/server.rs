@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use ozone_common::audit::AuditLog;
 use ozone_common::clock::Clock;
 use ozone_common::config::{Config, scm_addresses};
 use ozone_common::disk::Disk;
@@ -241,6 +242,13 @@ impl OmServer {
         let (context, serving) = ((&options, &transport), Serving::default());
         let raft = serve_raft(context, &nodes.own, (&host, &serving), guard(&[Role::Om])).await?;
         let listener = listen(context, "ozone.om.address", nodes.own.address.clone()).await?;
+        let audit = AuditLog::open(
+            &options.config,
+            ("om", "OMAudit"),
+            listener.address().port(),
+        )
+        .await;
+        let audit = audit.map_err(start)?;
         let group_options = GroupOptions {
             options: &options,
             layout: &layout,
@@ -283,6 +291,7 @@ impl OmServer {
             follower: Follower::start(replica.clone(), channels),
             replica,
             serving,
+            audit,
             members: Default::default(),
             guard: guard(&[Role::Client]),
             callers: Callers::new(options.clock.clone()),

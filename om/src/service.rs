@@ -2,16 +2,19 @@
 
 use std::sync::Arc;
 
+use ozone_common::audit::AuditLog;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerService;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
 use ozone_proto::om::{OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
+use ozone_rpc::server::PeerInfo;
 use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER};
 use ozone_security::guard::Guard;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 
-use crate::callers::Callers;
+use crate::audit::Entry;
+use crate::callers::{Callers, SUPERUSER};
 use crate::follower::Follower;
 use crate::members::ClientAddresses;
 use crate::operation::Operation;
@@ -31,6 +34,7 @@ pub struct OmService {
     /// Verifies the user that a request claims.
     pub callers: Callers,
     pub cluster_id: AsciiMetadataValue,
+    pub(crate) audit: Option<AuditLog>,
 }
 
 #[tonic::async_trait]
@@ -66,23 +70,40 @@ impl OmService {
 
     async fn serve(&self, request: Request<OmRequest>) -> Result<Response<OmResponse>, Status> {
         let caller = self.guard.admit(&request)?;
+        let ip = request
+            .extensions()
+            .get::<PeerInfo>()
+            .map(|peer| peer.address.ip());
         let mut request = request.into_inner();
+        let user = caller
+            .as_ref()
+            .map(|it| it.id.as_str())
+            .filter(|id| *id != SUPERUSER);
+        let entry = self
+            .audit
+            .as_ref()
+            .map(|log| Entry::new(log, &request, user, ip))
+            .unwrap_or_default();
         let admins = &self.replica.admins;
         let checked = self
             .callers
             .authenticate(caller.as_ref(), admins, &mut request);
         if let Err(error) = checked.await {
-            return Ok(Response::new(build_response(&request, Err(error))));
+            return Ok(Response::new(
+                entry.finish(build_response(&request, Err(error))),
+            ));
         }
         let Some(runner) = self.serving.runner_soon(&self.replica).await else {
             let response = Box::pin(observed(&request, self.follower.execute(&request)));
-            return Ok(Response::new(response.await));
+            return Ok(Response::new(entry.finish(response.await)));
         };
         if request.body.as_ref().is_some_and(Body::is_cancellable) {
-            return Ok(Response::new(Box::pin(runner.run(request)).await));
+            return Ok(Response::new(
+                entry.finish(Box::pin(runner.run(request)).await),
+            ));
         }
         // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
-        let response = tokio::spawn(async move { runner.run(request).await }).await;
+        let response = tokio::spawn(async move { entry.finish(runner.run(request).await) }).await;
         response
             .map(Response::new)
             .map_err(|e| Status::internal(format!("the request handler failed: {e}")))

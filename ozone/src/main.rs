@@ -12,7 +12,7 @@ mod up;
 mod version;
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -199,7 +199,10 @@ async fn run(mut args: Args) -> ExitCode {
         Ok(config) => config,
         Err(error) => return fail(error),
     };
-    if let Some(warning) = config.warning() {
+    // Scripts take any output of these on stderr for a failure.
+    let is_quiet =
+        matches!(command, Command::Sh(_) | Command::Fs(_)) && !std::io::stderr().is_terminal();
+    if let Some(warning) = config.warning().filter(|_| !is_quiet) {
         eprintln!("ozone: warning: {warning}");
     }
     let format = if args.log_json {

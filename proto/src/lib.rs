@@ -59,3 +59,6 @@ pub use generated::ozone::scm;
 
 /// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
 pub const CLIENT_VERSION: u32 = 3;
+
+/// A fencing token that no stamp voids: that of stores to a shared mapping, which have no quota reserved either.
+pub const UNFENCED: u64 = u64::MAX;

@@ -10,6 +10,7 @@
 //! 6. [`gateway`] dispatches to a handler, which calls the cluster as the signing user.
 
 mod attributes;
+mod audit;
 mod auth;
 mod body;
 mod body_digests;

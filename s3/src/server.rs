@@ -12,6 +12,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use ozone_client::Client;
 use ozone_client::wire::om::BucketLayoutProto;
+use ozone_common::audit::AuditLog;
 use ozone_common::config::{Config, check_listener, listener_hint};
 use ozone_common::metric;
 use ozone_common::net::{BoxStream, Net, NetListener};
@@ -23,6 +24,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::audit::Audit;
 use crate::auth::Users;
 use crate::body_digests;
 use crate::chunks;
@@ -107,7 +109,9 @@ impl S3Server {
             let service = service(client, (volume.to_owned(), layout), memory.clone());
             let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
             let connections = TaskTracker::new();
+            let audit = AuditLog::open(config, ("s3g", "S3GAudit"), address.port()).await;
             let acceptor = Acceptor {
+                audit: audit.map_err(start_error)?,
                 memory,
                 service,
                 stop: stop.clone(),
@@ -170,6 +174,7 @@ fn service(
 }
 
 struct Acceptor {
+    audit: Option<AuditLog>,
     memory: Memory,
     service: S3Service,
     stop: CancellationToken,
@@ -190,8 +195,8 @@ impl Acceptor {
                 accepted = accepted => accepted,
             };
             match accepted {
-                Ok((stream, _)) => {
-                    let serving = self.serve(stream);
+                Ok((stream, peer)) => {
+                    let serving = self.serve(stream, peer);
                     self.connections.spawn(async move {
                         let _permit = permit;
                         serving.await;
@@ -205,15 +210,17 @@ impl Acceptor {
         }
     }
 
-    fn serve(&self, stream: BoxStream) -> impl Future<Output = ()> + use<> {
+    fn serve(&self, stream: BoxStream, peer: SocketAddr) -> impl Future<Output = ()> + use<> {
+        let audit = self.audit.clone().map(|log| Audit { log, ip: peer.ip() });
         let stream = StallGuard::new(stream, self.memory.clone());
         let service = self.service.clone();
         let (stop, abort) = (self.stop.clone(), self.abort.clone());
         async move {
             let response_pending = ResponsePending::default();
             let pending = response_pending.clone();
-            let handler =
-                service_fn(move |request| handle(service.clone(), request, pending.clone()));
+            let handler = service_fn(move |request| {
+                handle(service.clone(), request, pending.clone(), audit.clone())
+            });
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEADER_TIMEOUT)
@@ -246,11 +253,13 @@ async fn handle(
     service: S3Service,
     request: Request<Incoming>,
     response_pending: ResponsePending,
+    audit: Option<Audit>,
 ) -> Result<Response<Body>, NoResponse> {
     let started = Instant::now();
     let (method, target) = (request.method().clone(), request.uri().path().to_owned());
     let date = signature::date(&request);
     let work = async {
+        let line = audit.map(|audit| audit.begin(&request));
         let (mut parts, body) = request.into_parts();
         let has_body = !body.is_end_stream();
         let expects = parts.headers.contains_key(http::header::EXPECT);
@@ -285,6 +294,7 @@ async fn handle(
                 .insert(http::header::CONNECTION, close);
         }
         add_common_headers(&mut response);
+        crate::audit::finish(line, response.status());
         let status = response.status().as_u16();
         match response.status() == http::StatusCode::INTERNAL_SERVER_ERROR {
             true => tracing::warn!(%method, target, status, "S3"),

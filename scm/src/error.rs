@@ -134,6 +134,8 @@ pub enum StartError {
     /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error(transparent)]
+    Audit(#[from] ozone_common::audit::AuditError),
     /// The `VERSION` file is invalid or belongs to another cluster.
     #[error(transparent)]
     Version(#[from] VersionError),
@@ -149,6 +151,11 @@ pub enum StartError {
         /// The block service address of the running SCM.
         address: String,
     },
+    /// `--bootstrap` found the directories of another cluster's primary.
+    #[error(
+        "`--init` has created cluster {ours} here, but another SCM runs cluster {theirs}: empty the directories of the wrong one, and bootstrap it"
+    )]
+    OwnCluster { ours: String, theirs: String },
     /// No running SCM has described its cluster.
     #[error(
         "cannot bootstrap: {reason}: start the primary SCM first (`ozone scm --init`, `ozone scm`), or correct its address"

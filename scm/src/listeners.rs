@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use ozone_common::audit::AuditLog;
 use ozone_common::config::{Config, HostPort};
 use ozone_common::net::Net;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::ScmBlockLocationProtocolServiceServer;
@@ -63,12 +64,12 @@ impl Audience {
 
 /// Returns all services. Every listener serves all of them, because authorization depends on the caller's identity and
 /// not on the port.
-fn routes(scm: &Arc<Scm>) -> Routes {
+fn routes(scm: &Arc<Scm>, audit: Option<AuditLog>) -> Routes {
     let block = ScmBlockLocationProtocolServiceServer::new(BlockService(scm.clone()));
     let datanode = ScmDatanodeServiceServer::new(DatanodeService(scm.clone()));
     Routes::new(block.max_decoding_message_size(MAX_MESSAGE))
         .add_service(datanode.max_decoding_message_size(MAX_MESSAGE))
-        .add_service(ScmAdminServiceServer::new(AdminService(scm.clone())))
+        .add_service(ScmAdminServiceServer::new(AdminService(scm.clone(), audit)))
         .add_service(ScmPeerServiceServer::new(SecurityService(scm.clone())))
         .add_service(ScmSecurityServiceServer::new(SecurityService(scm.clone())))
 }
@@ -135,8 +136,8 @@ impl Listeners {
         }
     }
 
-    pub(crate) fn serve(self, scm: &Arc<Scm>) -> Vec<ServerHandle> {
-        let routes = routes(scm);
+    pub(crate) fn serve(self, scm: &Arc<Scm>, audit: Option<AuditLog>) -> Vec<ServerHandle> {
+        let routes = routes(scm, audit);
         let bound = self.bound.into_iter();
         bound
             .map(|(listener, _)| listener.serve(routes.clone()))

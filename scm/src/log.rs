@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_raft::{Group, RaftError, Tenure};
-use parking_lot::Mutex;
 use prost::Message;
 
 use crate::error::ScmError;
+use crate::lock::Mutex;
 use crate::ops::{Command, Entry, FIRST_VERSION, Reply, ReplyCode};
 
 /// Delay before a failed read barrier is retried.

@@ -115,6 +115,8 @@ pub(crate) struct ContainerRow {
     pub(crate) members: Vec<Vec<u8>>,
     #[prost(bytes = "vec", repeated, tag = "13")]
     pub(crate) copies: Vec<Vec<u8>>,
+    #[prost(bytes = "vec", repeated, tag = "14")]
+    pub(crate) condemned: Vec<Vec<u8>>,
 }
 
 /// Row of `datanodes`.
@@ -315,6 +317,7 @@ impl Row for Container {
             sequence_id: self.sequence_id,
             changed_ms: self.changed_ms,
             members: self.members.iter().map(|m| uuid_bytes(*m)).collect(),
+            condemned: self.condemned.iter().map(|m| uuid_bytes(*m)).collect(),
             copies: self.copies.iter().map(|m| uuid_bytes(*m)).collect(),
         }
     }
@@ -333,6 +336,7 @@ impl Row for Container {
             changed_ms: row.changed_ms,
             members: uuids_from(&row.members).ok_or("members")?,
             copies: uuids_from(&row.copies).ok_or("copies")?,
+            condemned: uuids_from(&row.condemned).ok_or("condemned")?,
         })
     }
 
@@ -461,6 +465,7 @@ mod tests {
             sequence_id: 3,
             changed_ms: 4,
             members: pipeline.members.clone(),
+            condemned: Vec::new(),
             copies: vec![DatanodeId(Uuid::from_u128(8))],
         };
         assert_eq!(

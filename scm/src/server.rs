@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use ozone_common::audit::AuditLog;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, HostPort};
 use ozone_common::disk::{Disk, RealDisk};
@@ -217,7 +218,13 @@ impl ScmServer {
         let listeners = Listeners::bind(&context, &options.config, &members).await?;
         let http = start_http(&options, &scm, &members).await?;
         let addresses = listeners.addresses(ratis_address, http.address());
-        let serving = listeners.serve(&scm);
+        let audit = AuditLog::open(
+            &options.config,
+            ("scm", "SCMAudit"),
+            addresses.client.port(),
+        )
+        .await?;
+        let serving = listeners.serve(&scm, audit);
         let leadership = tokio::spawn(leadership::track(scm.clone()));
         start_workers(&scm);
         if let Some((own, live)) = renewal {

@@ -94,6 +94,7 @@ pub async fn bootstrap_unless_primary(
 pub async fn bootstrap(options: &ScmOptions) -> Result<Identity, StartError> {
     let local = Local::read(options).await?;
     if let Some(identity) = local.formatted() {
+        check_same_cluster(options, &local.members, identity).await?;
         return Ok(identity.clone());
     }
     let Local {
@@ -145,6 +146,32 @@ pub async fn bootstrap(options: &ScmOptions) -> Result<Identity, StartError> {
         Ok(identity)
     })
     .await
+}
+
+/// Fails if `--init` has created a cluster here by mistake, and another SCM can be asked.
+async fn check_same_cluster(
+    options: &ScmOptions,
+    members: &Members,
+    own: &Identity,
+) -> Result<(), StartError> {
+    if !own.is_primary || find_running(options, members).await?.is_none() {
+        return Ok(());
+    }
+    let security = SecuritySettings::from_config(&options.config)?;
+    let Ok(credentials) = blocking(move || join_identity(&security)).await else {
+        return Ok(());
+    };
+    let others = members.others(&options.config, BLOCK_KEY)?;
+    match Caller::new(options, others, credentials, PROBE_TIMEOUT)
+        .call(scm_info)
+        .await
+    {
+        Ok(info) if info.cluster_id != own.cluster_id => Err(StartError::OwnCluster {
+            ours: own.cluster_id.clone(),
+            theirs: info.cluster_id,
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// This SCM's place in the configuration, and its directories.

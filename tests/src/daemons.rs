@@ -27,8 +27,7 @@ const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes of each log to print on failure.
 const LOG_TAIL: usize = 4 << 10;
 /// A log filter that enables request logging.
-const REQUEST_LOG_FILTER: &str =
-    "info,audit=debug,ozone_scm=debug,ozone_om=debug,ozone_datanode=debug";
+const REQUEST_LOG_FILTER: &str = "info,ozone_scm=debug,ozone_om=debug,ozone_datanode=debug";
 
 /// One process of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

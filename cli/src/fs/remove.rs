@@ -95,7 +95,7 @@ async fn remove(
     {
         let to = cluster.address(&moved);
         return run
-            .notify(&format!("Moved: '{}' to trash at: {to}", item.full()))
+            .remark(&format!("Moved: '{}' to trash at: {to}", item.full()))
             .await;
     }
     let removed = item.system.delete(&item.path, recursive).await;
@@ -176,13 +176,13 @@ async fn expunge_bucket(
     let removed = trash.expunge(&cluster.ofs, bucket, all).await;
     for path in removed.map_err(failed)? {
         let path = cluster.address(&path);
-        run.notify(&format!("Deleted trash checkpoint: {path}"))
+        run.remark(&format!("Deleted trash checkpoint: {path}"))
             .await?;
     }
     let created = trash.checkpoint(&cluster.ofs, bucket).await;
     if let Some(path) = created.map_err(failed)? {
         let path = cluster.address(&path);
-        run.notify(&format!("Created trash checkpoint: {path}"))
+        run.remark(&format!("Created trash checkpoint: {path}"))
             .await?;
     }
     Ok(())

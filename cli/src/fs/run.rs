@@ -67,10 +67,18 @@ impl<'a> Run<'a> {
     }
 
     /// Prints a message to stderr. Flushes stdout first to keep the two in order.
-    pub(super) async fn notify(&mut self, text: &str) -> Result<()> {
+    async fn notify(&mut self, text: &str) -> Result<()> {
         self.flush().await?;
         print_stderr(text);
         Ok(())
+    }
+
+    /// Like [`notify`](Self::notify), but only on a terminal: scripts take any output on stderr for a failure.
+    pub(super) async fn remark(&mut self, text: &str) -> Result<()> {
+        match std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+            true => self.notify(text).await,
+            false => Ok(()),
+        }
     }
 
     /// Prints an error and marks the command as failed. A fatal error is returned instead.

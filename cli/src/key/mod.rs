@@ -1,5 +1,6 @@
 //! `ozone sh key`.
 
+mod copy;
 mod delete;
 mod list;
 mod local;
@@ -36,6 +37,12 @@ pub(crate) enum KeyCommand {
     Delete(Target),
     /// Rename a key within its bucket
     Rename(Rename),
+    /// Copy a key within its bucket
+    Cp(copy::Cp),
+    /// Store a key again with another replication, unless it changes meanwhile
+    Rewrite(copy::Rewrite),
+    /// Read a key and print its checksum as JSON
+    Checksum(copy::Checksum),
     #[command(flatten)]
     Quota(QuotaCommand),
 }
@@ -55,6 +62,12 @@ pub(crate) struct Put {
     file: PathBuf,
     #[command(flatten)]
     replication: ReplicationOptions,
+    /// Replace the key only if `key info` still shows this generation
+    #[arg(long, alias = "expectedGeneration", value_name = "N", value_parser = clap::value_parser!(u64).range(..u64::MAX))]
+    expected_generation: Option<u64>,
+    /// Has no effect: every upload is streamed
+    #[arg(long)]
+    stream: bool,
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -89,6 +102,9 @@ impl KeyCommand {
             Self::List(list) => list.run(shell).await,
             Self::Delete(target) => delete::run(target, shell).await,
             Self::Rename(rename) => rename.run(shell).await,
+            Self::Cp(cp) => cp.run(shell).await,
+            Self::Rewrite(rewrite) => rewrite.run(shell).await,
+            Self::Checksum(checksum) => checksum.run(shell).await,
             Self::Quota(quota) => quota.run(shell, |it| it.key().map(drop)).await,
         }
     }

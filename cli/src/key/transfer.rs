@@ -12,19 +12,23 @@ use super::{Get, Put, Target};
 use crate::address::Address;
 use crate::content::Content;
 use crate::error::{CliError, Result};
+use crate::progress;
 use crate::shell::Shell;
 
 pub(super) async fn put(put: Put, shell: &Shell<'_>) -> Result<()> {
     let address = Address::parse(&put.target.uri)?;
     let key = address.key()?;
     let replication = put.replication.or_configured(shell.config())?;
-    let source = open(&put.file).await.map_err(CliError::local(&put.file))?;
+    let (source, size) = open(&put.file).await.map_err(CliError::local(&put.file))?;
     let objects = shell.client(&address).await?.objects();
     let new = NewKey {
         replication,
+        if_generation: put.expected_generation,
         ..Default::default()
     };
-    objects.put_key(key, source, new).await?;
+    objects
+        .put_key(key, progress::bar(size).wrap_async_read(source), new)
+        .await?;
     Ok(())
 }
 
@@ -34,7 +38,9 @@ pub(super) async fn get(get: Get, shell: &Shell<'_>) -> Result<()> {
     let target = LocalTarget::find(get.file, key.key, get.force).await?;
     let content = open_key(&get.target, &address, shell).await?;
     let failed = |error| CliError::local(target.path())(error);
-    let write = async |file: &mut File| copy(content, file, failed).await;
+    let bar = progress::bar(content.info.data_size);
+    let write =
+        async |file: &mut File| copy(content, &mut bar.wrap_async_write(file), failed).await;
     target.fill(write).await
 }
 
@@ -44,12 +50,14 @@ pub(super) async fn cat(target: &Target, shell: &Shell<'_>) -> Result<()> {
     copy(content, &mut tokio::io::stdout(), CliError::Output).await
 }
 
-async fn open(path: &Path) -> io::Result<File> {
+/// Returns a file and its size in bytes.
+async fn open(path: &Path) -> io::Result<(File, u64)> {
     let file = File::open(path).await?;
-    if file.metadata().await?.is_dir() {
+    let metadata = file.metadata().await?;
+    if metadata.is_dir() {
         return Err(io::ErrorKind::IsADirectory.into());
     }
-    Ok(file)
+    Ok((file, metadata.len()))
 }
 
 async fn open_key(target: &Target, address: &Address, shell: &Shell<'_>) -> Result<Content> {

@@ -40,6 +40,11 @@ pub struct NewKey {
     pub metadata: Vec<KeyValue>,
     /// Whether the OM refuses the commit with `KeyAlreadyExists` if the name is taken by then.
     pub if_absent: bool,
+    /// The OM refuses the commit with `KeyNotFound` unless the key still has this `update_id`.
+    pub if_generation: Option<u64>,
+    /// With `if_generation`: the key must also be this object, and not another that was renamed onto it.
+    pub if_object: Option<u64>,
+    pub tags: Vec<KeyValue>,
 }
 
 /// Written data that is ready to be committed.
@@ -78,7 +83,12 @@ impl Objects {
             factor,
             metadata: new.metadata.clone(),
             mode: new.mode,
-            expected_data_generation: new.if_absent.then_some(super::s3::GENERATION_ABSENT),
+            expected_data_generation: new
+                .if_absent
+                .then_some(super::s3::GENERATION_ABSENT)
+                .or(new.if_generation),
+            expected_object_id: new.if_object,
+            tags: new.tags.clone(),
             ..name.args()
         };
         let request = CreateKeyRequest {

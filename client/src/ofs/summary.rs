@@ -80,7 +80,7 @@ impl Ofs {
     /// Reads a file and returns the checksum of its content.
     pub async fn checksum(&self, path: &OfsPath) -> Result<Checksum> {
         let (reader, length) = self.open(path).await?;
-        let mut crc = RunningCrc::default();
+        let mut crc = RunningCrc::ieee();
         let mut at = 0;
         while at < length {
             let pieces = reader.read_pieces(at, READ_SIZE).await?;
@@ -93,7 +93,7 @@ impl Ofs {
             }
         }
         Ok(Checksum {
-            algorithm: "COMPOSITE-CRC32C",
+            algorithm: "COMPOSITE-CRC32",
             bytes: crc.value().to_be_bytes(),
         })
     }

@@ -10,6 +10,8 @@ use nix::errno::Errno;
 use ozone_common::request::carry;
 
 use crate::data::{WriteBuffer, Written};
+use ozone_client::wire::UNFENCED;
+
 use crate::errno::Result;
 use crate::handle::FileHandle;
 use crate::inode::Inode;
@@ -23,9 +25,6 @@ const EARLY_REPLY_SIZE: usize = 256 << 10;
 
 /// The kernel splits a write after 256 pages, the first of which may be partial: a longer part may not be the last.
 const SPLIT_THRESHOLD: usize = 255 << 12;
-
-/// A fencing token that no stamp voids.
-const UNFENCED: u64 = u64::MAX;
 
 /// The parameters of a write.
 #[derive(Debug, Clone, Copy)]
@@ -254,6 +253,11 @@ impl Vfs {
         offset: u64,
         data: &[u8],
     ) {
+        // A later write may commit these bytes too, and pay for them from the reservation.
+        self.quotas.spend(
+            inode.parent().bucket_id,
+            super::quota::write_cost(inode, data.len()),
+        );
         self.put(inode, data, |buffer| {
             if buffer.is_clean() {
                 buffer.fencing_token = UNFENCED;

@@ -165,9 +165,11 @@ pub(crate) enum ContentAccess<'a> {
 }
 
 impl<'a> ContentAccess<'a> {
-    /// The access of a change that may depend on the key's ETag, and so on its buffered writes.
+    /// The access of a change that may depend on the key's ETag or generation, and so on its buffered writes.
     pub(crate) fn of_condition(args: &'a KeyArgs) -> Option<Self> {
-        args.expected_e_tag.is_some().then_some(Self::ReadKey(args))
+        let is_conditional =
+            args.expected_e_tag.is_some() || crate::etag::expected_generation(args).is_some();
+        is_conditional.then_some(Self::ReadKey(args))
     }
 }
 

@@ -19,6 +19,15 @@ macro_rules! registry {
             }
         }
 
+        /// Returns the name of the verb's variant.
+        pub(crate) fn name(body: &Body) -> &'static str {
+            match body {
+                $(Body::$write(_) => stringify!($write),)*
+                $(Body::$read(_) => stringify!($read),)*
+                $(Body::$leader(_) => stringify!($leader),)*
+            }
+        }
+
         // The block keeps these imports out of the registry's module.
         const _: () = {
             use ozone_proto::namespace::Change;

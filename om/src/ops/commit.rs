@@ -141,7 +141,9 @@ pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitRes
     super::preallocate::apply(request, &mut row)?;
     row.size = row.size.max(size).max(reach);
     apply.account_content(dir, &found.slot, before, &row)?;
-    apply.usage.is_buffered = request.fencing_token.is_some();
+    apply.usage.is_buffered = request
+        .fencing_token
+        .is_some_and(|token| token != ozone_proto::UNFENCED);
     row.mtime_ns = if request.mtime_ns == 0 {
         apply.time_ns
     } else {

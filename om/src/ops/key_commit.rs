@@ -15,6 +15,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::file_id::FileId;
 use crate::file_map::{self, Change};
 use crate::key_path;
+use crate::layout::{FIRST_LAYOUT, QUOTA_LAYOUT};
 use crate::namespace;
 use crate::operation::{
     Access, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
@@ -53,6 +54,10 @@ impl WriteOperation for CommitKeyRequest {
         Ok(())
     }
 
+    fn since_layout(&self) -> u32 {
+        etag::expected_generation(&self.key_args).map_or(FIRST_LAYOUT, |_| QUOTA_LAYOUT)
+    }
+
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
     }
@@ -85,6 +90,22 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
         )
     })?;
     let root = namespace::bucket_root(&bucket);
+    if let Some(expected) =
+        etag::expected_generation(args).filter(|_| apply.command.layout >= QUOTA_LAYOUT)
+    {
+        let old = key_path::resolve(apply, &root, &args.key_name)?;
+        if old.is_none_or(|(_, _, old)| {
+            old.row.update_id != expected
+                || args
+                    .expected_object_id
+                    .is_some_and(|id| id != old.row.object_id)
+        }) {
+            return Err(OmError::refused(
+                Status::KeyNotFound,
+                "Generation mismatch during expected rewrite",
+            ));
+        }
+    }
     store_key(args, &root, opened.inode.unwrap_or_default(), apply)?;
     apply.delete(tables::OPEN_KEY, &open);
     Ok(CommitKeyResponse {})

@@ -26,6 +26,9 @@ use crate::runner::internal_request;
 use crate::usage::{self, limits as quotas};
 use crate::{key_path, limits, namespace, tables};
 
+/// How long a new quota waits for mounts: less than it takes until a slow mount loses its lease.
+const FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// Ozone's fields are unsigned, with 2^64-1 for no quota.
 fn requested(space: Option<u64>, names: Option<u64>) -> [Option<i64>; 2] {
     [space, names].map(|limit| limit.map(u64::cast_signed))
@@ -143,6 +146,13 @@ impl WriteOperation for SetBucketPropertyRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let args = args_of(self);
         let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
+        // A request that will be refused must not slow down the bucket's mounts.
+        let (volume, name) = (args.volume_name.clone(), args.bucket_name.clone());
+        let check = move |rows: &crate::store::Store| {
+            let bucket = not_a_link(rows, &volume, &name)?;
+            quotas::changed("bucket", bucket.quota(), usage::of_bucket(&bucket), wanted)
+        };
+        ctx.leader.read(check).await?;
         let names = (&*args.volume_name, &*args.bucket_name);
         limit_bucket(ctx.leader, names, wanted, QuotaMode::Bucket).await
     }
@@ -156,6 +166,7 @@ impl WriteOperation for SetBucketPropertyRequest {
         let mut bucket = not_a_link(apply, &args.volume_name, &args.bucket_name)?;
         let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
         let quota = quotas::changed("bucket", bucket.quota(), usage::of_bucket(&bucket), wanted)?;
+        check_mode(&bucket, wanted, QuotaMode::Bucket)?;
         (bucket.quota_bytes, bucket.quota_namespace) = quota.to_signed();
         quotas::update_mode(&mut bucket, 0);
         let is_new_owner = args
@@ -187,8 +198,8 @@ impl WriteOperation for SetBucketPropertyRequest {
     }
 }
 
-fn not_a_link(apply: &Apply<'_>, volume: &str, name: &str) -> Result<BucketRow> {
-    let bucket = namespace::bucket_entry(apply, volume, name)?;
+fn not_a_link(rows: &impl crate::rows::Rows, volume: &str, name: &str) -> Result<BucketRow> {
+    let bucket = namespace::bucket_entry(rows, volume, name)?;
     match namespace::is_link(&bucket) {
         false => Ok(bucket),
         true => Err(OmError::refused(
@@ -264,6 +275,11 @@ impl WriteOperation for SetDirectoryQuotaRequest {
             used,
             [self.max_space, self.max_names],
         )?;
+        check_mode(
+            &bucket,
+            [self.max_space, self.max_names],
+            QuotaMode::Directories,
+        )?;
         row.quota = Some(quota).filter(|quota| *quota != Quota::default());
         apply.put(
             tables::DIRECTORY_ID,
@@ -279,6 +295,23 @@ impl WriteOperation for SetDirectoryQuotaRequest {
     }
 }
 
+fn sets_limit(wanted: [Option<i64>; 2]) -> bool {
+    wanted
+        .iter()
+        .any(|limit| limit.is_some_and(|limit| limit > 0))
+}
+
+/// Refuses a limit if another change has undone [`limit_bucket`], so that mounts may buffer freely again.
+fn check_mode(bucket: &BucketRow, wanted: [Option<i64>; 2], needed: QuotaMode) -> Result<()> {
+    match sets_limit(wanted) && bucket.quota_mode() < needed {
+        true => Err(OmError::refused(
+            Status::QuotaError,
+            "The bucket was changed at the same time: set the quota again.",
+        )),
+        false => Ok(()),
+    }
+}
+
 /// If `wanted` sets a limit, raises the bucket's mode, and waits until all mounts follow it and have sent their buffers.
 async fn limit_bucket(
     leader: &Leader,
@@ -286,10 +319,7 @@ async fn limit_bucket(
     wanted: [Option<i64>; 2],
     mode: QuotaMode,
 ) -> Result<()> {
-    if !wanted
-        .iter()
-        .any(|limit| limit.is_some_and(|limit| limit > 0))
-    {
+    if !sets_limit(wanted) {
         return Ok(());
     }
     let names = (volume.to_owned(), bucket.to_owned());
@@ -310,8 +340,13 @@ async fn limit_bucket(
         quota: true,
         ..Default::default()
     };
-    leader.leases.broadcast(notice).await;
-    Ok(())
+    tokio::select! {
+        () = leader.leases.broadcast(notice) => Ok(()),
+        () = leader.clock.sleep(FLUSH_TIMEOUT) => Err(OmError::refused(
+            Status::QuotaError,
+            "A mount is still sending buffered changes, which the quota might refuse: set it again.",
+        )),
+    }
 }
 
 impl Operation for LimitBucketRequest {

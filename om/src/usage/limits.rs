@@ -245,7 +245,7 @@ pub(crate) fn changed(
         ))),
         Some(value) if value.unsigned_abs() >= used => Ok(Some(value.unsigned_abs())),
         Some(_) => Err(invalid(format!(
-            "Cannot update {kind} quota. {}{}Quota requested is less than used {what}Quota.",
+            "Cannot update {kind} quota. {}{}Quota requested is less than used {what}Quota. Used: {used}.",
             what[..1].to_uppercase(),
             &what[1..]
         ))),

@@ -48,7 +48,7 @@ impl Worker for Recount {
         // Commands that were stamped with the older layout come first.
         leader.tenure.read_barrier().await.map_err(OmError::from)?;
         let round = async {
-            for root in leader.read(|store| due_buckets(store)).await? {
+            for root in leader.read(due_buckets).await? {
                 recount(leader, root).await?;
             }
             leader.recount_due.notified().await;

@@ -49,8 +49,11 @@ pub(super) fn summary(node: &Node) -> Value {
     json!({ "used": space.used, "capacity": space.attainable(), "percentUsed": utilization(node) })
 }
 
+/// A name and its bytes.
+type Part = (&'static str, u64);
+
 /// Returns the name, the capacity, and the used and available bytes, of the filesystems and of Ozone's part of them.
-fn figures(node: &Node) -> [(&'static str, u64, [(&'static str, u64); 2]); 2] {
+fn figures(node: &Node) -> [(&'static str, u64, [Part; 2]); 2] {
     let space = space(node);
     let parts = |used| [("Used", used), ("Available", space.remaining)];
     [

@@ -6,6 +6,7 @@ use ozone_common::ids::DatanodeId;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::{DrainProgressResponse, SetOperationalStateRequest};
 
+use crate::container::LifeCycleState;
 use crate::error::ScmError;
 use crate::node::{Absence, Health, NodeView, OperationalState, is_maintenance};
 use crate::ops::{Command, SetOperationalState};
@@ -145,7 +146,8 @@ impl Scm {
         self.for_each_container(|container| {
             let is_held = |id: &DatanodeId| {
                 container.may_be_on(*id)
-                    && self.replicas.of(container).iter().any(|it| it.node == *id)
+                    && (container.state == LifeCycleState::Open
+                        || self.replicas.of(container).iter().any(|it| it.node == *id))
             };
             if container.replication.replicas() > needed && leaving.iter().any(is_held) {
                 needed = container.replication.replicas();

@@ -35,6 +35,8 @@ pub(crate) struct Container {
     pub(crate) members: Vec<DatanodeId>,
     /// Datanodes that were later chosen as replication targets.
     pub(crate) copies: Vec<DatanodeId>,
+    /// Datanodes from which the balancer has moved it. A replica there may vanish at any moment.
+    pub(crate) condemned: Vec<DatanodeId>,
 }
 
 impl Container {

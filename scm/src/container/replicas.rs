@@ -186,6 +186,7 @@ mod tests {
             changed_ms: 0,
             members: members.iter().map(|n| node_id(*n)).collect(),
             copies: Vec::new(),
+            condemned: Vec::new(),
         }
     }
 

@@ -39,6 +39,7 @@ fn container(state: LifeCycleState, replication: Replication) -> Container {
         changed_ms: 0,
         members: Vec::new(),
         copies: Vec::new(),
+        condemned: Vec::new(),
     }
 }
 

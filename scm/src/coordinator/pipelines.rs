@@ -11,7 +11,7 @@ use ozone_proto::scm::{self as wire, command::Body};
 use super::Coordinator;
 use crate::container::LifeCycleState;
 use crate::error::ScmError;
-use crate::node::{CommandKey, Health, NodeCommand};
+use crate::node::{CommandKey, Health, NodeCommand, is_maintenance};
 use crate::ops::{AddPipeline, ClosePipeline, Command, OpenPipeline, RemovePipeline};
 use crate::pipeline::Pipeline;
 use crate::pipeline::create::{Limits, NewPipeline, plan};
@@ -111,7 +111,9 @@ impl Coordinator {
         let absent = members.find(|member| member.absence.is_some())?;
         Some(CloseRequest {
             reason: format!("{} is {}", absent.id, absent.state().as_str_name()),
-            can_wait: true,
+            // A decommission does not wait for the replacement of an unused pipeline.
+            can_wait: is_maintenance(absent.state())
+                || model.open_containers(pipeline.id).next().is_some(),
         })
     }
 

@@ -13,7 +13,9 @@ pub(crate) enum AdmissionError {
     #[error("the registration has no valid datanode uuid: got {found:?}")]
     NoIdentity { found: String },
     /// The datanode belongs to another cluster.
-    #[error("datanode {node} belongs to cluster {theirs}, but this SCM serves cluster {ours}")]
+    #[error(
+        "datanode {node} belongs to cluster {theirs}, but this SCM serves cluster {ours}: correct the datanode's SCM addresses, or empty this SCM's directories and bootstrap it"
+    )]
     OtherCluster {
         node: String,
         theirs: String,

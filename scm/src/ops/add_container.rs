@@ -62,6 +62,7 @@ impl Op for AddContainer {
             changed_ms: self.at_ms,
             members: uuids_from(&self.members).unwrap_or_default(),
             copies: Vec::new(),
+            condemned: Vec::new(),
         }));
         Ok(Outcome::First(id))
     }

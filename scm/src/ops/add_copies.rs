@@ -46,11 +46,11 @@ impl Op for AddCopies {
                 continue;
             };
             // A member that has lost its replica is recorded like any other target.
-            if container.copies.contains(&node) {
-                continue;
-            }
             let mut container: Container = container.as_ref().clone();
-            container.copies.push(node);
+            container.condemned.retain(|condemned| *condemned != node);
+            if !container.copies.contains(&node) {
+                container.copies.push(node);
+            }
             out.push(Change::Container(container));
         }
         Ok(Outcome::Done)

@@ -9,6 +9,7 @@ pub(crate) mod add_datanode;
 pub(crate) mod add_deleted_blocks;
 pub(crate) mod add_pipeline;
 pub(crate) mod close_pipeline;
+pub(crate) mod condemn_replica;
 pub(crate) mod container_state;
 pub(crate) mod deactivate_pipeline;
 pub(crate) mod open_pipeline;
@@ -29,6 +30,7 @@ pub(crate) use add_datanode::AddDatanode;
 pub(crate) use add_deleted_blocks::{AddDeletedBlocks, ContainerBlocks};
 pub(crate) use add_pipeline::AddPipeline;
 pub(crate) use close_pipeline::ClosePipeline;
+pub(crate) use condemn_replica::CondemnReplica;
 pub(crate) use container_state::MoveContainer;
 pub(crate) use deactivate_pipeline::DeactivatePipeline;
 pub(crate) use open_pipeline::OpenPipeline;
@@ -66,7 +68,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
     )]
     pub(crate) command: Option<Command>,
 }
@@ -110,6 +112,8 @@ pub(crate) enum Command {
     SetReplicationManager(SetReplicationManager),
     #[prost(message, tag = "19")]
     SetBalancer(SetBalancer),
+    #[prost(message, tag = "20")]
+    CondemnReplica(CondemnReplica),
 }
 
 impl Command {
@@ -134,6 +138,7 @@ impl Command {
             Self::DeactivatePipeline(op) => op,
             Self::SetReplicationManager(op) => op,
             Self::SetBalancer(op) => op,
+            Self::CondemnReplica(op) => op,
         }
     }
 
@@ -144,7 +149,8 @@ impl Command {
             Self::SetOperationalState(_)
             | Self::DeactivatePipeline(_)
             | Self::SetReplicationManager(_)
-            | Self::SetBalancer(_) => 4,
+            | Self::SetBalancer(_)
+            | Self::CondemnReplica(_) => 4,
             _ => FIRST_VERSION,
         }
     }

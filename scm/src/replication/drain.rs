@@ -67,11 +67,10 @@ impl Drain {
             {
                 return;
             }
+            LifeCycleState::Closing if self.held.is_none() && view.is_unwritten() => return,
             LifeCycleState::Closed if !is_changing && view.suffices(view.safe().count()) => return,
             LifeCycleState::Closed => &mut self.progress.under_replicated,
-            LifeCycleState::QuasiClosed
-                if view.is_member_lost() && view.has_enough_quasi_closed() =>
-            {
+            LifeCycleState::QuasiClosed if view.is_stuck() && view.has_enough_quasi_closed() => {
                 return;
             }
             _ => &mut self.progress.unclosed,

@@ -25,7 +25,7 @@ pub(crate) fn health_of(view: &ReplicationView<'_>) -> &'static str {
             _ if is_empty => "EMPTY",
             _ if replicas.is_empty() => "MISSING",
             _ if replicas.iter().all(is_damaged) => "UNHEALTHY",
-            LifeCycleState::QuasiClosed if view.is_member_lost() => "QUASI_CLOSED_STUCK",
+            LifeCycleState::QuasiClosed if view.is_stuck() => "QUASI_CLOSED_STUCK",
             LifeCycleState::QuasiClosed => "HEALTHY",
             _ if view.is_under_replicated() => "UNDER_REPLICATED",
             _ if view.safe().count() > container.replication.replicas() => "OVER_REPLICATED",

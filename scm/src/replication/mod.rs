@@ -116,9 +116,19 @@ impl ReplicationView<'_> {
         known.chain(any.map(|node| node.id)).collect()
     }
 
-    /// Returns the good replicas on datanodes that are healthy and in service.
+    fn is_condemned(&self, id: DatanodeId) -> bool {
+        self.container.condemned.contains(&id)
+    }
+
+    /// Returns the good replicas whose deletion no leader has begun.
+    fn lasting(&self) -> impl Iterator<Item = &Replica> {
+        self.good()
+            .filter(|replica| !self.is_condemned(replica.node))
+    }
+
+    /// Returns the lasting replicas on datanodes that are healthy and in service.
     fn safe(&self) -> impl Iterator<Item = &Replica> {
-        self.good().filter(|replica| self.writable(replica.node))
+        self.lasting().filter(|replica| self.writable(replica.node))
     }
 
     /// Whether `in_service` replicas and those in maintenance are enough. A datanode that is down reports nothing, so
@@ -127,7 +137,9 @@ impl ReplicationView<'_> {
         let wanted = self.container.replication.replicas();
         let has_replica = |node: &&NodeView| {
             let is_down = !node.registered || node.health == Health::Dead;
-            is_maintenance(node.state) && (is_down || self.good().any(|r| r.node == node.id))
+            is_maintenance(node.state)
+                && !self.is_condemned(node.id)
+                && (is_down || self.good().any(|r| r.node == node.id))
         };
         let in_maintenance = || {
             let holders = self.holders().into_iter().filter_map(|id| self.node(id));
@@ -138,7 +150,7 @@ impl ReplicationView<'_> {
     }
 
     fn is_under_replicated(&self) -> bool {
-        !self.suffices(self.good().filter(|r| self.in_service(r.node)).count())
+        !self.suffices(self.lasting().filter(|r| self.in_service(r.node)).count())
     }
 
     /// Whether the replica is closed, undamaged and up to date.
@@ -198,6 +210,18 @@ impl ReplicationView<'_> {
         self.container.members.is_empty() || self.container.members.iter().any(is_dead)
     }
 
+    /// Whether a quasi-closed container may never close.
+    fn is_stuck(&self) -> bool {
+        let whole = self.replicas.iter().filter(|replica| !is_damaged(replica));
+        self.is_member_lost() || !self.is_quorum(whole)
+    }
+
+    /// Whether a quorum of the members answers without a replica, so that no write was acknowledged.
+    fn is_unwritten(&self) -> bool {
+        let answering = self.container.members.iter().filter(|id| self.usable(**id));
+        self.replicas.is_empty() && answering.count() >= self.container.replication.quorum()
+    }
+
     /// Whether enough undamaged replicas are in service, among them the most recent.
     fn has_enough_quasi_closed(&self) -> bool {
         let whole = self.replicas.iter().filter(|replica| !is_damaged(replica));
@@ -213,9 +237,8 @@ impl ReplicationView<'_> {
     /// Otherwise the container closes once all members have reported.
     fn copy_quasi_closed(&self, busy: impl Fn(DatanodeId) -> usize) -> Option<ReplicationTask> {
         let members = &self.container.members;
-        let whole = self.replicas.iter().filter(|replica| !is_damaged(replica));
         let member_lost = self.is_member_lost();
-        if self.has_enough_quasi_closed() || (!member_lost && self.is_quorum(whole)) {
+        if self.has_enough_quasi_closed() || !self.is_stuck() {
             return None;
         }
         let quasi = || {
@@ -263,7 +286,7 @@ impl ReplicationView<'_> {
 
     /// Picks a surplus replica, provided that `wanted` good replicas are on healthy datanodes. In order of preference:
     ///
-    /// 1. A stale or damaged replica.
+    /// 1. A stale, damaged or condemned replica.
     /// 2. A replica that missed deletion transactions while its datanode was dead. These are not resent.
     /// 3. The replica on the fullest datanode.
     fn delete(&self, wanted: usize) -> Option<ReplicationTask> {
@@ -272,7 +295,8 @@ impl ReplicationView<'_> {
             return None;
         }
         let bad = self.replicas.iter().filter(|r| self.usable(r.node));
-        let mut bad = bad.filter(|r| self.is_stale(r) || is_damaged(r));
+        let mut bad =
+            bad.filter(|r| self.is_stale(r) || is_damaged(r) || self.is_condemned(r.node));
         let bad = bad.next().filter(|_| !self.is_disputed()).map(|r| r.node);
         let worst = safe
             .iter()

@@ -19,6 +19,7 @@ fn closed() -> Container {
         changed_ms: 0,
         members: Vec::new(),
         copies: Vec::new(),
+        condemned: Vec::new(),
     }
 }
 
@@ -334,4 +335,16 @@ fn a_move_deletes_its_source_only_while_all_other_replicas_are_safe() {
     assert_eq!(step(&replicas, &nodes), None);
     nodes[3] = with_state(OperationalState::Decommissioning, node(4, 900));
     assert_eq!(step(&replicas, &nodes), None);
+}
+
+#[test]
+fn the_next_leader_deletes_the_source_of_a_move_and_never_its_target() {
+    let moved = Container {
+        replication: Replication::One,
+        condemned: vec![node_id(1)],
+        ..closed()
+    };
+    let (replicas, nodes) = ([replica(1, 7), replica(2, 7)], [node(1, 900), node(2, 100)]);
+    assert_eq!(decide(&moved, &replicas, &nodes, |_| 0), deletion(1));
+    assert_eq!(decide(&moved, &replicas[..1], &nodes, |_| 0), task(1, 2));
 }

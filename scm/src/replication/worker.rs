@@ -17,8 +17,8 @@ use crate::container::replicas::Replica;
 use crate::container::{Container, id_to_wire};
 use crate::error::ScmError;
 use crate::node::{CommandKey, Health, NodeCommand};
-use crate::ops::Command;
 use crate::ops::add_copies::{AddCopies, Copy};
+use crate::ops::{Command, CondemnReplica};
 use crate::rows::uuid_bytes;
 use crate::scm::{CONTAINER_PAGE, Scm};
 
@@ -205,7 +205,7 @@ impl Replicator {
         });
         self.failed
             .retain(|_, at| now.saturating_sub(*at) < timeout);
-        let mut scheduled = Vec::new();
+        let (mut scheduled, mut moved) = (Vec::new(), Vec::new());
         let mut counts = self.task_counts();
         for container in containers {
             let replicas = self.scm.replicas.of(container);
@@ -248,8 +248,11 @@ impl Replicator {
             self.in_flight.insert(container.id, (task, now));
             counts = self.task_counts();
             scheduled.push((container.id, task));
+            if let (Some(_), ReplicationTask::Delete { node }) = (planned, task) {
+                moved.push((container.id, node));
+            }
         }
-        if let Err(error) = self.record_copies(&scheduled).await {
+        if let Err(error) = self.record_tasks(&scheduled, &moved).await {
             let ids: Vec<_> = scheduled.into_iter().map(|(id, _)| id).collect();
             self.in_flight.retain(|id, _| !ids.contains(id));
             self.scm.replication_queue.mark(&ids);
@@ -277,10 +280,12 @@ impl Replicator {
             && replicas.iter().any(|replica| open.contains(&replica.state))
     }
 
-    /// Persists the copy targets before dispatch. SCM would otherwise ignore their reports.
-    async fn record_copies(
+    /// Persists the copy targets before dispatch: SCM would otherwise ignore their reports. Also persists the sources of
+    /// the `moved` replicas, because the next leader might choose another surplus replica.
+    async fn record_tasks(
         &self,
         scheduled: &[(ContainerId, ReplicationTask)],
+        moved: &[(ContainerId, DatanodeId)],
     ) -> Result<(), ScmError> {
         let copies = scheduled.iter().filter_map(|(id, task)| match task {
             ReplicationTask::Copy { target, .. } => Some(Copy {
@@ -293,6 +298,13 @@ impl Replicator {
         if !copies.is_empty() {
             let add = Command::AddCopies(AddCopies { copies });
             self.scm.log.propose(add).await?;
+        }
+        for (id, node) in moved {
+            let (container, node) = (id.get(), uuid_bytes(*node));
+            self.scm
+                .log
+                .propose(Command::CondemnReplica(CondemnReplica { container, node }))
+                .await?;
         }
         Ok(())
     }

@@ -1,7 +1,10 @@
 //! `ScmAdminService`: status, container, safe mode and membership commands for operators.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
+use futures::TryFutureExt;
+use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_common::ids::ContainerId;
 use ozone_proto::scm::scm_admin_service_server::ScmAdminService;
 use ozone_proto::scm::{
@@ -11,6 +14,7 @@ use ozone_proto::scm::{
     ListContainersRequest, ListContainersResponse, SetSafeModeRequest, SetSafeModeResponse,
     StatusRequest, StatusResponse, TransferLeadershipRequest, TransferLeadershipResponse,
 };
+use ozone_rpc::server::PeerInfo;
 use ozone_security::identity::Role;
 use tonic::{Request, Response, Status};
 
@@ -25,7 +29,7 @@ use crate::transport::require;
 const PAGE_SIZE: usize = 10_000;
 
 #[derive(Clone)]
-pub(crate) struct AdminService(pub(crate) Arc<Scm>);
+pub(crate) struct AdminService(pub(crate) Arc<Scm>, pub(crate) Option<AuditLog>);
 
 #[tonic::async_trait]
 impl ScmAdminService for AdminService {
@@ -63,10 +67,13 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<CloseContainerRequest>,
     ) -> Result<Response<CloseContainerResponse>, Status> {
-        self.admit_administrator(&request)?;
-        let closed = self.close(request.into_inner().container_id).await;
-        closed.map_err(|error| status(&self.0, &error))?;
-        Ok(Response::new(CloseContainerResponse {}))
+        self.change(
+            "CLOSE_CONTAINER",
+            &request,
+            self.close(request.get_ref().container_id)
+                .map_ok(|()| CloseContainerResponse {}),
+        )
+        .await
     }
 
     async fn get_safe_mode(
@@ -81,9 +88,13 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<SetSafeModeRequest>,
     ) -> Result<Response<SetSafeModeResponse>, Status> {
-        self.admit_administrator(&request)?;
-        let changed = self.change_safe_mode(request.get_ref().on).await;
-        self.reply(changed.map(|()| SetSafeModeResponse {}))
+        self.change(
+            "SET_SAFE_MODE",
+            &request,
+            self.change_safe_mode(request.get_ref().on)
+                .map_ok(|()| SetSafeModeResponse {}),
+        )
+        .await
     }
 
     async fn get_roles(
@@ -98,18 +109,28 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<TransferLeadershipRequest>,
     ) -> Result<Response<TransferLeadershipResponse>, Status> {
-        self.admit_administrator(&request)?;
-        let done = self.0.transfer_leadership(&request.get_ref().scm).await;
-        self.reply(done.map(|()| TransferLeadershipResponse {}))
+        self.change(
+            "TRANSFER_LEADERSHIP",
+            &request,
+            self.0
+                .transfer_leadership(&request.get_ref().scm)
+                .map_ok(|()| TransferLeadershipResponse {}),
+        )
+        .await
     }
 
     async fn decommission_scm(
         &self,
         request: Request<DecommissionScmRequest>,
     ) -> Result<Response<DecommissionScmResponse>, Status> {
-        self.admit_administrator(&request)?;
-        let done = self.0.decommission(&request.get_ref().scm).await;
-        self.reply(done.map(|()| DecommissionScmResponse {}))
+        self.change(
+            "DECOMMISSION_SCM",
+            &request,
+            self.0
+                .decommission(&request.get_ref().scm)
+                .map_ok(|()| DecommissionScmResponse {}),
+        )
+        .await
     }
 
     async fn compare_replicas(
@@ -124,8 +145,12 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<wire::SetOperationalStateRequest>,
     ) -> Result<Response<wire::DrainProgressResponse>, Status> {
-        self.admit_as_leader(&request)?;
-        self.reply(self.0.set_operational_state(request.get_ref()).await)
+        self.change(
+            "SET_OPERATIONAL_STATE",
+            &request,
+            self.0.set_operational_state(request.get_ref()),
+        )
+        .await
     }
 
     async fn get_drain_progress(
@@ -156,52 +181,68 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<wire::CreateContainerRequest>,
     ) -> Result<Response<wire::GetContainerResponse>, Status> {
-        self.admit_as_leader(&request)?;
-        self.reply(self.0.create_requested_container(request.get_ref()).await)
+        self.change(
+            "CREATE_CONTAINER",
+            &request,
+            self.0.create_requested_container(request.get_ref()),
+        )
+        .await
     }
 
     async fn create_pipeline(
         &self,
         request: Request<wire::CreatePipelineRequest>,
     ) -> Result<Response<ozone_proto::hdds::Pipeline>, Status> {
-        self.admit_as_leader(&request)?;
-        self.reply(self.0.create_pipeline(request.get_ref().factor).await)
+        self.change(
+            "CREATE_PIPELINE",
+            &request,
+            self.0.create_pipeline(request.get_ref().factor),
+        )
+        .await
     }
 
     async fn set_pipeline_state(
         &self,
         request: Request<wire::SetPipelineStateRequest>,
     ) -> Result<Response<wire::AdminDone>, Status> {
-        self.admit_as_leader(&request)?;
-        self.reply(self.0.set_pipeline_state(request.get_ref()).await)
+        self.change(
+            "SET_PIPELINE_STATE",
+            &request,
+            self.0.set_pipeline_state(request.get_ref()),
+        )
+        .await
     }
 
     async fn set_replication_manager(
         &self,
         request: Request<wire::SetReplicationManagerRequest>,
     ) -> Result<Response<wire::AdminDone>, Status> {
-        self.admit_as_leader(&request)?;
-        self.reply(
-            self.0
-                .set_replication_manager(request.get_ref().stopped)
-                .await,
+        self.change(
+            "SET_REPLICATION_MANAGER",
+            &request,
+            self.0.set_replication_manager(request.get_ref().stopped),
         )
+        .await
     }
 
     async fn start_balancer(
         &self,
         request: Request<wire::StartBalancerRequest>,
     ) -> Result<Response<wire::BalancerStatus>, Status> {
-        self.admit_as_leader(&request)?;
-        self.reply(self.0.start_balancer(request.into_inner()).await)
+        self.change(
+            "START_BALANCER",
+            &request,
+            self.0.start_balancer(request.get_ref().clone()),
+        )
+        .await
     }
 
     async fn stop_balancer(
         &self,
         request: Request<wire::StopBalancerRequest>,
     ) -> Result<Response<wire::AdminDone>, Status> {
-        self.admit_as_leader(&request)?;
-        self.reply(self.0.stop_balancer().await)
+        self.change("STOP_BALANCER", &request, self.0.stop_balancer())
+            .await
     }
 
     async fn get_balancer(
@@ -241,6 +282,38 @@ impl AdminService {
         self.reply(self.0.log.require_leader()).map(drop)
     }
 
+    /// Runs an administrator's change at the leader, and writes it to the audit log.
+    async fn change<T: Debug + Sync, R>(
+        &self,
+        op: &str,
+        request: &Request<T>,
+        work: impl Future<Output = Result<R, ScmError>>,
+    ) -> Result<Response<R>, Status> {
+        let line = self.1.as_ref().map(|log| {
+            let caller = require(request, &self.0.identity, ROLES).ok().flatten();
+            log.begin(Event {
+                user: caller.map(|caller| caller.id).unwrap_or_default(),
+                ip: request.extensions().get::<PeerInfo>().map(|peer| peer.address.ip()),
+                op: op.to_owned(),
+                params: serde_json::json!({ "request": shortened(&format!("{:?}", request.get_ref())) }),
+                failure: None,
+            })
+        });
+        let outcome = match self.admit_as_leader(request) {
+            Ok(()) => self.reply(work.await),
+            Err(refusal) => Err(refusal),
+        };
+        if let Some(line) = line {
+            line.finish(
+                outcome
+                    .as_ref()
+                    .err()
+                    .map(|status| status.message().to_owned()),
+            );
+        }
+        outcome
+    }
+
     fn reply<T>(&self, outcome: Result<T, ScmError>) -> Result<Response<T>, Status> {
         outcome
             .map(Response::new)
@@ -271,7 +344,6 @@ impl AdminService {
     }
 
     async fn close(&self, id: i64) -> Result<(), ScmError> {
-        self.0.log.require_leader()?;
         let id = self.0.known_container(id)?.id;
         self.0.work_queue.request_close(id);
         self.0.wait_for_pass().await;

@@ -7,6 +7,7 @@ mod bench;
 mod bucket_links;
 mod examples;
 mod freon;
+mod key_commands;
 mod om_checksum;
 mod ozone_fs;
 mod ozone_fs_tools;

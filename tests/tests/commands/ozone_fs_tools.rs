@@ -13,8 +13,8 @@ use ozone_tests::{Cluster, ClusterOptions};
 const TRASH: [&str; 2] = ["-D", "fs.trash.interval=60"];
 
 /// The CRC-32C of `data`, bit by bit.
-fn crc32c(data: &[u8]) -> u32 {
-    const POLYNOMIAL: u32 = 0x82f6_3b78;
+fn crc32(data: &[u8]) -> u32 {
+    const POLYNOMIAL: u32 = 0xedb8_8320;
     let shift = |crc: u32| (crc >> 1) ^ (POLYNOMIAL * (crc & 1));
     let add = |crc: u32, byte: &u8| (0..8).fold(crc ^ u32::from(*byte), |crc, _| shift(crc));
     !data.iter().fold(!0, add)
@@ -35,11 +35,7 @@ fn removed_files_stay_in_the_trash_until_expunged() {
     fs::write(bucket.join("a/b/file"), "first").unwrap();
     let om = format!("ofs://{}/vol/bucket", cluster.om_address());
     let file = format!("{om}/a/b/file");
-    let moved = refused(&cluster, 0, &with_trash(&["-rm", &file]));
-    assert_eq!(
-        moved,
-        format!("Moved: '{file}' to trash at: {om}/{trash}/Current/a/b/file\n")
-    );
+    assert_eq!(refused(&cluster, 0, &with_trash(&["-rm", &file])), "");
     assert_eq!(fs::read(current.join("a/b/file")).unwrap(), b"first");
     // The name now collides in the trash.
     fs::write(bucket.join("a/b/file"), "second").unwrap();
@@ -50,11 +46,7 @@ fn removed_files_stay_in_the_trash_until_expunged() {
     assert!(!bucket.join("a").exists());
 
     // Expunge creates a timestamped checkpoint, and keeps checkpoints younger than an hour.
-    let created = refused(&cluster, 0, &with_trash(&["-expunge"]));
-    assert!(
-        created.starts_with("Created trash checkpoint: "),
-        "{created}"
-    );
+    assert_eq!(refused(&cluster, 0, &with_trash(&["-expunge"])), "");
     assert!(!current.exists());
     let checkpoints: Vec<_> = fs::read_dir(bucket.join(&trash)).unwrap().collect();
     assert_eq!(checkpoints.len(), 1);
@@ -66,11 +58,7 @@ fn removed_files_stay_in_the_trash_until_expunged() {
         bucket.join(&trash).join("200101000000"),
     )
     .unwrap();
-    let removed = refused(&cluster, 0, &with_trash(&["-expunge"]));
-    assert!(
-        removed.starts_with("Deleted trash checkpoint: "),
-        "{removed}"
-    );
+    assert_eq!(refused(&cluster, 0, &with_trash(&["-expunge"])), "");
     assert_eq!(fs::read_dir(bucket.join(&trash)).unwrap().count(), 0);
 
     fs::write(bucket.join("key"), "third").unwrap();
@@ -243,7 +231,7 @@ fn append_head_tail_checksum_and_getmerge_work() {
     assert!(head == whole[..1024]);
     let tail = fs_with(&cluster, &["-tail", file], b"").stdout;
     assert!(tail == whole[whole.len() - 1024..]);
-    let sum = format!("{file}\tCOMPOSITE-CRC32C\t{:08x}\n", crc32c(&whole));
+    let sum = format!("{file}\tCOMPOSITE-CRC32\t{:08x}\n", crc32(&whole));
     assert_eq!(ok(&cluster, &["-checksum", file]), sum);
 
     fs::create_dir_all(bucket.join("parts/deeper")).unwrap();

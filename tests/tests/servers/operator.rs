@@ -44,9 +44,12 @@ fn bad_names_and_addresses_are_refused_by_shell_and_mount_alike() {
         &cluster.ozone(&["sh", "bucket", "create", "/vol/no_good"]),
         &["INVALID_BUCKET_NAME"],
     );
-    refused(
-        &cluster.ozone(&["sh", "bucket", "create", "/vol/a/b"]),
-        &["Delimiters (/) not allowed in bucket name"],
+    assert_eq!(
+        cluster
+            .ozone(&["sh", "bucket", "create", "/vol/a/b"])
+            .status
+            .code(),
+        Some(2)
     );
     refused(
         &cluster.ozone(&["sh", "key", "put", "/vol/missing/key", local]),

@@ -30,7 +30,7 @@ fn fill(via: &mut Interface, writer: usize) -> BTreeMap<String, Run> {
             match via.extend(
                 &path,
                 &[run],
-                writer % 2 == 0 && matches!(via, Interface::Mount(_)),
+                writer.is_multiple_of(2) && matches!(via, Interface::Mount(_)),
             ) {
                 Ok(()) => drop(written.insert(path, run)),
                 Err(error) if error.to_lowercase().contains("quot") => break,

@@ -160,3 +160,17 @@ fn writes_continue_during_a_maintenance_and_replicas_are_replaced_only_after_its
     (2..=3).for_each(|n| cluster.kill9(Daemon::Datanode(n)));
     assert_files(&cluster, "bucket", 0..3);
 }
+
+#[test]
+fn an_unused_pipeline_of_three_does_not_hold_up_a_decommission() {
+    let cluster = Daemons::start(options(3, "ONE"));
+    await_value(
+        &cluster,
+        "pipeline list -r THREE",
+        "/0/pipelineState",
+        "OPEN",
+    );
+    let id = uuid(&cluster, 1);
+    admin(&cluster, &format!("datanode decommission {id}"));
+    await_node(&cluster, &id, "opState", "DECOMMISSIONED");
+}

@@ -361,6 +361,12 @@ fn an_scm_of_another_cluster_at_a_configured_address_is_skipped() {
         cluster.version(1, "clusterID"),
         cluster.version(2, "clusterID")
     );
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(1, &["scm", "--bootstrap"]);
+        let is_refused =
+            String::from_utf8_lossy(&output.stderr).contains("another SCM runs cluster");
+        is_refused.then_some(()).ok_or(format!("{output:?}"))
+    });
     for daemon in [Daemon::Datanode(1), Daemon::Om] {
         cluster.daemons.kill9(daemon);
         cluster.daemons.start_one(daemon);

@@ -1,0 +1,157 @@
+//! `ozone sh key cp`, `rewrite` and `checksum`, which read a whole key.
+
+use std::io;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use ozone_client::Client;
+use ozone_client::objects::{KeyName, NewKey};
+use ozone_common::checksum::RunningCrc;
+use serde_json::json;
+use tokio_util::io::StreamReader;
+
+use super::Target;
+use crate::address::Address;
+use crate::content::Content;
+use crate::error::{CliError, Result};
+use crate::output::print_json;
+use crate::progress;
+use crate::replication::ReplicationOptions;
+use crate::sh::print_stderr;
+use crate::shell::Shell;
+
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Cp {
+    /// [o3://HOST[:PORT]/]VOLUME/BUCKET
+    #[arg(value_name = "URI")]
+    uri: String,
+    /// The key to copy
+    from: String,
+    /// The new key
+    to: String,
+    #[command(flatten)]
+    replication: ReplicationOptions,
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Rewrite {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    replication: ReplicationOptions,
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Checksum {
+    #[command(flatten)]
+    target: Target,
+    /// How the checksums of blocks are combined
+    #[arg(short, long, default_value = "COMPOSITE_CRC", value_parser = ["COMPOSITE_CRC"])]
+    combine_mode: String,
+}
+
+/// Stores `content` as `to`, with its metadata and tags.
+async fn store(client: &Client, mut content: Content, to: KeyName<'_>, new: NewKey) -> Result<()> {
+    let new = NewKey {
+        metadata: std::mem::take(&mut content.info.metadata),
+        tags: std::mem::take(&mut content.info.tags),
+        ..new
+    };
+    let bar = progress::bar(content.info.data_size);
+    let pieces = stream::try_unfold(content, async |mut content: Content| {
+        let pieces = content
+            .next()
+            .await
+            .map_err(|error| io::Error::other(error.to_string()))?;
+        Ok::<_, io::Error>(
+            (!pieces.is_empty()).then(|| (stream::iter(pieces).map(Ok::<_, io::Error>), content)),
+        )
+    });
+    let source = StreamReader::new(Box::pin(pieces.try_flatten()));
+    client
+        .objects()
+        .put_key(to, bar.wrap_async_read(source), new)
+        .await?;
+    Ok(())
+}
+
+impl Cp {
+    pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
+        let address = Address::parse(&self.uri)?;
+        let (from, to) = (
+            address.key_in_bucket(&self.from)?,
+            address.key_in_bucket(&self.to)?,
+        );
+        let new = NewKey {
+            replication: self.replication.or_configured(shell.config())?,
+            ..NewKey::default()
+        };
+        let client = shell.client(&address).await?;
+        store(
+            client,
+            Content::open(client, from, self.from.clone()).await?,
+            to,
+            new,
+        )
+        .await
+    }
+}
+
+impl Rewrite {
+    /// Fails, and changes nothing, if the key changes meanwhile.
+    pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
+        let address = Address::parse(&self.target.uri)?;
+        let missing =
+            || CliError::Argument("Replication type and config must be specified.".to_owned());
+        let (key, replication) = (
+            address.key()?,
+            self.replication.explicit()?.ok_or_else(missing)?,
+        );
+        let client = shell.client(&address).await?;
+        let content = Content::open(client, key, self.target.uri.clone()).await?;
+        let info = &content.info;
+        if info.factor == Some(replication.factor) {
+            print_stderr(&format!(
+                "Replication unchanged: RATIS/{}",
+                info.factor().as_str_name()
+            ));
+            return Ok(());
+        }
+        if info
+            .inode
+            .as_ref()
+            .is_some_and(|inode| inode.row.as_ref().is_some_and(|row| row.nlink > 1))
+        {
+            let remedy = "has hard links, which would keep the old replication: use `key cp`";
+            return Err(CliError::Argument(format!("{} {remedy}", self.target.uri)));
+        }
+        let new = NewKey {
+            replication: Some(replication),
+            if_generation: Some(info.update_id()),
+            if_object: info.object_id,
+            ..NewKey::default()
+        };
+        store(client, content, key, new).await
+    }
+}
+
+impl Checksum {
+    pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
+        let address = Address::parse(&self.target.uri)?;
+        let key = address.key()?;
+        let mut content =
+            Content::open(shell.client(&address).await?, key, self.target.uri.clone()).await?;
+        let mut crc = RunningCrc::ieee();
+        while let pieces @ [_, ..] = &content.next().await?[..] {
+            pieces.iter().for_each(|piece| crc.update(piece));
+        }
+        print_json(&json!({
+            "volumeName": key.volume,
+            "bucketName": key.bucket,
+            "name": key.key,
+            "dataSize": content.info.data_size,
+            "algorithm": "COMPOSITE-CRC32",
+            "checksum": format!("{:08X}", crc.value()),
+        }))
+        .await
+    }
+}

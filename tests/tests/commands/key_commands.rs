@@ -1,0 +1,103 @@
+//! `ozone sh key cp`, `rewrite`, `checksum` and `put --expectedGeneration`, and several commands in one process.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::process::Command;
+
+use ozone_tests::cluster::binary;
+use ozone_tests::content::bytes;
+use ozone_tests::{Cluster, ClusterOptions};
+use serde_json::Value;
+
+fn json(cluster: &Cluster, line: &str) -> Value {
+    serde_json::from_str(&cluster.sh(line)).unwrap()
+}
+
+#[test]
+fn a_rewrite_changes_only_the_replication_and_a_copy_has_the_same_checksum() {
+    let cluster = Cluster::start(ClusterOptions {
+        datanodes: 3,
+        replication: Some("THREE"),
+        ..ClusterOptions::default()
+    });
+    let (bucket, content) = (cluster.bucket("vol", "bucket"), bytes(1, 5 << 20));
+    fs::write(bucket.join("a"), &content).unwrap();
+    cluster.sh("key rewrite -t RATIS -r ONE vol/bucket/a");
+    cluster.sh("key cp vol/bucket a b");
+    for (key, factor) in [("a", "ONE"), ("b", "THREE")] {
+        let info = json(&cluster, &format!("key info vol/bucket/{key}"));
+        assert_eq!(info["replicationConfig"]["replicationFactor"], factor);
+        assert!(fs::read(bucket.join(key)).unwrap() == content);
+    }
+    fs::write(bucket.join("digits"), "123456789").unwrap();
+    assert_eq!(
+        json(&cluster, "key checksum vol/bucket/digits")["checksum"],
+        "CBF43926"
+    );
+    fs::hard_link(bucket.join("b"), bucket.join("c")).unwrap();
+    assert!(
+        cluster
+            .sh_refused("key rewrite -t RATIS -r ONE vol/bucket/b")
+            .contains("hard links")
+    );
+}
+
+#[test]
+fn a_write_that_a_mount_still_buffers_changes_the_generation() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let (path, local) = (
+        cluster.bucket("vol", "bucket").join("key"),
+        cluster.scratch().join("local"),
+    );
+    fs::write(&local, "new").unwrap();
+    let put = |cluster: &Cluster| {
+        let generation = &json(cluster, "key info vol/bucket/key")["generation"];
+        format!(
+            "key put --expectedGeneration {generation} vol/bucket/key {}",
+            local.display()
+        )
+    };
+    let mut file = File::create(&path).unwrap();
+    let outdated = put(&cluster);
+    file.write_all(b"buffered").unwrap();
+    assert!(
+        cluster
+            .sh_refused(&outdated)
+            .contains("KEY_NOT_FOUND Generation mismatch")
+    );
+    drop(file);
+    assert_eq!(cluster.sh("key cat vol/bucket/key"), "buffered");
+    cluster.sh(&put(&cluster));
+    assert_eq!(fs::read(&path).unwrap(), b"new");
+}
+
+#[test]
+fn a_script_runs_as_the_named_user_and_stops_at_its_first_failure() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let mut command = Command::new(binary());
+    command.args([
+        "sh",
+        "--set",
+        &format!("ozone.om.address={}", cluster.om_address()),
+    ]);
+    let lines = [
+        "volume create vol",
+        "bucket create 'vol/one'",
+        "bucket create vol/two",
+        "snapshot create vol/two",
+    ];
+    for line in lines
+        .into_iter()
+        .chain(["volume info none", "volume create late"])
+    {
+        command.args(["--execute", line]);
+    }
+    let output = command.env("HADOOP_USER_NAME", "bilbo").output().unwrap();
+    assert_eq!(output.status.code(), Some(255), "{output:?}");
+    assert_eq!(json(&cluster, "volume info vol")["owner"], "bilbo");
+    cluster.sh_refused("volume info late");
+    assert_eq!(
+        json(&cluster, "bucket list vol --has-snapshot -l 1")[0]["name"],
+        "two"
+    );
+}
