@@ -35,9 +35,8 @@ impl Entry {
         user: Option<&str>,
         ip: Option<IpAddr>,
     ) -> Self {
-        let body = match &request.body {
-            None | Some(Body::KeepAlive(_) | Body::RenewLeases(_)) => return Self::default(),
-            Some(body) => body,
+        let Some(body) = request.body.as_ref().filter(|body| !body.is_heartbeat()) else {
+            return Self::default();
         };
         let mut all = Vec::new();
         body.targets(&mut |target| {

@@ -72,6 +72,12 @@ macro_rules! registry {
                 }
             }
 
+            fn is_heartbeat(&self) -> bool {
+                match self {
+                    $(Body::$verb(op) => op.is_heartbeat(),)*
+                }
+            }
+
             fn is_cancellable(&self) -> bool {
                 match self {
                     $(Body::$verb(op) => op.is_cancellable(),)*

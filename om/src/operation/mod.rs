@@ -46,6 +46,11 @@ pub(crate) trait Operation {
         false
     }
 
+    /// Whether the request only keeps a session or its leases alive. The audit log leaves it out.
+    fn is_heartbeat(&self) -> bool {
+        false
+    }
+
     /// Returns the file whose write delegations must be recalled first.
     fn content_access(&self) -> Option<ContentAccess<'_>> {
         None

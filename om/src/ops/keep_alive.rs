@@ -14,6 +14,10 @@ use crate::runner::Runner;
 impl Operation for KeepAliveRequest {
     type Reply = KeepAliveResponse;
 
+    fn is_heartbeat(&self) -> bool {
+        true
+    }
+
     fn access(&self) -> Access<'_> {
         Access::Authenticated
     }
@@ -56,6 +60,10 @@ impl LeaderOperation for KeepAliveRequest {
 
 impl Operation for RenewLeasesRequest {
     type Reply = RenewLeasesResponse;
+
+    fn is_heartbeat(&self) -> bool {
+        true
+    }
 
     fn access(&self) -> Access<'_> {
         Access::Authenticated

@@ -324,7 +324,7 @@ fn a_reservation_serves_only_the_buffered_writes_of_its_session_until_it_ends() 
         let request = CommitRequest {
             r#ref: file.r#ref.clone(),
             extents: vec![extent(mib.start * MIB, (mib.end - mib.start) * MIB, 1, 0)],
-            fencing_token: buffered.then_some(u64::MAX),
+            fencing_token: buffered.then_some(ozone_proto::UNFENCED - 1),
             ..Default::default()
         };
         om.call_as(session * u64::from(buffered), Body::Commit(request))

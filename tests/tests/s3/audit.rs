@@ -1,4 +1,4 @@
-//! The audit logs of the OM, SCM and the gateway.
+//! The audit logs of the OM and the gateway.
 
 use std::fs;
 use std::path::Path;
@@ -76,11 +76,5 @@ fn every_interface_leaves_its_user_target_address_and_result() {
     line(
         json!({ "logger": "OMAudit", "ret": "SUCCESS" }),
         "from-the-mount",
-    );
-
-    cluster.ozone(&["admin", "replicationmanager", "stop"]);
-    line(
-        json!({ "logger": "SCMAudit", "op": "SET_REPLICATION_MANAGER", "ret": "SUCCESS" }),
-        "stopped: true",
     );
 }

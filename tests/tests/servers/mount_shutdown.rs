@@ -65,10 +65,16 @@ fn a_killed_mount_exits_while_an_invalidation_waits_for_a_read() {
     let content = bytes(1, 4 << 20);
     fs::write(&path, &content).unwrap();
     signal(&daemons, Daemon::Datanode(1), Signal::SIGSTOP);
-    let mut reader = dd(&["count=1"], &format!("if={}", path.display()));
+    let read = || dd(&["count=1"], &format!("if={}", path.display()));
+    let (mut readers, mut last_start) = (vec![read()], std::time::Instant::now());
     let mount = daemons.pid(Daemon::Mount);
     wait_for(TIMEOUT, || {
-        is_stuck(reader.id(), "dd")?;
+        // A file that is opened just after a change of its size bypasses the page cache, so its reader locks no page.
+        if last_start.elapsed() > Duration::from_secs(5) {
+            readers.push(read());
+            last_start = std::time::Instant::now();
+        }
+        is_stuck(readers[readers.len() - 1].id(), "dd")?;
         // The OM notifies only lease holders, and the reader's own lease may be gone. `stat` takes a new one.
         fs::metadata(&path).unwrap();
         daemons.succeed(&["fs", "-chmod", "600", "/vol/bucket/f"]);
@@ -89,7 +95,7 @@ fn a_killed_mount_exits_while_an_invalidation_waits_for_a_read() {
         let _ = umount2(&daemons.mountpoint(), MntFlags::MNT_FORCE);
         std::panic::resume_unwind(stuck);
     }
-    assert!(!reader.wait().unwrap().success());
+    assert!(readers.iter_mut().all(|it| !it.wait().unwrap().success()));
     daemons.kill9(Daemon::Mount);
     signal(&daemons, Daemon::Datanode(1), Signal::SIGCONT);
     umount2(&daemons.mountpoint(), MntFlags::MNT_DETACH).unwrap();

@@ -105,3 +105,26 @@ fn a_dormant_pipeline_takes_no_container_and_a_closed_one_is_replaced() {
     write_file(&cluster, "bucket", 1);
     assert_files(&cluster, "bucket", 0..2);
 }
+
+#[test]
+fn a_refused_change_is_in_the_audit_log() {
+    let mut options = options(1, "ONE");
+    options.properties.push(("ozone.audit.dir", "{dir}/audit"));
+    let mut cluster = Daemons::new(options);
+    cluster.succeed(&["scm", "--init"]);
+    cluster.start_one(ozone_tests::Daemon::Scm);
+    assert_admin_refused(&cluster, "datanode decommission nowhere", &["nowhere"]);
+    wait_for(TIMEOUT, || {
+        let file = fs::read_dir(cluster.dir().join("audit")).unwrap().next();
+        let text = fs::read_to_string(file.unwrap().unwrap().path()).unwrap();
+        let parts = [
+            "| SCMAudit | user= | ip=127.0.0.1 | op=SET_OPERATIONAL_STATE",
+            "ret=FAILURE | Host nowhere",
+        ];
+        parts
+            .iter()
+            .all(|part| text.contains(part))
+            .then_some(())
+            .ok_or(text)
+    });
+}
