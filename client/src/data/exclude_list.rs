@@ -77,6 +77,11 @@ impl ExcludeList {
         self.lists.lock().has_datanode(uuid)
     }
 
+    /// Returns when the datanode's last failure expires.
+    pub(super) fn expiry_of(&self, uuid: &str) -> Option<Instant> {
+        self.lists.lock().datanodes.get(uuid).copied()
+    }
+
     /// Whether a write to the block is likely to fail or to be under-replicated.
     pub(super) fn has(&self, location: &LocatedBlock) -> bool {
         self.has_pipeline(location) || self.has_member(location)

@@ -99,6 +99,21 @@ impl Forward {
         }
     }
 
+    /// Probes the members further down while a response is late, so that their failures are not found one after another.
+    async fn probe(
+        &self,
+        members: &[DatanodeDetailsProto],
+        sent_at: Instant,
+    ) -> std::convert::Infallible {
+        for address in members
+            .iter()
+            .filter_map(|it| address(it, CLIENT_PORT).ok())
+        {
+            self.node.peers.wait_unresponsive(&address, sent_at).await;
+        }
+        std::future::pending().await
+    }
+
     async fn send(&self, address: &str, request: ContainerCommandRequestProto) -> Option<Reply> {
         let peers = &self.node.peers;
         let alive = peers
@@ -148,7 +163,12 @@ impl PendingForward {
         let (mut sent, mut sent_at) = (self, Instant::now());
         while let Some((address, reply)) = sent.to {
             let PendingForward { forward, rest, .. } = sent;
-            match forward.response(&address, reply, sent_at).await {
+            let response = tokio::select! {
+                biased;
+                response = forward.response(&address, reply, sent_at) => response,
+                never = forward.probe(&rest, sent_at) => match never {},
+            };
+            match response {
                 Ok(response) => {
                     if let Some(stored) = stored(&response) {
                         return stored;

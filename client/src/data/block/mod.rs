@@ -95,7 +95,10 @@ impl OpenBlock {
         let liveness = location.members.iter();
         let liveness = liveness.map(|member| env.nodes.liveness(member));
         let liveness: Vec<_> = liveness.collect::<Option<_>>().unwrap_or_default();
-        let responsive = || liveness.iter().position(|member| !member.is_unresponsive());
+        let responsive = || {
+            let all = (0..liveness.len()).filter(|index| !liveness[*index].is_unresponsive());
+            all.min_by_key(|index| env.exclude_list.expiry_of(&location.members[*index].uuid))
+        };
         let first = excluded.iter().position(|excluded| !excluded);
         let first = first.or_else(responsive).unwrap_or(0);
         Self {
@@ -306,6 +309,10 @@ impl OpenBlock {
             }
         }
         if !enough {
+            // The receiver may be the one that is cut off. As the latest failure, it is tried last for the next block.
+            self.env
+                .exclude_list
+                .add_datanode(&members[self.writer].uuid);
             return Progress::Failed(ClientError::unavailable(self.description(), reason));
         }
         self.uncommitted[index].state = ChunkState::Stored;

@@ -267,3 +267,24 @@ fn two_mounts_send_their_buffers_to_the_next_leader_without_waiting_for_each_oth
         assert!(!cluster.log(new).contains("slow to send its buffers"));
     });
 }
+
+/// One of the three receives the chunks first, and reports the two others as failed.
+#[test]
+fn writes_continue_while_any_datanode_is_cut_off_from_the_others_but_not_from_the_client() {
+    let mut cluster = Cluster::start(&BUCKETS);
+    for (n, datanode) in cluster.all(Role::Datanode).into_iter().enumerate() {
+        let mount = cluster.mount(&[], None);
+        let mut writer = program(&mount);
+        let mut write = |name: &str| {
+            let open = format!("open file {}/{name}-{n} WRONLY CREAT EXCL", BUCKETS[0]);
+            run(
+                &mut writer,
+                &format!("{open}; write file 1 100000; fsync file; close file"),
+            );
+        };
+        write("before");
+        Failure::Split.begin(&mut cluster, datanode);
+        write("during");
+        Failure::Split.end(&mut cluster, datanode);
+    }
+}
