@@ -27,7 +27,7 @@ fn write_keys(cluster: &Daemons, prefix: &str, count: usize) {
         "-n",
         &count.to_string(),
         "-t",
-        "32",
+        "256",
         "-s",
         "100",
         "-p",
@@ -96,7 +96,13 @@ fn transfers(cluster: &Daemons, om: usize) -> Vec<(u64, u64)> {
 
 #[test]
 fn a_new_om_gets_each_shared_file_once_even_if_it_is_killed_meanwhile() {
-    let mut cluster = start(&SHORT_LOG, 2);
+    // Each purge flushes the database, which would slow down a long fill.
+    let gap = if number("KEYS", 0) > 200_000 {
+        "50000"
+    } else {
+        SHORT_LOG[0].1
+    };
+    let mut cluster = start(&[(SHORT_LOG[0].0, gap)], 2);
     fill(&cluster);
     cluster.configure_oms(3..=3);
     let started = Instant::now();
