@@ -3,7 +3,7 @@
 mod attempt;
 mod followers;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -133,7 +133,7 @@ impl OmClient {
             let request = self.request(&call, body);
             match self.shared.read_from_any(&request).await {
                 Some(response) => outcome(response),
-                None => self.send(&call, &request, &AtomicBool::new(false)).await,
+                None => self.send(&call, &request, &AtomicU32::new(0)).await,
             }
         })
     }
@@ -148,7 +148,7 @@ impl OmClient {
         Box::pin(async move {
             let call = self.shared.calls.begin();
             let request = self.request(&call, body);
-            let received = AtomicBool::new(false);
+            let received = AtomicU32::new(0);
             let start = self.shared.clock.monotonic();
             loop {
                 let response = self.send(&call, &request, &received).await;
@@ -156,7 +156,7 @@ impl OmClient {
                     response,
                     Err(ClientError::NoOm { .. } | ClientError::Timeout { .. })
                 );
-                if !unanswered || !received.load(Ordering::Relaxed) {
+                if !unanswered || received.load(Ordering::Relaxed) == 0 {
                     return response;
                 }
                 let waited = self.shared.clock.monotonic().saturating_sub(start);
@@ -170,12 +170,12 @@ impl OmClient {
         })
     }
 
-    /// Sends a call until there is a reply or the deadline passes. Sets `received` when an OM may have received it.
+    /// Sends a call until there is a reply or the deadline passes. `received` counts the attempts that may have had an effect.
     async fn send(
         &self,
         call: &Call,
         request: &OmRequest,
-        received: &AtomicBool,
+        received: &AtomicU32,
     ) -> Result<Option<Response>> {
         let response = self.shared.failover.call(|server| {
             let mut request = request.clone();
@@ -183,11 +183,11 @@ impl OmClient {
                 context.lowest_pending_call = Some(call.lowest_pending().get());
             }
             async move {
-                // Set the flag first, because an attempt that times out is cancelled.
-                let before = received.swap(true, Ordering::Relaxed);
+                // Count it first, because an attempt that times out is cancelled.
+                received.fetch_add(1, Ordering::Relaxed);
                 let response = self.shared.attempt(server, request).await;
                 if response.as_ref().is_err_and(AttemptError::had_no_effect) {
-                    received.store(before, Ordering::Relaxed);
+                    received.fetch_sub(1, Ordering::Relaxed);
                 }
                 response
             }

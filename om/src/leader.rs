@@ -119,28 +119,29 @@ impl Leader {
     /// Proposes the request without revoking leases. Returns the encoded reply, which still contains the invalidations
     /// for [`send_invalidations`](Self::send_invalidations).
     pub async fn propose_raw(&self, mut request: OmRequest) -> Result<Bytes> {
+        let layout = self.decide(&mut request);
         if let Some(body) = &request.body {
-            check_layout(self.common_layout(), body.since_layout())?;
+            check_layout(layout, body.since_layout())?;
         }
-        self.decide(&mut request);
-        let layout = request.leader_context.and_then(|it| it.layout_version);
         let reply = self.tenure.propose(request.encode_to_vec().into()).await?;
-        if layout < Some(QUOTA_LAYOUT) {
+        if layout < QUOTA_LAYOUT {
             // The command may have created a bucket without counters.
             self.recount_due.notify_one();
         }
         Ok(reply)
     }
 
-    /// Adds the leader's time and defaults.
-    pub(crate) fn decide(&self, request: &mut OmRequest) {
+    /// Adds the leader's time and defaults. Returns the layout of the command.
+    pub(crate) fn decide(&self, request: &mut OmRequest) -> u32 {
+        let layout = self.common_layout();
         let decided = request.leader_context.unwrap_or_default();
         request.leader_context = Some(LeaderContext {
             time_ns: Some(self.clock.wall_ns()),
             replication: Some(self.default_replication),
-            layout_version: Some(self.common_layout()),
+            layout_version: Some(layout),
             ..decided
         });
+        layout
     }
 
     /// Removes the invalidations from the reply, and sends them to all leaseholders except `session`. `revoked` lists

@@ -128,9 +128,11 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(format_args!("cannot start threads: {error}")),
     };
-    let code = runtime.block_on(run(args));
+    let outcome = runtime.block_on(run(args));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-    exit_now(code)
+    // The error is the last line: threads that still run cannot log after it.
+    let _stderr = outcome.is_err().then(|| std::io::stderr().lock());
+    exit_now(outcome.unwrap_or_else(fail))
 }
 
 /// Returns the values of `--set` before the subcommand. clap drops them if there are others after it.
@@ -175,10 +177,10 @@ fn exit_now(code: ExitCode) -> ! {
     unsafe { nix::libc::_exit(status) }
 }
 
-async fn run(mut args: Args) -> ExitCode {
+async fn run(mut args: Args) -> Result<ExitCode, String> {
     let Some(mut command) = args.command else {
         eprint!("{}", Args::command().render_help());
-        return ExitCode::from(NO_COMMAND);
+        return Ok(ExitCode::from(NO_COMMAND));
     };
     if let Command::MountGuard { parent } = command {
         let guarded = ozone_fs::guard::guard(parent).await;
@@ -187,7 +189,7 @@ async fn run(mut args: Args) -> ExitCode {
     }
     if let Command::GenerateDocs { dir } = &command {
         let written = generate_docs::run(Args::command(), dir);
-        return written.map_or_else(fail, |()| ExitCode::SUCCESS);
+        return Ok(written.map_or_else(fail, |()| ExitCode::SUCCESS));
     }
     if let Command::Fs(fs) = &mut command {
         let generic = fs.take_generic();
@@ -195,10 +197,7 @@ async fn run(mut args: Args) -> ExitCode {
         args.sets.extend(generic.sets);
     }
     let sources = ConfigSources::of_process(args.conf, args.sets);
-    let config = match Config::load(&sources) {
-        Ok(config) => config,
-        Err(error) => return fail(error),
-    };
+    let config = Config::load(&sources).map_err(|error| error.to_string())?;
     // Scripts take any output of these on stderr for a failure.
     let is_quiet =
         matches!(command, Command::Sh(_) | Command::Fs(_)) && !std::io::stderr().is_terminal();
@@ -220,22 +219,20 @@ async fn run(mut args: Args) -> ExitCode {
     let outcome = match command {
         Command::Up(up) => {
             let dir = up.dir.clone();
-            if let Err(error) = up::prepare_dir(&dir) {
-                return fail(up::explain(&dir, error));
-            }
+            up::prepare_dir(&dir).map_err(|error| up::explain(&dir, error))?;
             let outcome = match log(Some(dir.join("ozone.log"))) {
                 Ok(()) => up::run(up, config).await,
                 Err(error) => Err(up::explain_log_error(&error)),
             };
             outcome.map_err(|error| up::explain(&dir, error))
         }
-        Command::Sh(sh) => return ozone_cli::run_sh(sh, &config).await,
-        Command::Fs(fs) => return ozone_cli::run_fs(fs, &config).await,
-        Command::S3(s3) => return ozone_cli::run_s3(s3, &config).await,
-        Command::Freon(freon) => return ozone_cli::run_freon(freon, &config).await,
-        Command::Admin(admin) => return admin::run(admin, config).await,
-        Command::Repair(repair) => return ozone_cli::run_repair(repair, &config).await,
-        Command::Getconf(getconf) => return conf::run(&getconf, &config),
+        Command::Sh(sh) => return Ok(ozone_cli::run_sh(sh, &config).await),
+        Command::Fs(fs) => return Ok(ozone_cli::run_fs(fs, &config).await),
+        Command::S3(s3) => return Ok(ozone_cli::run_s3(s3, &config).await),
+        Command::Freon(freon) => return Ok(ozone_cli::run_freon(freon, &config).await),
+        Command::Admin(admin) => return Ok(admin::run(admin, config).await),
+        Command::Repair(repair) => return Ok(ozone_cli::run_repair(repair, &config).await),
+        Command::Getconf(getconf) => return Ok(conf::run(&getconf, &config)),
         Command::Version => version::print(),
         daemon => match log(None) {
             Ok(()) => match daemon {
@@ -249,10 +246,7 @@ async fn run(mut args: Args) -> ExitCode {
             Err(error) => Err(error.to_string()),
         },
     };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(error),
-    }
+    outcome.map(|()| ExitCode::SUCCESS)
 }
 
 fn fail(error: impl std::fmt::Display) -> ExitCode {

@@ -133,8 +133,8 @@ impl Default for RaftOptions {
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(150),
-            election_min: Duration::from_millis(600),
-            election_max: Duration::from_millis(1200),
+            election_min: Duration::from_millis(400),
+            election_max: Duration::from_millis(800),
             propose_timeout: Duration::from_secs(30),
             segment_bytes: 8 << 20,
             flush_after_entries: Some(50_000),

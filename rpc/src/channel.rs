@@ -85,6 +85,12 @@ impl Channels {
         self.entry(address, |(_, liveness)| liveness.clone())
     }
 
+    /// Probes all servers. They often fail together, with a host or a rack, and a caller should not wait for each in turn.
+    pub(crate) fn check_all(&self) {
+        let open = self.open.lock();
+        open.values().for_each(|(_, liveness)| liveness.check());
+    }
+
     fn entry<T>(
         &self,
         address: &str,

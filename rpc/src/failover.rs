@@ -4,6 +4,8 @@
 //! follows leader hints, and tries the next server when one is unreachable. After each full round it backs off
 //! exponentially with jitter, until a deadline. Calls must be idempotent: they carry ids for the server's retry cache.
 
+mod hedge;
+
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt;
@@ -206,7 +208,8 @@ impl Failover {
         }
     }
 
-    /// Abandons an attempt as soon as its server fails a liveness probe, provided that there is another server.
+    /// Hedges an attempt when a liveness probe of its server is late, and abandons it when the probe fails, provided that
+    /// there is another server.
     pub fn with_liveness(mut self, channels: Arc<Channels>) -> Self {
         self.channels = Some(channels);
         self
@@ -228,22 +231,6 @@ impl Failover {
             .collect();
     }
 
-    /// Completes when `server` fails a liveness probe, at once if it has already. Race it against a request.
-    pub async fn unresponsive(&self, server: &str) {
-        let channels = self
-            .channels
-            .as_ref()
-            .filter(|_| self.servers.lock().len() > 1);
-        match channels.and_then(|channels| channels.liveness(server).ok()) {
-            Some(liveness) => {
-                liveness
-                    .wait_unresponsive(tokio::time::Instant::now())
-                    .await
-            }
-            None => std::future::pending().await,
-        }
-    }
-
     /// Returns the server that the next call tries first.
     pub fn leader(&self) -> String {
         self.leader.lock().clone()
@@ -260,11 +247,15 @@ impl Failover {
         loop {
             let server = round.server.clone();
             let limit = self.policy.attempt.min(round.left());
-            let outcome = tokio::select! {
+            let first = attempt(server.clone());
+            let (server, outcome) = tokio::select! {
                 biased;
-                () = self.unresponsive(&server) => None,
-                outcome = attempt(server.clone()) => Some(outcome),
-                () = self.clock.sleep(limit) => None,
+                hedged = self.hedge(&server, &mut attempt) => match hedged {
+                    Some((leader, reply)) => (leader, Some(Ok(reply))),
+                    None => (server, None),
+                },
+                outcome = first => (server, Some(outcome)),
+                () = self.clock.sleep(limit) => (server, None),
             };
             let (verdict, error) = match outcome {
                 Some(Ok(reply)) => {

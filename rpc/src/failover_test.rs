@@ -1,9 +1,11 @@
 //! Tests of leader discovery and retries.
 
 use ozone_common::clock::{ManualClock, SystemClock};
+use ozone_common::net::TcpNet;
 use ozone_common::rng::SeededRng;
 
 use super::*;
+use crate::channel::ClientIdentity;
 
 fn failover(clock: Arc<dyn Clock>) -> Failover {
     let servers = ["a:1", "b:1", "c:1"].map(str::to_owned).to_vec();
@@ -149,4 +151,30 @@ async fn reported_members_are_tried_after_the_configured_servers() {
         _ => Err(Status::unavailable("down")),
     });
     reply.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_call_reaches_the_new_leader_before_the_old_one_is_given_up() {
+    // Accepts connections, and never answers.
+    let hanging = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let old = hanging.local_addr().unwrap().to_string();
+    let channels = Arc::new(Channels::new(TcpNet::shared(), ClientIdentity::Plaintext));
+    let (clock, rng) = (Arc::new(SystemClock::new()), Arc::new(SeededRng::new(1)));
+    let servers = vec![old.clone(), "127.0.0.1:1".to_owned()];
+    let failover = Failover::new(servers, clock, rng, FailoverPolicy::default());
+    let failover = failover.with_liveness(channels);
+    let first_attempt = Arc::new(());
+    let reply = failover.call(async |server: String| {
+        if server == old {
+            let _in_flight = first_attempt.clone();
+            return std::future::pending().await;
+        }
+        Ok::<_, Status>(Arc::strong_count(&first_attempt))
+    });
+    assert_eq!(
+        reply.await.unwrap(),
+        2,
+        "the first attempt is still in flight"
+    );
+    assert_eq!(failover.leader(), "127.0.0.1:1");
 }

@@ -4,7 +4,7 @@
 //! overdue therefore triggers a probe, and any HTTP/2 response counts as success. A probe needs neither the server's
 //! disks nor flow-control credit, so a busy server responds too.
 
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -19,6 +19,8 @@ pub const PROBE_AFTER: Duration = Duration::from_millis(300);
 /// The probe timeout is counted in steps, so that a pause of this process uses up only one step, however long it lasts.
 const PROBE_STEP: Duration = Duration::from_millis(100);
 const PROBE_STEPS: u32 = 10;
+/// After this many of the steps, the server is suspected.
+const SUSPICION_STEPS: u32 = 2;
 /// A path that no service implements.
 const PROBE_PATH: &str = "/ozone.Liveness/Sign";
 
@@ -35,6 +37,8 @@ enum State {
     Alive(Option<Instant>),
     /// A probe is in flight.
     Probing,
+    /// The probe is late.
+    Suspected,
     /// The probe has timed out and is still in flight.
     Unresponsive,
     /// The server refuses connections, so calls fail at once.
@@ -55,12 +59,23 @@ impl Liveness {
     /// Completes as soon as the server is unresponsive, and never while probes succeed. Race it against the reply to a
     /// request sent at `sent_at`.
     pub async fn wait_unresponsive(self: &Arc<Self>, sent_at: Instant) {
+        self.probe_until(sent_at, |state| *state == State::Unresponsive)
+            .await;
+    }
+
+    /// Like [`wait_unresponsive`](Self::wait_unresponsive), but completes as soon as a probe is late. An overloaded
+    /// server is suspected too, so the request must not be abandoned yet.
+    pub async fn wait_suspected(self: &Arc<Self>, sent_at: Instant) {
+        self.probe_until(sent_at, |state| {
+            matches!(state, State::Suspected | State::Unresponsive)
+        })
+        .await;
+    }
+
+    async fn probe_until(self: &Arc<Self>, sent_at: Instant, reached: fn(&State) -> bool) {
         let mut state = self.state.subscribe();
         let mut due = sent_at + PROBE_AFTER;
-        while timeout_at(due, state.wait_for(|state| *state == State::Unresponsive))
-            .await
-            .is_err()
-        {
+        while timeout_at(due, state.wait_for(reached)).await.is_err() {
             self.check();
             due = Instant::now() + PROBE_AFTER;
         }
@@ -70,7 +85,9 @@ impl Liveness {
     pub async fn responds(self: &Arc<Self>) -> bool {
         self.check();
         let mut state = self.state.subscribe();
-        let outcome = state.wait_for(|state| *state != State::Probing).await;
+        let outcome = state
+            .wait_for(|state| !matches!(state, State::Probing | State::Suspected))
+            .await;
         outcome.is_ok_and(|state| matches!(*state, State::Alive(_)))
     }
 
@@ -80,7 +97,7 @@ impl Liveness {
             let begins = match state {
                 State::Alive(at) => at.is_none_or(|at| at.elapsed() >= PROBE_AFTER),
                 State::Unreachable => true,
-                State::Probing | State::Unresponsive => false,
+                State::Probing | State::Suspected | State::Unresponsive => false,
             };
             if begins {
                 *state = State::Probing;
@@ -100,28 +117,24 @@ async fn run_probe(channel: Channel, liveness: Weak<Liveness>) {
         if let Some(liveness) = liveness.upgrade() {
             let previous = liveness.state.send_replace(state);
             debug_assert!(
-                matches!(previous, State::Probing | State::Unresponsive),
+                matches!(
+                    previous,
+                    State::Probing | State::Suspected | State::Unresponsive
+                ),
                 "only one probe may be in flight, but the state was {previous:?}"
             );
         }
     };
-    let outcome = match with_probe_timeout(probing.as_mut()).await {
-        Some(outcome) => outcome,
-        None => {
-            publish(State::Unresponsive);
-            probing.await
-        }
-    };
-    publish(outcome);
-}
-
-async fn with_probe_timeout<T>(mut probing: Pin<&mut impl Future<Output = T>>) -> Option<T> {
-    for _ in 0..PROBE_STEPS {
+    for step in 1..=PROBE_STEPS {
         if let Ok(outcome) = timeout(PROBE_STEP, probing.as_mut()).await {
-            return Some(outcome);
+            return publish(outcome);
+        }
+        if step == SUSPICION_STEPS {
+            publish(State::Suspected);
         }
     }
-    None
+    publish(State::Unresponsive);
+    publish(probing.await);
 }
 
 /// Sends probes until the server responds or refuses the connection.

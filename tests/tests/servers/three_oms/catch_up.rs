@@ -153,17 +153,21 @@ fn an_om_that_lags_again_gets_only_the_files_that_it_lacks() {
     let lagging = leader % 3 + 1;
     cluster.kill9(Daemon::OmNode(lagging));
     fill(&cluster);
-    cluster.start_one(Daemon::OmNode(lagging));
-    cluster.assert_equal_oms();
-    cluster.kill9(Daemon::OmNode(lagging));
-    write_keys(&cluster, "later", 400);
-    cluster.start_one(Daemon::OmNode(lagging));
-    cluster.assert_equal_oms();
+    // The leader purges its log in the background, so the log may still suffice.
+    for round in 0.. {
+        cluster.start_one(Daemon::OmNode(lagging));
+        cluster.assert_equal_oms();
+        if transfers(&cluster, lagging).len() > 1 {
+            break;
+        }
+        assert!(round < 20, "the OM never needs a second checkpoint");
+        cluster.kill9(Daemon::OmNode(lagging));
+        write_keys(&cluster, &format!("later{round}"), 400);
+    }
     let transfers = transfers(&cluster, lagging);
-    let (first, last) = (transfers[0], transfers[transfers.len() - 1]);
     // After an election, the source is another OM with other files.
-    if cluster.om_leader() == leader {
-        assert!(transfers.len() > 1 && last.1 < first.1, "{transfers:?}");
+    if sent(&cluster, &[lagging % 3 + 1]) == 0 {
+        assert!(transfers[1].1 < transfers[0].1, "{transfers:?}");
     }
     assert_serves_snapshots(&cluster, lagging);
 }
