@@ -5,9 +5,11 @@ use clap::{Subcommand, ValueEnum};
 use ozone_client::objects::{BucketName, Page};
 use ozone_client::proto::Replication;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
+use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
 use serde::Serialize;
 
+use crate::acl::AclCommand;
 use crate::address::Address;
 use crate::error::{CliError, Result};
 use crate::json::{Instant, Pairs, pairs};
@@ -53,6 +55,8 @@ pub(crate) enum BucketCommand {
     },
     #[command(flatten)]
     Quota(QuotaCommand),
+    #[command(flatten)]
+    Acl(AclCommand),
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -146,6 +150,7 @@ impl BucketCommand {
                 target,
                 replication,
             } => target.set_replication(&replication, shell).await,
+            Self::Acl(acl) => acl.run(shell, ObjectType::Bucket).await,
             Self::Quota(quota) => quota.run(shell, |it| it.bucket().map(drop)).await,
         }
     }

@@ -24,6 +24,7 @@ mod repair;
 mod replicas;
 mod replication;
 mod s3;
+mod s3_access;
 mod script;
 mod sh;
 mod shell;

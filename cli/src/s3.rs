@@ -1,16 +1,18 @@
-//! `ozone s3`: manages the secrets that sign S3 requests.
+//! `ozone s3`: manages the secrets that sign S3 requests. [`crate::s3_access`] has its other commands.
 
 use std::io::{BufRead, Write};
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use futures::future::LocalBoxFuture;
+use ozone_client::Client;
 use ozone_common::config::Config;
 use ozone_common::request;
 
 use crate::address::Address;
 use crate::error::{CliError, Result};
 use crate::output::print_line;
+use crate::s3_access::AccessCommand;
 use crate::sh::{exit, missing};
 use crate::shell::Shell;
 
@@ -18,7 +20,7 @@ use crate::shell::Shell;
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "ozone s3",
-    about = "Manage S3 secrets",
+    about = "Manage S3 keys and bucket policies",
     disable_help_subcommand = true
 )]
 pub struct S3Args {
@@ -56,20 +58,22 @@ enum Command {
         #[arg(short)]
         yes: bool,
     },
+    #[command(flatten)]
+    Access(AccessCommand),
 }
 
 #[derive(Debug, Clone, clap::Args)]
-struct User {
+pub(crate) struct User {
     /// User name (default: the current user); only administrators may name another user
     #[arg(short, long)]
     user: Option<String>,
     /// OM service id
     #[arg(long = "om-service-id", value_name = "ID")]
-    service: Option<String>,
+    pub(crate) service: Option<String>,
 }
 
 #[derive(Debug, Clone, clap::Args)]
-struct OutputFormat {
+pub(crate) struct OutputFormat {
     /// Print shell commands that export the credentials for AWS tools
     #[arg(short, long)]
     export: bool,
@@ -92,46 +96,66 @@ async fn run(args: S3Args, shell: &Shell<'_>) -> Result<()> {
     let Some(command) = args.command else {
         return Err(missing::<S3Args>(None));
     };
-    let (Command::Get { user, .. } | Command::Set { user, .. } | Command::Revoke { user, .. }) =
-        &command;
-    let address = match &user.service {
-        Some(service) => Address::parse(&format!("o3://{service}/"))?,
-        None => Address::parse("/")?,
+    let service = match &command {
+        Command::Get { user, .. } | Command::Set { user, .. } | Command::Revoke { user, .. } => {
+            user.service.as_deref()
+        }
+        Command::Access(command) => command.service(),
     };
+    let address = Address::parse(
+        &service.map_or_else(|| "/".to_owned(), |service| format!("o3://{service}/")),
+    )?;
     let client = shell.client(&address).await?;
-    let user_name = user.user.clone();
-    let user_name = user_name.unwrap_or_else(|| client.caller().user.clone());
     let objects = client.objects();
     match command {
-        Command::Get { output, .. } => {
-            let secret = objects.get_s3_secret(&user_name).await?;
-            output.print(&user_name, &secret).await
+        Command::Get { user, output } => {
+            let secret = objects.get_s3_secret(&user.name(client)).await?;
+            output.print(&user.name(client), &secret, None).await
         }
-        Command::Set { secret, output, .. } => {
-            objects.set_s3_secret(&user_name, &secret).await?;
-            output.print(&user_name, &secret).await
+        Command::Set {
+            user,
+            secret,
+            output,
+        } => {
+            objects.set_s3_secret(&user.name(client), &secret).await?;
+            output.print(&user.name(client), &secret, None).await
         }
-        Command::Revoke { yes, .. } => {
-            if !yes && !confirmed(&user_name).await? {
+        Command::Revoke { user, yes } => {
+            if !yes && !confirmed(&user.name(client)).await? {
                 return print_line("Operation cancelled.").await;
             }
-            objects.revoke_s3_secret(&user_name).await?;
+            objects.revoke_s3_secret(&user.name(client)).await?;
             print_line("S3 secret revoked.").await
+        }
+        Command::Access(command) => {
+            command
+                .run(client, shell.config().get_str("ozone.s3g.volume.name")?)
+                .await
         }
     }
 }
 
+impl User {
+    pub(crate) fn name(&self, client: &Client) -> String {
+        self.user.as_ref().unwrap_or(&client.caller().user).clone()
+    }
+}
+
 impl OutputFormat {
-    async fn print(&self, id: &str, secret: &str) -> Result<()> {
-        let (first, second) = match self.export {
-            true => (
-                format!("export AWS_ACCESS_KEY_ID={}", shell_quote(id)),
-                format!("export AWS_SECRET_ACCESS_KEY={}", shell_quote(secret)),
-            ),
-            false => (format!("awsAccessKey={id}"), format!("awsSecret={secret}")),
-        };
-        print_line(&first).await?;
-        print_line(&second).await
+    pub(crate) async fn print(&self, id: &str, secret: &str, token: Option<&str>) -> Result<()> {
+        let parts = [
+            ("AWS_ACCESS_KEY_ID", "awsAccessKey", id),
+            ("AWS_SECRET_ACCESS_KEY", "awsSecret", secret),
+        ];
+        let token = token.map(|token| ("AWS_SESSION_TOKEN", "awsSessionToken", token));
+        for (variable, label, value) in parts.into_iter().chain(token) {
+            let line = match self.export {
+                true => format!("export {variable}={}", shell_quote(value)),
+                false => format!("{label}={value}"),
+            };
+            print_line(&line).await?;
+        }
+        Ok(())
     }
 }
 

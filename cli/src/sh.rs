@@ -5,9 +5,11 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use futures::future::LocalBoxFuture;
+use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_common::config::Config;
 use ozone_common::request;
 
+use crate::acl::AclCommand;
 use crate::bucket::BucketCommand;
 use crate::error::{CliError, Result};
 use crate::key::KeyCommand;
@@ -56,6 +58,12 @@ enum Noun {
     Key {
         #[command(subcommand)]
         command: Option<KeyCommand>,
+    },
+    /// Show and change the ACLs of key prefixes
+    #[command(disable_help_subcommand = true)]
+    Prefix {
+        #[command(subcommand)]
+        command: Option<AclCommand>,
     },
     /// Take, show, list, compare, rename and delete snapshots of buckets
     #[command(disable_help_subcommand = true)]
@@ -123,6 +131,10 @@ async fn run(args: ShArgs, shell: &Shell<'_>) -> Result<()> {
         Some(Noun::Snapshot {
             command: Some(command),
         }) => command.run(shell).await,
+        Some(Noun::Prefix {
+            command: Some(command),
+        }) => command.run(shell, ObjectType::Prefix).await,
+        Some(Noun::Prefix { command: None }) => Err(missing::<ShArgs>(Some("prefix"))),
         Some(Noun::Snapshot { command: None }) => Err(missing::<ShArgs>(Some("snapshot"))),
         Some(Noun::Volume { command: None }) => Err(missing::<ShArgs>(Some("volume"))),
         Some(Noun::Bucket { command: None }) => Err(missing::<ShArgs>(Some("bucket"))),

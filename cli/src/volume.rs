@@ -1,10 +1,11 @@
 //! `ozone sh volume`.
 
 use clap::Subcommand;
+use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{SetVolumePropertyRequest, VolumeInfo};
 use serde::Serialize;
 
-use crate::acl::AclView;
+use crate::acl::{AclCommand, AclView};
 use crate::address::Address;
 use crate::error::Result;
 use crate::json::{Instant, Pairs, pairs};
@@ -30,6 +31,8 @@ pub(crate) enum VolumeCommand {
     Update(Update),
     #[command(flatten)]
     Quota(QuotaCommand),
+    #[command(flatten)]
+    Acl(AclCommand),
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -87,6 +90,7 @@ impl VolumeCommand {
             Self::List(list) => list.run(shell).await,
             Self::Delete(delete) => delete.run(shell).await,
             Self::Update(update) => update.run(shell).await,
+            Self::Acl(acl) => acl.run(shell, ObjectType::Volume).await,
             Self::Quota(quota) => quota.run(shell, |it| it.volume().map(drop)).await,
         }
     }

@@ -39,6 +39,8 @@ pub struct ClientConfig {
     pub follower_reads: bool,
     /// The default caller of requests.
     pub caller: Caller,
+    /// Whether the credentials are those of an ordinary user, who cannot act for others.
+    pub is_single_user: bool,
     /// A flush of up to this many bytes is stored as inline data in the OM.
     pub inline_limit: usize,
     /// Free space that the allocation of a block requires, in bytes.
@@ -87,6 +89,7 @@ impl ClientConfig {
             local_om: None,
             follower_reads: false,
             caller: Caller::of_process(),
+            is_single_user: false,
             inline_limit: 16 << 10,
             block_size: 256 << 20,
             max_block_size: MAX_BLOCK_GROWTH * (256 << 20),
@@ -123,8 +126,15 @@ impl ClientConfig {
         client.connect_timeout = config.get_duration("ozone.client.connection.timeout")?;
         client.read_timeout = config.get_duration("ozone.client.read.timeout")?;
         client.write_timeout = config.get_duration("ozone.client.write.timeout")?;
-        client.identity =
+        let (identity, user) =
             client_identity(config).map_err(|e| ClientError::Config(e.to_string()))?;
+        client.identity = identity;
+        if let Some(user) = user.filter(|user| user != "root") {
+            client.is_single_user = true;
+            if user != client.caller.user {
+                client.caller = Caller::named(&user);
+            }
+        }
         Ok(client)
     }
 }

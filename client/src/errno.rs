@@ -66,6 +66,7 @@ pub fn of_status(status: Status) -> i32 {
         | S::InvalidPart
         | S::InvalidPartOrder
         | S::EntityTooSmall
+        | S::MalformedPolicy
         | S::InvalidLoop => libc::EINVAL,
         S::TooManyLinks => libc::EMLINK,
         S::DetectedLoopInBucketLinks => libc::ELOOP,

@@ -29,11 +29,14 @@ pub use error::{ClientError, Result};
 pub use namespace::Namespace;
 pub use objects::Objects;
 pub use ofs::Ofs;
+pub use om::Claims;
 /// The request and response types of [`Namespace`].
 pub use ozone_proto::namespace as proto;
 
 /// POSIX ACLs of inodes.
 pub use ozone_proto::acl;
+/// Ozone's own ACLs.
+pub use ozone_proto::native_acl;
 pub use session::{Session, WantedBuckets};
 
 /// The protocol types for volumes, buckets and keys.
@@ -70,7 +73,12 @@ impl Client {
 
     /// Returns a client for another caller that shares the connections and the session.
     pub fn as_caller(&self, caller: Caller) -> Self {
-        let namespace = self.namespace.for_caller(&caller);
+        self.with_claims(&caller, self.namespace.om().claims().clone())
+    }
+
+    /// Like [`as_caller`](Self::as_caller), with further claims about the caller.
+    pub fn with_claims(&self, caller: &Caller, claims: Claims) -> Self {
+        let namespace = Namespace::new(self.namespace.om().for_caller(caller).with_claims(claims));
         let data = self.data.with(namespace.clone());
         Self::assemble(self.config.clone(), namespace, data, self.session.clone())
     }

@@ -37,17 +37,31 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 /// reply while the call is pending.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// What a trusted client states about its caller, besides the name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Claims {
+    /// The kernel has checked the caller's permissions.
+    pub kernel_checked: bool,
+    /// The caller has not authenticated.
+    pub anonymous: bool,
+    /// The policy of the caller's S3 key, as the OM has returned it.
+    pub session_policy: Option<Bytes>,
+}
+
 /// A client of the OM service for one caller. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct OmClient {
     shared: Arc<Shared>,
     caller: Arc<Caller>,
+    claims: Claims,
     /// The session that receives leases on responses, or 0 for none.
     session: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
 struct Shared {
+    /// The caller that the process itself is.
+    process: Arc<Caller>,
     calls: Arc<CallIds>,
     channels: Arc<Channels>,
     local: Option<LocalOm>,
@@ -84,6 +98,7 @@ impl OmClient {
         };
         let (clock, rng) = (config.clock.clone(), config.rng.clone());
         let shared = Shared {
+            process: Arc::new(config.caller.clone()),
             calls: CallIds::new(&*config.rng),
             channels: channels.clone(),
             followers: config.follower_reads.then(|| Followers::new(&*config.rng)),
@@ -99,8 +114,9 @@ impl OmClient {
             last_transport_error: Mutex::default(),
         };
         Ok(Self {
+            caller: shared.process.clone(),
+            claims: Claims::default(),
             shared: Arc::new(shared),
-            caller: Arc::new(config.caller.clone()),
             session: Arc::default(),
         })
     }
@@ -110,8 +126,30 @@ impl OmClient {
         Self {
             shared: self.shared.clone(),
             caller: Arc::new(caller.clone()),
+            claims: self.claims.clone(),
             session: self.session.clone(),
         }
+    }
+
+    pub(crate) fn with_claims(self, claims: Claims) -> Self {
+        Self { claims, ..self }
+    }
+
+    /// Returns a client that acts as the process, for resources that all its callers share.
+    pub(crate) fn as_process(&self) -> Self {
+        let claims = Claims {
+            kernel_checked: self.claims.kernel_checked,
+            ..Claims::default()
+        };
+        Self {
+            caller: self.shared.process.clone(),
+            claims,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn claims(&self) -> &Claims {
+        &self.claims
     }
 
     /// Returns a client whose calls carry the current value of `session`.
@@ -227,6 +265,9 @@ impl OmClient {
             groups: caller.groups.clone(),
             session: Some(self.session.load(Ordering::Acquire)).filter(|session| *session != 0),
             follower_read: None,
+            kernel_checked: self.claims.kernel_checked.then_some(true),
+            anonymous: self.claims.anonymous.then_some(true),
+            session_policy: self.claims.session_policy.clone(),
         };
         let user = UserInfo {
             user_name: Some(caller.user.clone()),

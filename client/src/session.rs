@@ -62,7 +62,7 @@ impl Session {
             without_leases: true,
             ..Default::default()
         };
-        Self::start(namespace.om().clone(), request, None).await
+        Self::start(namespace.om().as_process(), request, None).await
     }
 
     /// Opens the successor of this expired session. It inherits the open files and reserved object ids, if the OM has
@@ -225,6 +225,16 @@ impl Session {
         let request = RenewLeasesRequest {
             acked_seq: seen,
             flushed_seq: reset,
+            ..Default::default()
+        };
+        self.send_renewal(request).await.map(drop)
+    }
+
+    /// Reports that all leases from before the cache reset with the number `reset` have expired.
+    pub async fn report_lapsed(&self, seen: u64, reset: u64) -> Result<()> {
+        let request = RenewLeasesRequest {
+            acked_seq: seen,
+            lapsed_seq: reset,
             ..Default::default()
         };
         self.send_renewal(request).await.map(drop)

@@ -53,6 +53,18 @@ impl Caller {
         }
     }
 
+    /// Returns a caller that has not authenticated.
+    pub fn anonymous() -> Self {
+        Self {
+            user: "anonymous".to_owned(),
+            groups: Vec::new(),
+            uid: NOBODY,
+            gid: NOBODY,
+            gids: Vec::new(),
+            remote: None,
+        }
+    }
+
     /// Returns whether `gid` is the caller's primary group or a supplementary group.
     pub fn in_group(&self, gid: u32) -> bool {
         self.gid == gid || self.gids.contains(&gid)

@@ -109,6 +109,7 @@ impl DatanodeServer {
                 join.join(&node, &owner.cluster_id, owner.c_time).await?;
             }
             workers.spawn(Repairer { node: node.clone() });
+            workers.spawn(crate::peer::Prober(node.clone()));
             workers.spawn(Sweeper {
                 containers: node.containers.clone(),
             });

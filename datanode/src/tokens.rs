@@ -26,7 +26,10 @@ pub(crate) fn block_of(container: i64, local: i64) -> BlockId {
 /// The access that a command needs to a block or container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
+    /// The whole block.
     Read,
+    /// The bytes from one offset to another.
+    ReadRange(u64, u64),
     /// Up to this offset of the block.
     Write(u64),
     Delete,
@@ -37,7 +40,7 @@ pub(crate) enum Access {
 impl Access {
     fn mode(self) -> AccessMode {
         match self {
-            Self::Read => AccessMode::Read,
+            Self::Read | Self::ReadRange(..) => AccessMode::Read,
             Self::Write(_) => AccessMode::Write,
             Self::Delete => AccessMode::Delete,
             Self::Copy => AccessMode::Copy,
@@ -91,27 +94,33 @@ impl Tokens {
             expires_ms: now_ms.saturating_add(PEER_TOKEN_MS),
             modes: vec![AccessMode::Copy],
             max_length: 0,
+            readable: Vec::new(),
         };
         Some(secret.sign(key).encode_text())
     }
 
-    /// Fails unless the token grants `access` to the block.
+    /// Fails unless the token grants `access` to the block. Returns whether it covers only parts of the block.
     pub(crate) fn check_block(
         &self,
         token: Option<&str>,
         container: i64,
         local: i64,
         access: Access,
-    ) -> OpResult<()> {
+    ) -> OpResult<bool> {
         let block = block_of(container, local);
         let token = token.unwrap_or_default();
         let now_ms = self.clock.wall_ms();
         let verified = self
             .verifier
             .verify_text(token, block, access.mode(), now_ms)
-            .and_then(|secret| match access {
-                Access::Write(end) => secret.check_length(end),
-                Access::Read | Access::Delete | Access::Copy => Ok(()),
+            .and_then(|secret| {
+                match access {
+                    Access::Write(end) => secret.check_length(end),
+                    Access::Read => secret.check_range(0, u64::MAX),
+                    Access::ReadRange(start, end) => secret.check_range(start, end),
+                    Access::Delete | Access::Copy => Ok(()),
+                }
+                .map(|()| !secret.readable.is_empty())
             });
         verified.map_err(|error| {
             metrics::counter!(metric::DATANODE_TOKEN_REJECTIONS).increment(1);
@@ -126,6 +135,6 @@ impl Tokens {
         container: i64,
         access: Access,
     ) -> OpResult<()> {
-        self.check_block(token, container, 0, access)
+        self.check_block(token, container, 0, access).map(drop)
     }
 }

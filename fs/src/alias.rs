@@ -17,8 +17,6 @@ use crate::wire::InodeKind;
 const ALIAS: u64 = 1 << 63;
 const COUNTER_SHIFT: u32 = 48;
 const COUNTER: u64 = 0xfff << COUNTER_SHIFT;
-/// Maximum number of threads whose refused open is tracked.
-const MAX_REFUSALS: usize = 64;
 
 pub(crate) fn is_alias(node: u64) -> bool {
     node & ALIAS != 0
@@ -120,33 +118,6 @@ impl KernelView {
     }
 }
 
-/// The threads whose last open failed with ESTALE. The kernel repeats an open only once, and may then find another file
-/// under the name, so the next open of such a thread must not be refused for being an alias.
-#[derive(Debug, Default)]
-pub(crate) struct RepeatedOpens(parking_lot::Mutex<Vec<u32>>);
-
-impl RepeatedOpens {
-    /// Records that an open has failed with ESTALE.
-    pub(crate) fn expect(&self, thread: u32) {
-        let mut threads = self.0.lock();
-        if threads.len() == MAX_REFUSALS {
-            threads.remove(0);
-        }
-        threads.push(thread);
-    }
-
-    /// Whether an open of `node` fails with ESTALE, so that the kernel looks up the name again.
-    pub(crate) fn refuses(&self, node: u64, thread: u32) -> bool {
-        let is_repeated = self
-            .0
-            .lock()
-            .extract_if(.., |other| *other == thread)
-            .count()
-            > 0;
-        is_alias(node) && !is_repeated
-    }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -185,14 +156,5 @@ mod tests {
         assert_eq!(lookup(file, b"d"), Some(second));
         file.used(second);
         assert_eq!(lookup(file, b"d"), None);
-    }
-
-    #[test]
-    fn a_repeated_open_is_not_refused_even_for_the_alias_of_another_file() {
-        let opens = RepeatedOpens::default();
-        assert!(opens.refuses(ALIAS | 7, 1) && !opens.refuses(7, 1));
-        opens.expect(1);
-        assert!(opens.refuses(ALIAS | 8, 2) && !opens.refuses(ALIAS | 8, 1));
-        assert!(opens.refuses(ALIAS | 8, 1));
     }
 }

@@ -1,5 +1,4 @@
-//! Authorization of requests. The OM has no ACLs yet: only S3 secrets, bucket snapshots, quotas and administrative
-//! requests are restricted.
+//! Administrators, and the requests that are reserved to them or to owners. [`crate::access`] checks all others.
 
 use ozone_common::caller::Caller;
 use ozone_common::config::Config;
@@ -10,6 +9,8 @@ use crate::namespace;
 use crate::operation::Access;
 use crate::replica::Replica;
 
+/// Config key that turns the enforcement of ACLs on.
+pub(crate) const ACL_KEY: &str = "ozone.acl.enabled";
 /// Config key that lists the cluster administrators.
 const ADMINS_KEY: &str = "ozone.administrators";
 /// Config key that lists the S3 administrators.
@@ -19,7 +20,12 @@ const S3_ADMINS_KEY: &str = "ozone.s3.administrators";
 #[derive(Debug, Default)]
 pub struct Admins {
     ozone: Vec<String>,
+    groups: Vec<String>,
+    readers: Vec<String>,
+    reader_groups: Vec<String>,
     s3: Vec<String>,
+    /// Whether other users are bound by ACLs.
+    pub(crate) enforces_acls: bool,
 }
 
 impl Admins {
@@ -32,11 +38,35 @@ impl Admins {
         let mut ozone = listed(ADMINS_KEY);
         ozone.push("root".to_owned());
         ozone.push(Caller::of_process().user);
-        let s3 = listed(S3_ADMINS_KEY);
-        Self { ozone, s3 }
+        let switch = if config.is_set(ACL_KEY) {
+            ACL_KEY
+        } else {
+            "ozone.security.enabled"
+        };
+        Self {
+            ozone,
+            groups: listed("ozone.administrators.groups"),
+            readers: listed("ozone.readonly.administrators"),
+            reader_groups: listed("ozone.readonly.administrators.groups"),
+            s3: listed(S3_ADMINS_KEY),
+            enforces_acls: config.get_bool(switch).unwrap_or(true),
+        }
     }
 
-    /// Returns whether the user is a cluster administrator.
+    /// Returns whether the user is a cluster administrator, by name or by one of its `groups`.
+    pub(crate) fn is_admin_with(&self, user: &str, groups: &[String]) -> bool {
+        self.is_admin(user) || groups.iter().any(|group| self.groups.contains(group))
+    }
+
+    /// Returns whether the user may read everything.
+    pub(crate) fn is_reader(&self, user: &str, groups: &[String]) -> bool {
+        self.readers.iter().any(|name| name == user)
+            || groups
+                .iter()
+                .any(|group| self.reader_groups.contains(group))
+    }
+
+    /// Returns whether the user is a cluster administrator by name.
     pub(crate) fn is_admin(&self, user: &str) -> bool {
         self.ozone.iter().any(|name| name == user)
     }
@@ -76,13 +106,16 @@ pub(crate) async fn authorize(
     replica: &Replica,
 ) -> Result<()> {
     let user = user_of(request);
+    let context = request.context.as_ref();
+    let groups = context.map_or(&[][..], |context| &context.groups);
     match access {
-        Access::Authenticated
-        | Access::Read
-        | Access::List
-        | Access::Create
-        | Access::Write
-        | Access::Delete => Ok(()),
+        Access::Right(_) => Ok(()),
+        _ if context.is_some_and(|context| context.anonymous()) => {
+            Err(crate::access::anonymous_refusal())
+        }
+        Access::Authenticated => Ok(()),
+        Access::Internal => Err(internal_only()),
+        _ if replica.admins.is_admin_with(user, groups) => Ok(()),
         Access::BucketOwner {
             volume,
             bucket,
@@ -93,12 +126,10 @@ pub(crate) async fn authorize(
         }
         Access::SecretOwner(owner) => replica.admins.check_secret(user, Some(owner)),
         Access::S3Admin => replica.admins.check_secret(user, None),
-        Access::Admin if replica.admins.is_admin(user) => Ok(()),
         Access::Admin => {
             let message = format!("user '{user}' is not an administrator: see {ADMINS_KEY}");
             Err(OmError::refused(Status::PermissionDenied, message))
         }
-        Access::Internal => Err(internal_only()),
     }
 }
 
@@ -121,7 +152,7 @@ async fn check_volume_owner(
         .read(move |rows| namespace::volume(rows, &name))
         .await?
         .owner;
-    if owner == user || replica.admins.is_admin(user) {
+    if owner == user {
         return Ok(());
     }
     let message = format!(
@@ -137,9 +168,6 @@ async fn check_bucket_owner(
     action: &str,
     replica: &Replica,
 ) -> Result<()> {
-    if replica.admins.is_admin(user) {
-        return Ok(());
-    }
     let names = (volume.to_owned(), bucket.to_owned());
     let row = replica
         .read(move |rows| namespace::bucket(rows, &names.0, &names.1))

@@ -15,6 +15,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use prost::Message;
 
+use crate::access::Principal;
 use crate::error::{OmError, Result, refuse};
 use crate::limits::MAX_DEPTH;
 use crate::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, layout};
@@ -59,6 +60,12 @@ pub struct CommandContext {
     /// Inline bytes that the command has copied from other files so far.
     pub copied_bytes: Cell<usize>,
     pub caller: Caller,
+    /// Set if the caller's rights are checked.
+    pub principal: Option<Principal>,
+    /// Whether ACLs are enforced.
+    pub private: bool,
+    /// The uid of the owner that the request assigns, if the leader knows one.
+    pub owner_uid: Option<u32>,
     /// The calling client; `None` for the OM's own commands.
     pub client: Option<ClientId>,
     /// The caller's session, or 0.

@@ -1,6 +1,7 @@
 //! The OM's client of SCM. Allocates, locates and deletes blocks, and adds the tokens that datanodes require.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use ozone_rpc::trust::describe;
 use ozone_security::signer::scm_policy;
 use parking_lot::Mutex;
 
+use crate::access::Principal;
 use crate::cluster::Cluster;
 use crate::error::{OmError, Result};
 use crate::tokens::Tokens;
@@ -297,20 +299,26 @@ impl Blocks {
     }
 
     /// Returns the locations of the blocks of `extents`, with read tokens. `fresh` forces a request to SCM.
-    pub async fn locate(&self, extents: &[Extent], fresh: bool) -> Result<Vec<BlockLocation>> {
-        let blocks: BTreeSet<(u64, u64)> = extents
-            .iter()
-            .filter_map(|e| match &e.source {
-                Some(Source::Block(b)) => Some((b.container, b.local)),
-                _ => None,
-            })
-            .collect();
-        let containers: BTreeSet<u64> = blocks.iter().map(|b| b.0).collect();
+    pub async fn locate(
+        &self,
+        extents: &[Extent],
+        fresh: bool,
+        who: Option<&Principal>,
+    ) -> Result<Vec<BlockLocation>> {
+        let is_confined = who.is_some_and(|who| who.is_confined);
+        let mut blocks: BTreeMap<(u64, u64), Vec<Range<u64>>> = BTreeMap::new();
+        for extent in extents {
+            if let Some(Source::Block(block)) = &extent.source {
+                let readable = blocks.entry((block.container, block.local)).or_default();
+                readable.extend(is_confined.then(|| block.offset..block.offset + extent.length));
+            }
+        }
+        let containers: BTreeSet<u64> = blocks.keys().map(|b| b.0).collect();
         let pipelines = self.pipelines(containers, fresh).await?;
         blocks
             .into_iter()
-            .map(|(container, local)| {
-                let token = self.tokens.read(container, local)?;
+            .map(|((container, local), readable)| {
+                let token = self.tokens.read(container, local, readable)?;
                 Ok(BlockLocation {
                     container,
                     local,

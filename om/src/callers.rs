@@ -1,136 +1,122 @@
-//! Authentication of requests. The connection's certificate names the user, and the OM's user database supplies the
-//! ids. Only root's certificate may act for other users, as a multi-user mount must.
-//!
-//! While security is off, connections have no certificate, come from this host, and are trusted.
+//! Authentication of requests. The connection's certificate names the user, and the OM's user database supplies the ids
+//! and groups. Only a trusted connection may act for other users, as a gateway and a multi-user mount must: one with
+//! root's certificate, or any while security is off, which all come from this host.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-use std::time::Duration;
+use std::net::IpAddr;
 
-use ozone_common::caller::{Caller, NOBODY, groups_of, user_id};
-use ozone_common::clock::Clock;
-use ozone_proto::om::{CallContext, LeaderContext, OmRequest, Status};
+use ozone_common::caller::{Caller, NOBODY};
+use ozone_proto::native_acl::UNMAPPED;
+use ozone_proto::om::{CallContext, LeaderContext, OmRequest, Standing, Status};
 use ozone_security::identity::Subject;
-use parking_lot::Mutex;
 
 use crate::admins::Admins;
 use crate::error::{OmError, Result, refuse};
 use crate::operation::WriteOperation;
 use crate::rights;
+use crate::users::Users;
 
 /// The user whose certificate may act for others.
 pub(crate) const SUPERUSER: &str = "root";
-/// How long a result of the user database is cached.
-const CACHE_TTL: Duration = Duration::from_secs(60);
-/// Maximum number of cached users.
-const MAX_USERS: usize = 10_000;
+/// The name under which unsigned requests are logged, and own what they create. No user may have it.
+const ANONYMOUS: &str = "(anonymous)";
 
-/// Ids of a user.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Ids {
-    uid: u32,
-    gid: u32,
-    gids: Vec<u32>,
+/// The other end of a connection.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Peer<'a> {
+    pub(crate) certificate: Option<&'a Subject>,
+    pub(crate) address: Option<IpAddr>,
 }
 
-impl Ids {
-    /// The ids of a user that the OM's machine does not know.
-    fn unknown_user() -> Self {
-        Self {
-            uid: NOBODY,
-            gid: NOBODY,
-            gids: vec![NOBODY],
-        }
+/// Checks the claimed user against the certificate, replaces the request's ids with verified ones, and records how rights
+/// apply to it. Fails with `PERMISSION_DENIED` on a mismatch.
+pub(crate) async fn authenticate(
+    peer: Peer<'_>,
+    admins: &Admins,
+    users: &Users,
+    request: &mut OmRequest,
+) -> Result<()> {
+    // Only the leader may set these fields.
+    request.leader_context = None;
+    check_client(request)?;
+    check_user(peer.certificate, request)?;
+    let is_trusted = peer.certificate.is_none_or(|it| it.id == SUPERUSER);
+    let (context, claims) = (
+        request.context.get_or_insert_default(),
+        request.user_info.get_or_insert_default(),
+    );
+    if !is_trusted {
+        (
+            context.kernel_checked,
+            context.anonymous,
+            context.session_policy,
+        ) = (None, None, None);
+        claims.remote_address = None;
     }
-}
-
-/// Authenticates callers, and caches their ids from the user database of the OM's host.
-pub struct Callers {
-    clock: Arc<dyn Clock>,
-    users: Mutex<HashMap<String, (Duration, Option<Ids>)>>,
-}
-
-impl Callers {
-    pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self {
-            clock,
-            users: Mutex::default(),
-        }
+    if context.anonymous() {
+        claims.user_name = Some(ANONYMOUS.to_owned());
     }
-
-    /// Checks the claimed user against the certificate, and replaces the request's ids with verified ones. Fails with
-    /// `PERMISSION_DENIED` on a mismatch.
-    pub async fn authenticate(
-        &self,
-        caller: Option<&Subject>,
-        admins: &Admins,
-        request: &mut OmRequest,
-    ) -> Result<()> {
-        // Only the leader may set these fields.
-        request.leader_context = None;
-        check_client(request)?;
-        check_user(caller, request)?;
-        let Some(caller) = caller.filter(|caller| caller.id != SUPERUSER) else {
-            return Ok(());
-        };
-        let context = request.context.get_or_insert_default();
-        let ordinary = !admins.is_admin(&caller.id);
-        let known = self.ids_of(&caller.id).await?;
+    let is_narrowed = context.anonymous() || context.session_policy.is_some();
+    if is_trusted
+        && !is_narrowed
+        && (context.kernel_checked()
+            || !admins.enforces_acls
+            || admins.is_admin(claims.user_name()))
+    {
+        return Ok(());
+    }
+    let known = users.find(claims.user_name()).await?;
+    context.groups = known
+        .as_ref()
+        .map(|user| user.groups.clone())
+        .unwrap_or_default();
+    let is_admin = admins.is_admin_with(claims.user_name(), &context.groups);
+    let standing = match () {
+        () if context.anonymous() => Standing::Anonymous,
+        () if is_admin || !admins.enforces_acls => Standing::Exempt,
+        () if admins.is_reader(claims.user_name(), &context.groups) => Standing::Reader,
+        () => Standing::Ordinary,
+    };
+    match known {
+        Some(user) => set_ids(context, &user),
         // An unknown administrator keeps the claimed ids, because administrators may assign any owner anyway.
-        if let Some(ids) = known.or_else(|| ordinary.then(Ids::unknown_user)) {
-            set_ids(context, ids);
-        }
-        if ordinary {
-            request.leader_context = Some(LeaderContext {
-                unprivileged_caller: Some(true),
-                ..Default::default()
-            });
-            restrict(request)?;
-        }
-        Ok(())
+        None if is_admin => {}
+        None => set_unknown(
+            context,
+            if standing == Standing::Exempt {
+                NOBODY
+            } else {
+                UNMAPPED
+            },
+        ),
     }
-
-    /// Returns the ids of a user, or `None` if this host does not know the user.
-    async fn ids_of(&self, user: &str) -> Result<Option<Ids>> {
-        let now = self.clock.monotonic();
-        if let Some((since, ids)) = self.users.lock().get(user)
-            && now.saturating_sub(*since) < CACHE_TTL
-        {
-            return Ok(ids.clone());
-        }
-        let name = user.to_owned();
-        let ids = ozone_kv::blocking(move || look_up(&name)).await;
-        let ids = ids.map_err(|error| OmError::Start(error.to_string()))?;
-        let mut users = self.users.lock();
-        if users.len() >= MAX_USERS {
-            users.clear();
-        }
-        users.insert(user.to_owned(), (now, ids.clone()));
-        Ok(ids)
+    let is_checked = standing != Standing::Exempt || is_narrowed;
+    if claims.remote_address.is_none() && is_checked {
+        claims.remote_address = peer.address.map(|address| address.to_string());
+    }
+    let is_unprivileged = !is_admin && (!is_trusted || standing != Standing::Exempt);
+    request.leader_context = Some(LeaderContext {
+        unprivileged_caller: is_unprivileged.then_some(true),
+        standing: is_checked.then_some(standing.into()),
+        confined: (is_checked && !is_trusted).then_some(true),
+        ..Default::default()
+    });
+    match is_unprivileged {
+        true => restrict(request),
+        false => Ok(()),
     }
 }
 
-/// Queries the system's user database. Blocks.
-fn look_up(user: &str) -> Option<Ids> {
-    // `user_id` would accept a numeric name as a uid without a lookup.
-    let known = user.parse::<u32>().is_err() && user_id(user).is_some();
-    known.then(|| {
-        let caller = Caller::named(user);
-        Ids {
-            uid: caller.uid,
-            gid: caller.gid,
-            gids: groups_of(user, caller.gid),
-        }
-    })
-}
-
-fn set_ids(context: &mut CallContext, ids: Ids) {
-    context.uid = Some(ids.uid);
+fn set_ids(context: &mut CallContext, user: &Caller) {
+    context.uid = Some(user.uid);
     // Keep the client's choice of primary group if the user is a member of it.
-    if !context.gid.is_some_and(|gid| ids.gids.contains(&gid)) {
-        context.gid = Some(ids.gid);
+    if !context.gid.is_some_and(|gid| user.gids.contains(&gid)) {
+        context.gid = Some(user.gid);
     }
-    context.gids = ids.gids;
+    context.gids.clone_from(&user.gids);
+}
+
+fn set_unknown(context: &mut CallContext, id: u32) {
+    (context.uid, context.gid, context.gids) = (Some(id), Some(id), vec![id]);
 }
 
 /// Refuses ids that the retry cache cannot store: a retry of such a call would be applied twice.
@@ -153,7 +139,7 @@ fn check_client(request: &OmRequest) -> Result<()> {
 fn check_user(caller: Option<&Subject>, request: &OmRequest) -> Result<()> {
     let user = request.user_info.as_ref();
     let claimed = user.map_or("", |user| user.user_name());
-    if claimed.is_empty() {
+    if claimed.is_empty() || claimed == ANONYMOUS {
         let message = "the request has no user name";
         return Err(OmError::refused(Status::PermissionDenied, message));
     }

@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::sync::Arc;
+
 use ozone_common::caller::user_id;
 use ozone_common::clock::SystemClock;
 use ozone_common::config::Config;
@@ -37,9 +39,12 @@ fn caller(user: &str) -> Subject {
 async fn authenticate(caller: Option<&Subject>, mut request: OmRequest) -> Result<OmRequest> {
     let config = [("ozone.administrators", "gandalf")];
     let admins = Admins::from_config(&Config::from_pairs(config).unwrap());
-    let callers = Callers::new(Arc::new(SystemClock::default()));
-    callers
-        .authenticate(caller, &admins, &mut request)
+    let users = Users::new(Arc::new(SystemClock::default()));
+    let peer = Peer {
+        certificate: caller,
+        address: None,
+    };
+    super::authenticate(peer, &admins, &users, &mut request)
         .await
         .map(|()| request)
 }

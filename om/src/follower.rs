@@ -13,6 +13,7 @@ use ozone_raft::RaftError;
 use ozone_rpc::channel::Channels;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::access::Principal;
 use crate::error::Result;
 use crate::leases::LEASE_DURATION;
 use crate::operation::Operation;
@@ -68,9 +69,10 @@ impl Follower {
             () = replica.clock.sleep(LAG_LIMIT) => return Err(RaftError::Timeout(LAG_LIMIT).into()),
         }
         admins::authorize(request, body.access(), replica).await?;
+        let who = Principal::of(request).map(Arc::new);
         let reply = match snapshots::reads::target_of(body, &RequestTargets::of(body)) {
-            Some(snapshot) => Box::pin(replica.read_snapshot(body, snapshot)).await,
-            None => replica.read_live(body, body.clone()).await,
+            Some(snapshot) => Box::pin(replica.read_snapshot(body, snapshot, who)).await,
+            None => replica.read_live(body, body.clone(), who).await,
         };
         if replica.now() > deadline || replica.group.is_diverged() {
             return Err(replica.not_leader());
@@ -102,9 +104,13 @@ async fn request_indexes(
         let Some(replica) = replica.upgrade() else {
             return;
         };
+        let mut leadership = replica.group.watch_leadership();
+        leadership.mark_unchanged();
         let response = tokio::select! {
             response = ask_leader(&replica, &channels, ReadIndexRequest { reads }) => response,
             () = replica.clock.sleep(READ_LIMIT) => None,
+            // The old leader may never answer, and later reads wait behind this batch.
+            _ = leadership.changed() => None,
         };
         let Some(response) = response else { continue };
         for (_, sender) in (0..)

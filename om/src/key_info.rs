@@ -4,12 +4,14 @@ use ozone_proto::hdds::{
     BlockId, ContainerBlockId, DefaultReplicationConfig, ReplicationFactor, ReplicationType,
 };
 use ozone_proto::namespace::{
-    BucketRow, Extent, Inode, InodeKind, InodeRow, VolumeRow, extent::Source,
+    AclType, BucketRow, Extent, Inode, InodeKind, InodeRow, VolumeRow, extent::Source,
 };
 use ozone_proto::om::{
-    BucketInfo, KeyInfo, KeyLocation, KeyLocationList, StorageTypeProto, VolumeInfo,
+    BucketInfo, KeyInfo, KeyLocation, KeyLocationList, OzoneAclInfo, StorageTypeProto, VolumeInfo,
 };
 
+use crate::error::Result;
+use crate::replica::Replica;
 use crate::{etag, namespace};
 
 /// The full name of a key.
@@ -89,6 +91,7 @@ fn location(extent: &Extent) -> Option<KeyLocation> {
 pub fn volume(row: VolumeRow) -> VolumeInfo {
     let inode = row.inode.unwrap_or_default();
     VolumeInfo {
+        volume_acls: acls(inode.clone(), &row.owner),
         admin_name: row.admin,
         owner_name: row.owner,
         volume: row.name,
@@ -132,4 +135,32 @@ pub fn bucket(row: BucketRow) -> BucketInfo {
         }),
         ..Default::default()
     }
+}
+
+/// Returns the whole ACL of an inode, to be [completed](complete_acls). Volumes and buckets keep `owner` outside of it.
+pub(crate) fn acls(mut row: InodeRow, owner: &str) -> Vec<OzoneAclInfo> {
+    owner.clone_into(&mut row.owner);
+    let is_stored = row
+        .acls
+        .iter()
+        .any(|entry| entry.r#type() == AclType::World && !entry.is_default);
+    let entries = row.native_acl().into_iter().map(|mut entry| {
+        if entry.r#type() == AclType::World && !entry.is_default && !is_stored {
+            entry.id = Some(FROM_MODE);
+        }
+        entry.into()
+    });
+    entries.collect()
+}
+
+/// Marks the entry that stands for the mode bits of other users.
+const FROM_MODE: u32 = 0;
+
+/// Names all entries. While ACLs are not enforced, modes are open to others by default, which Ozone does not show.
+pub(crate) async fn complete_acls(acls: &mut Vec<OzoneAclInfo>, replica: &Replica) -> Result<()> {
+    let is_from_mode = |entry: &OzoneAclInfo| {
+        entry.r#type == i32::from(AclType::World) && entry.id == Some(FROM_MODE)
+    };
+    acls.retain(|entry| replica.admins.enforces_acls || !is_from_mode(entry));
+    replica.users.add_names(acls).await
 }

@@ -139,6 +139,7 @@ impl Leader {
             time_ns: Some(self.clock.wall_ns()),
             replication: Some(self.default_replication),
             layout_version: Some(layout),
+            private: self.admins.enforces_acls.then_some(true),
             ..decided
         });
         layout

@@ -139,6 +139,9 @@ impl Leases {
         if holder.own_number(request.flushed_seq) >= holder.first {
             self.grace.flushed(session);
         }
+        if holder.own_number(request.lapsed_seq) >= holder.first {
+            self.grace.lapsed(session);
+        }
         if !may_delegate {
             self.recall_delegations(session);
         }

@@ -3,6 +3,7 @@
 //! A request travels [`service`] -> [`runner`] -> its operation in [`ops`]. A write passes through the Raft log and
 //! [`state_machine`] on the way. [`tables`] describes the stored data.
 
+pub mod access;
 pub mod admins;
 pub mod apply;
 mod audit;
@@ -65,6 +66,7 @@ mod tenures;
 pub mod tokens;
 pub mod unlink;
 pub mod usage;
+pub mod users;
 
 pub use error::{OmError, Result};
 pub use server::{OmOptions, OmServer};

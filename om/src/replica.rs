@@ -10,6 +10,7 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_raft::Group;
 
+use crate::access::{Principal, Visible};
 use crate::admins::Admins;
 use crate::blocks::Blocks;
 use crate::disk_space::DiskSpace;
@@ -19,6 +20,7 @@ use crate::ops;
 use crate::snapshots::{self, diff::jobs::Jobs, reads::SnapshotTarget};
 use crate::state_machine::OmState;
 use crate::store::{Store, View};
+use crate::users::Users;
 
 /// The database, the Raft group and the services of an OM.
 pub struct Replica {
@@ -36,6 +38,7 @@ pub struct Replica {
     pub clock: Arc<dyn Clock>,
     pub rng: Arc<dyn Rng>,
     pub admins: Admins,
+    pub users: Users,
 }
 
 impl Replica {
@@ -71,30 +74,41 @@ impl Replica {
         }
     }
 
-    /// Serves a read from the live tables. The caller has passed a read barrier.
-    pub(crate) async fn read_live(&self, body: &Body, prepared: Body) -> Result<Reply> {
-        let mut reply = match body.row_bound() {
-            RowBound::Few => {
-                self.read_cached(move |rows| ops::read(&prepared, rows))
-                    .await?
-            }
-            _ => {
-                self.read(move |store| ops::read(&prepared, &store.view()))
-                    .await?
+    /// Serves a read from the live tables, if `who` may make it. The caller has passed a read barrier.
+    pub(crate) async fn read_live(
+        &self,
+        body: &Body,
+        prepared: Body,
+        who: Option<Arc<Principal>>,
+    ) -> Result<Reply> {
+        let checked = who.clone();
+        let read = move |rows: &View<'_>| {
+            let listing = checked
+                .as_ref()
+                .map(|who| who.check(&prepared, rows))
+                .transpose()?;
+            match checked.as_deref().zip(listing.flatten()) {
+                None => ops::read(&prepared, rows),
+                filter => ops::read(&prepared, &Visible::new(rows, filter)),
             }
         };
-        body.complete(&mut reply, self).await?;
+        let mut reply = match body.row_bound() {
+            RowBound::Few => self.read_cached(read).await?,
+            _ => self.read(move |store| read(&store.view())).await?,
+        };
+        body.complete(&mut reply, self, who.as_deref()).await?;
         Ok(reply)
     }
 
-    /// Serves a read from a snapshot. The caller has passed a read barrier.
+    /// Like [`read_live`](Self::read_live), from a snapshot.
     pub(crate) async fn read_snapshot(
         &self,
         body: &Body,
         snapshot: SnapshotTarget,
+        who: Option<Arc<Principal>>,
     ) -> Result<Reply> {
-        let mut reply = snapshots::reads::serve(body, snapshot, self).await?;
-        body.complete(&mut reply, self).await?;
+        let mut reply = snapshots::reads::serve(body, snapshot, self, who.clone()).await?;
+        body.complete(&mut reply, self, who.as_deref()).await?;
         Ok(reply)
     }
 

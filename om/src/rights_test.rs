@@ -18,6 +18,9 @@ const CONTEXT: CallContext = CallContext {
     groups: Vec::new(),
     session: None,
     follower_read: None,
+    kernel_checked: None,
+    anonymous: None,
+    session_policy: None,
 };
 
 fn create(kind: InodeKind) -> CreateRequest {

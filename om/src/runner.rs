@@ -3,6 +3,7 @@
 
 mod observe;
 mod read_index;
+mod rights;
 mod sessions;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use ozone_proto::om::{OmRequest, OmResponse, Status, Type};
 use ozone_raft::RaftError;
 
 pub(crate) use self::observe::observed;
+use crate::access::Principal;
 use crate::delegations::Grantor;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::{Leader, decode, session_of};
@@ -40,7 +42,10 @@ pub struct Runner {
 impl Runner {
     /// Executes one request. Errors are returned in the response. The end of the tenure abandons the request: its
     /// client repeats it at the next leader.
-    pub async fn run(&self, request: OmRequest) -> OmResponse {
+    pub async fn run(&self, mut request: OmRequest) -> OmResponse {
+        if let Err(error) = self.limit_delegations(&mut request).await {
+            return build_response(&request, Err(error));
+        }
         let work = async {
             let execute = std::pin::pin!(self.execute_confirmed(&request));
             tokio::select! {
@@ -89,6 +94,7 @@ impl Runner {
         let targets = RequestTargets::of(body);
         self.check_sessions(request, &targets)?;
         admins::authorize(request, access, &self.leader).await?;
+        let who = Principal::of(request).map(Arc::new);
         if kind == Kind::Write && targets.snapshot.is_some() {
             return Err(snapshots::reads::read_only());
         }
@@ -96,7 +102,7 @@ impl Runner {
             && let Some(snapshot) = snapshots::reads::target_of(body, &targets)
         {
             self.leader.tenure.read_barrier().await?;
-            let reply = Box::pin(self.leader.read_snapshot(body, snapshot)).await?;
+            let reply = Box::pin(self.leader.read_snapshot(body, snapshot, who)).await?;
             return Ok(build_response(request, Ok(reply)));
         }
         let guard = self.enter(body, targets, session_of(request)).await?;
@@ -104,6 +110,11 @@ impl Runner {
         let is_repeated =
             || kind == Kind::Write && !matches!(self.leader.state.cached_reply(request), Ok(None));
         let mut repeated = is_repeated();
+        if let Some(who) = who.as_ref().filter(|_| {
+            !repeated && (kind != Kind::Read || body.content_access().is_some_and(|it| it.writes()))
+        }) {
+            repeated = Box::pin(self.check_early(who, request, body)).await?;
+        }
         let file = match repeated {
             true => None,
             false => self.leader.access_file(body, guard.session()).await?,
@@ -126,7 +137,7 @@ impl Runner {
             let read_stamp = self.leader.leases.read_stamp();
             let mut reply = match kind {
                 Kind::Leader => self.serve(body).await?,
-                _ => self.read(body).await?,
+                _ => self.read(body, who.clone()).await?,
             };
             self.grant_leases(&guard, read_stamp, body, &mut reply)
                 .await;
@@ -217,6 +228,7 @@ impl Runner {
             return Ok(response);
         }
         let mut request = request.clone();
+        self.resolve_names(&mut request).await?;
         let mut preparation = Prepare::new(&self.leader, session);
         if let Some(body) = &mut request.body {
             self.leader.disk_space.check(body)?;
@@ -259,12 +271,12 @@ impl Runner {
         body.serve(self).await
     }
 
-    async fn read(&self, body: &Body) -> Result<Reply> {
+    async fn read(&self, body: &Body, who: Option<Arc<Principal>>) -> Result<Reply> {
         let leader = &self.leader;
         leader.tenure.read_barrier().await?;
         let mut prepared = body.clone();
         prepared.prepare_read(leader).await?;
-        leader.read_live(body, prepared).await
+        leader.read_live(body, prepared, who).await
     }
 }
 

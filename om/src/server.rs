@@ -29,7 +29,6 @@ use uuid::Uuid;
 
 use crate::admins::Admins;
 use crate::blocks::{Blocks, BlocksOptions};
-use crate::callers::Callers;
 use crate::cluster::{self, Cluster, ClusterWatch};
 use crate::disk_space::DiskSpaceMonitor;
 use crate::error::{OmError, Result};
@@ -41,13 +40,13 @@ use crate::replica::Replica;
 use crate::saved_metrics::SavedMetrics;
 use crate::security::enrolment;
 use crate::service::OmService;
-pub use crate::settings::check_config;
 use crate::settings::{default_replication, namespace_cache, number, snapshot_settings};
 use crate::snapshots::diff::jobs::Jobs;
 use crate::snapshots::diff::store::ReportStore;
 use crate::state_machine::OmState;
 use crate::tenures::{Serving, Tenures};
 use crate::tokens::{KeyRefresh, Tokens};
+use crate::users::Users;
 
 /// Config keys of the OM's directories.
 const DIR_KEYS: &[&str] = &[
@@ -100,7 +99,6 @@ pub(crate) fn start(error: impl std::fmt::Display) -> OmError {
 /// cluster id.
 pub fn init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
     Box::pin(async move {
-        check_config(&options.config)?;
         let layout = Layout::from_config(&options.config)?;
         let (disk, dirs, config) = (options.disk.clone(), layout.clone(), options.config.clone());
         let known = blocking(move || {
@@ -216,7 +214,6 @@ impl OmServer {
         started_host: &mut Option<Arc<RaftHost>>,
     ) -> Result<Self> {
         let started = options.clock.monotonic();
-        check_config(&options.config)?;
         let nodes = Nodes::find(&options.config, may_found).await?;
         let layout = Layout::from_config(&options.config)?;
         let (version, state, reports) = open_state(&options, &layout).await?;
@@ -294,7 +291,6 @@ impl OmServer {
             audit,
             members: Default::default(),
             guard: guard(&[Role::Client]),
-            callers: Callers::new(options.clock.clone()),
             cluster_id: version.cluster_id.parse().map_err(start)?,
         });
         let client = serve_clients(listener, &service);
@@ -392,6 +388,7 @@ fn replica(
         clock: options.clock.clone(),
         rng: options.rng.clone(),
         admins: Admins::from_config(&options.config),
+        users: Users::new(options.clock.clone()),
     })
 }
 

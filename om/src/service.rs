@@ -14,7 +14,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 
 use crate::audit::Entry;
-use crate::callers::{Callers, SUPERUSER};
+use crate::callers::{Peer, SUPERUSER, authenticate};
 use crate::follower::Follower;
 use crate::members::ClientAddresses;
 use crate::operation::Operation;
@@ -31,8 +31,6 @@ pub struct OmService {
     pub(crate) members: ClientAddresses,
     /// Checks the role and cluster in the peer's certificate.
     pub guard: Guard,
-    /// Verifies the user that a request claims.
-    pub callers: Callers,
     pub cluster_id: AsciiMetadataValue,
     pub(crate) audit: Option<AuditLog>,
 }
@@ -84,10 +82,16 @@ impl OmService {
             .as_ref()
             .map(|log| Entry::new(log, &request, user, ip))
             .unwrap_or_default();
-        let admins = &self.replica.admins;
-        let checked = self
-            .callers
-            .authenticate(caller.as_ref(), admins, &mut request);
+        let peer = Peer {
+            certificate: caller.as_ref(),
+            address: ip,
+        };
+        let checked = authenticate(
+            peer,
+            &self.replica.admins,
+            &self.replica.users,
+            &mut request,
+        );
         if let Err(error) = checked.await {
             return Ok(Response::new(
                 entry.finish(build_response(&request, Err(error))),

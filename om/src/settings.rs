@@ -13,19 +13,6 @@ const CACHE_SHARE: u64 = 8;
 /// Lower limit of the default cache size, in bytes.
 const MIN_CACHE_BYTES: u64 = 64 << 20;
 
-/// Refuses unsupported settings that would be dangerous to ignore.
-pub fn check_config(config: &Config) -> Result<()> {
-    let key = "ozone.acl.enabled";
-    match config.get_bool(key).map_err(start)? {
-        true => Err(OmError::Start(format!(
-            "{}: {key} is true, and access control lists are not enforced by this version: every user \
-             would have full access. Set it to false",
-            config.source(key)
-        ))),
-        false => Ok(()),
-    }
-}
-
 /// Returns the replication to use if neither the bucket nor the key sets one.
 pub(crate) fn default_replication(config: &Config) -> Result<Replication> {
     let text = config

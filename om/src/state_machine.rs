@@ -17,9 +17,10 @@ use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError, TableChec
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 
+use crate::access::Principal;
 use crate::apply::{Apply, BatchOverlay, Caller, CommandContext, TRIAL_INDEX, first_unused_id};
 use crate::error::{OmError, Result, refuse};
-use crate::layout::{CHECKPOINTS, LAYOUT_VERSION};
+use crate::layout::{ACL_LAYOUT, CHECKPOINTS, LAYOUT_VERSION};
 use crate::leader::session_of;
 use crate::operation::{SnapshotStep, WriteOperation};
 use crate::ops;
@@ -281,10 +282,15 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
     let context = request.context.as_ref();
     let user = request.user_info.as_ref();
     let decided = request.leader_context.unwrap_or_default();
+    // Only a single OM has logged commands without a layout.
+    let layout = decided.layout_version.unwrap_or(LAYOUT_VERSION);
+    let has_acls = layout >= ACL_LAYOUT;
     CommandContext {
         index,
-        // Only a single OM has logged commands without a layout.
-        layout: decided.layout_version.unwrap_or(LAYOUT_VERSION),
+        layout,
+        principal: Principal::of(request).filter(|_| has_acls),
+        private: has_acls && decided.private(),
+        owner_uid: decided.owner_uid.filter(|_| has_acls),
         time_ns: decided.time_ns(),
         default_replication: decided.replication,
         scanned_rows: 0.into(),

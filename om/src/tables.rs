@@ -16,7 +16,8 @@ macro_rules! tables {
 }
 
 tables! {
-    /// `#<name>` -> singleton values: counters, the root directory, the last snapshot.
+    /// `#<name>` -> singleton values: counters, the root directory, the last snapshot. Also the rules of buckets, and
+    /// the indexes of S3 keys.
     META = "metaTable";
     /// `#TRANSACTIONINFO` -> the Raft position of everything in the database.
     TRANSACTION_INFO = "transactionInfoTable";
@@ -111,6 +112,29 @@ pub const LAST_COMMAND_KEY: &[u8] = b"#LASTCOMMAND";
 pub const LAST_SNAPSHOT_KEY: &[u8] = b"#LASTSNAPSHOT";
 /// Key in [`META`] of the number of snapshots.
 pub const SNAPSHOTS_KEY: &[u8] = b"#SNAPSHOTS";
+
+/// Prefix in [`META`] of the index of temporary S3 keys.
+pub const S3_EXPIRY_PREFIX: &[u8] = b"#S3EXPIRY/";
+
+/// Key in [`META`] of the BucketRules of a bucket.
+pub fn rules_key(bucket: u64) -> Vec<u8> {
+    [b"#RULES", &*decimal_key(&[bucket], 0)].concat()
+}
+
+/// Key in [`META`] of the access id of a further S3 key. A user name has no slash.
+pub fn s3_user_key(user: &str, access_id: &str) -> Vec<u8> {
+    format!("#S3KEY/{user}/{access_id}").into_bytes()
+}
+
+/// Key in [`META`] of the access id of a temporary S3 key.
+pub fn s3_expiry_key(expires_ms: i64, access_id: &str) -> Vec<u8> {
+    [
+        S3_EXPIRY_PREFIX,
+        &expires_ms.to_be_bytes(),
+        access_id.as_bytes(),
+    ]
+    .concat()
+}
 
 /// Key of a volume, by name.
 pub fn volume_key(volume: &str) -> Vec<u8> {

@@ -1,6 +1,7 @@
 //! Block tokens, which authorize clients at datanodes. The OM signs them with a secret key that SCM replicates and
 //! distributes to OMs and datanodes.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,9 +61,26 @@ impl Tokens {
         self.keys.keys().current(self.clock.wall_ms()).is_some()
     }
 
-    /// A token to read the block.
-    pub fn read(&self, container: u64, local: u64) -> Result<String> {
-        self.sign(container, local, vec![AccessMode::Read], ANY_LENGTH)
+    /// A token to read the byte ranges `readable` of the block, or all of it if there are none.
+    pub fn read(
+        &self,
+        container: u64,
+        local: u64,
+        mut readable: Vec<Range<u64>>,
+    ) -> Result<String> {
+        readable.sort_unstable_by_key(|range| range.start);
+        readable.dedup_by(|next, kept| {
+            let touches = next.start <= kept.end;
+            kept.end = kept.end.max(if touches { next.end } else { 0 });
+            touches
+        });
+        self.sign(
+            container,
+            local,
+            vec![AccessMode::Read],
+            ANY_LENGTH,
+            readable,
+        )
     }
 
     /// A token to write the block, `length` bytes at most, and to read it.
@@ -72,6 +90,7 @@ impl Tokens {
             local,
             vec![AccessMode::Read, AccessMode::Write],
             length,
+            Vec::new(),
         )
     }
 
@@ -81,6 +100,7 @@ impl Tokens {
         local: u64,
         modes: Vec<AccessMode>,
         max_length: u64,
+        readable: Vec<Range<u64>>,
     ) -> Result<String> {
         let now = self.clock.wall_ms();
         let keys = self.keys.keys();
@@ -101,6 +121,7 @@ impl Tokens {
             expires_ms: now.saturating_add(lifetime),
             modes,
             max_length,
+            readable,
         };
         Ok(secret.sign(key).encode_text())
     }
@@ -187,7 +208,9 @@ mod tests {
     #[test]
     fn a_token_is_refused_with_a_status_that_clients_retry_until_a_key_arrives() {
         let tokens = Tokens::new(Arc::new(ManualClock::new(0)));
-        let refused = tokens.read(1, 1).map_err(|error| error.status());
+        let refused = tokens
+            .read(1, 1, Vec::new())
+            .map_err(|error| error.status());
         assert_eq!(refused, Err(Status::OmNotInitialized));
     }
 }

@@ -97,7 +97,7 @@ enum Command {
     /// Runs Hadoop filesystem shell commands. See `ozone fs -help`.
     #[command(disable_help_flag = true)]
     Fs(FsArgs),
-    /// Manages the secret keys of S3 users.
+    /// Manages the keys of S3 users, and bucket policies.
     S3(S3Args),
     /// Repairs the state of running servers.
     Repair(RepairArgs),

@@ -2,6 +2,8 @@
 //!
 //! The OM applies them to its rows, and a mount to the rows of changes that it buffers.
 
+use std::collections::BTreeMap;
+
 use crate::namespace::{InodeKind, InodeRow, XAttr};
 
 /// Attribute with the ACL that access is checked against.
@@ -18,6 +20,8 @@ const OWNING_GROUP: u16 = 0x04;
 const GROUP: u16 = 0x08;
 const MASK: u16 = 0x10;
 const OTHER: u16 = 0x20;
+/// The id in an entry that names nobody.
+const NO_ID: u32 = u32::MAX;
 
 /// Whether the extended attribute holds an ACL.
 pub fn is_acl(name: &[u8]) -> bool {
@@ -30,6 +34,18 @@ struct Entry {
     permissions: u16,
     id: u32,
 }
+
+/// Those other than the owner to whom an entry applies, in the order of an ACL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Class {
+    User(u32),
+    OwningGroup,
+    Group(u32),
+    Other,
+}
+
+/// The `rwx` bits of each class, after the mask.
+pub(crate) type ClassBits = BTreeMap<Class, u32>;
 
 /// A valid ACL.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +72,45 @@ impl Acl {
         valid.then_some(acl)
     }
 
-    fn attribute(&self, name: &'static [u8]) -> XAttr {
+    /// Builds an ACL. Its mask also covers `unlisted`: the bits of users that it cannot name.
+    pub(crate) fn from_classes(owner: u32, classes: &ClassBits, unlisted: u32) -> Self {
+        let entry = |tag, id, bits: u32| Entry {
+            tag,
+            permissions: (bits & 7) as u16,
+            id,
+        };
+        let (mut entries, mut mask) = (vec![entry(OWNER, NO_ID, owner)], unlisted);
+        for (class, bits) in classes {
+            entries.push(match *class {
+                Class::User(uid) => entry(USER, uid, *bits),
+                Class::OwningGroup => entry(OWNING_GROUP, NO_ID, *bits),
+                Class::Group(gid) => entry(GROUP, gid, *bits),
+                Class::Other => entry(OTHER, NO_ID, *bits),
+            });
+            mask |= if *class == Class::Other { 0 } else { *bits };
+        }
+        if entries.len() > 3 || Some(&mask) != classes.get(&Class::OwningGroup) {
+            entries.insert(entries.len() - 1, entry(MASK, NO_ID, mask));
+        }
+        Self(entries)
+    }
+
+    pub(crate) fn class_bits(&self) -> ClassBits {
+        let mask = self.mode() >> 3 & 7;
+        let class = |entry: &Entry| {
+            let bits = u32::from(entry.permissions);
+            match entry.tag {
+                USER => Some((Class::User(entry.id), bits & mask)),
+                OWNING_GROUP => Some((Class::OwningGroup, bits & mask)),
+                GROUP => Some((Class::Group(entry.id), bits & mask)),
+                OTHER => Some((Class::Other, bits)),
+                _ => None,
+            }
+        };
+        self.0.iter().filter_map(class).collect()
+    }
+
+    pub(crate) fn attribute(&self, name: &'static [u8]) -> XAttr {
         let mut value = VERSION.to_vec();
         for entry in &self.0 {
             value.extend(entry.tag.to_le_bytes());
@@ -142,8 +196,9 @@ impl InodeRow {
         }
     }
 
-    /// Sets the mode and the entries of the access ACL that correspond to it.
+    /// Sets the mode and the entries of the access ACL that correspond to it. The native ACL loses what the mode loses.
     pub fn chmod(&mut self, mode: u32) {
+        self.trim_native_acl(mode);
         self.mode = mode & 0o7777;
         if let Some(acl) = self.acl(ACCESS) {
             self.set_access_acl(&acl.with_mode(mode));
@@ -154,6 +209,11 @@ impl InodeRow {
     pub fn inherit_permissions(&mut self, directory: &Self, umask: u32) {
         if self.kind() == InodeKind::Symlink {
             return;
+        }
+        if directory.acls.iter().any(|entry| entry.is_default) {
+            let requested = self.mode;
+            self.mode &= !(umask & 0o777);
+            return self.inherit_native_acl(&directory.acls, requested);
         }
         let Some(acl) = directory.acl(DEFAULT) else {
             self.mode &= !(umask & 0o777);

@@ -44,6 +44,7 @@ pub mod address;
 pub mod bucket;
 mod commit;
 mod lock;
+pub mod native_acl;
 mod quota;
 mod verbs;
 

@@ -1,13 +1,16 @@
 //! Authentication: looks up secrets, and gives handlers a client that acts as the signing user.
 //!
-//! An access id is a user name. Its secret comes from the OM and is cached for [`SECRET_TTL`], which bounds how long a
+//! An access id is a user name, or that of a further key of a user. Its secret comes from the OM and is cached for [`SECRET_TTL`], which bounds how long a
 //! revoked secret still works. If the lookup fails, the request is rejected.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use ozone_client::{Client, Objects};
+use http::HeaderMap;
+use ozone_client::wire::om::LookupS3SecretResponse;
+use ozone_client::{Claims, Client, Objects};
 use ozone_common::caller::Caller;
 use parking_lot::Mutex;
 use s3s::auth::{S3Auth, SecretKey};
@@ -22,13 +25,18 @@ const MAX_CACHED_USERS: usize = 10_000;
 #[derive(Clone)]
 pub(crate) struct Users {
     gateway_client: Client,
-    cached: Arc<Mutex<HashMap<String, User>>>,
+    cached: Arc<Mutex<HashMap<String, Arc<User>>>>,
 }
 
-#[derive(Clone)]
+/// A request extension with the address of the client.
+#[derive(Clone, Copy)]
+pub(crate) struct SourceAddress(pub(crate) IpAddr);
+
 struct User {
     secret: SecretKey,
-    client: Client,
+    caller: Caller,
+    /// The limits of the key.
+    key: LookupS3SecretResponse,
     fetched_at: Instant,
 }
 
@@ -45,15 +53,39 @@ impl Users {
         &self.gateway_client
     }
 
-    /// Returns a client that acts as the signing user. Anonymous requests fail with `AccessDenied`.
+    /// Returns a client that acts as the signing user, or as an anonymous one.
     pub(crate) async fn objects<T>(&self, request: &S3Request<T>) -> S3Result<Objects> {
-        let signed = request.credentials.as_ref();
-        let signed = signed.ok_or_else(|| s3_error!(AccessDenied, "Signature is required"))?;
-        let user = self.find(&signed.access_key).await?;
-        Ok(user.client.objects().clone())
+        let mut claims = Claims::default();
+        let mut caller = match &request.credentials {
+            Some(signed) => {
+                let user = self.find(&signed.access_key).await?;
+                check_session(&user.key, &request.headers)?;
+                claims.session_policy.clone_from(&user.key.policy);
+                user.caller.clone()
+            }
+            None => {
+                claims.anonymous = true;
+                Caller::anonymous()
+            }
+        };
+        caller.remote = request
+            .extensions
+            .get::<SourceAddress>()
+            .map(|source| source.0);
+        Ok(self
+            .gateway_client
+            .with_claims(&caller, claims)
+            .objects()
+            .clone())
     }
 
-    async fn find(&self, access_id: &str) -> S3Result<User> {
+    /// Returns whether the key neither expires nor has a policy.
+    pub(crate) async fn is_unrestricted(&self, access_id: &str) -> S3Result<bool> {
+        let user = self.find(access_id).await?;
+        Ok(user.key.expires_ms.is_none() && user.key.policy.is_none())
+    }
+
+    async fn find(&self, access_id: &str) -> S3Result<Arc<User>> {
         let cached = self.cached.lock().get(access_id).cloned();
         if let Some(user) = cached.filter(|user| user.fetched_at.elapsed() < SECRET_TTL) {
             return Ok(user);
@@ -64,24 +96,46 @@ impl Users {
             .objects()
             .lookup_s3_secret(access_id)
             .await;
-        let Some(secret) = secret.map_err(to_s3_error)? else {
+        let mut key = secret.map_err(to_s3_error)?;
+        let Some(secret) = key.secret_key.take() else {
             self.cached.lock().remove(access_id);
             return Err(s3_error!(
                 InvalidAccessKeyId,
                 "The AWS Access Key Id you provided does not exist in our records: create one with `ozone s3 getsecret`"
             ));
         };
-        let user = User {
+        let user = Arc::new(User {
             secret: SecretKey::from(secret),
-            client: self.gateway_client.as_caller(caller(access_id).await?),
+            caller: caller(key.user.as_deref().unwrap_or(access_id)).await?,
+            key,
             fetched_at,
-        };
+        });
         let mut cached = self.cached.lock();
         if cached.len() >= MAX_CACHED_USERS {
             cached.clear();
         }
         cached.insert(access_id.to_owned(), user.clone());
         Ok(user)
+    }
+}
+
+/// Refuses a temporary key that has expired, or that comes without its session token.
+fn check_session(key: &LookupS3SecretResponse, headers: &HeaderMap) -> S3Result<()> {
+    let Some(token) = &key.session_token else {
+        return Ok(());
+    };
+    if headers
+        .get("x-amz-security-token")
+        .is_none_or(|sent| sent != token)
+    {
+        return Err(s3_error!(
+            InvalidToken,
+            "The provided token is malformed or otherwise invalid"
+        ));
+    }
+    match SystemTime::now() < UNIX_EPOCH + Duration::from_millis(key.expires_ms().unsigned_abs()) {
+        true => Ok(()),
+        false => Err(s3_error!(ExpiredToken, "The provided token has expired")),
     }
 }
 
@@ -100,6 +154,6 @@ async fn caller(access_id: &str) -> S3Result<Caller> {
 #[async_trait::async_trait]
 impl S3Auth for Users {
     async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
-        Ok(self.find(access_key).await?.secret)
+        Ok(self.find(access_key).await?.secret.clone())
     }
 }

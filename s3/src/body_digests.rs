@@ -24,7 +24,9 @@ fn is_document(method: &Method, uri: &Uri) -> bool {
     let query = parameters(uri.query().unwrap_or_default());
     *method == Method::POST
         || bucket_and_key(uri.path()).is_none()
-        || query.iter().any(|(name, _)| name == "tagging")
+        || query
+            .iter()
+            .any(|(name, _)| name == "tagging" || name == "acl")
 }
 
 /// Maximum size of an XML body, in bytes. `s3s` enforces this limit.

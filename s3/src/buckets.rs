@@ -1,7 +1,9 @@
 //! Bucket operations. All buckets are in the gateway's volume, which is created with the first bucket.
 
+use ozone_client::native_acl::{CREATE, LIST, READ};
 use ozone_client::objects::{NewBucket, Page};
-use ozone_client::wire::om::Status;
+use ozone_client::proto::{AclEntry, AclType};
+use ozone_client::wire::om::{Status, VolumeInfo};
 use ozone_client::{ClientError, Objects};
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
@@ -10,6 +12,7 @@ use crate::auth::short_name;
 use crate::body_digests;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::grants::Holder;
 use crate::region::REGION;
 
 /// The canonical owner id in all listings, the same constant as in Ozone.
@@ -33,11 +36,6 @@ pub(crate) fn timestamp(ms: u64) -> Timestamp {
 
 fn has_status(error: &ClientError, status: Status) -> bool {
     error.om_status() == Some(status)
-}
-
-/// The gateway records a bucket's owner by short name. `ozone sh` may also have set a full principal.
-fn is_owner(access_id: &str, owner: Option<&str>) -> bool {
-    owner.is_some_and(|owner| owner == short_name(access_id) || owner == access_id)
 }
 
 impl Gateway {
@@ -96,9 +94,12 @@ impl Gateway {
         if request.input.object_lock_enabled_for_bucket == Some(true) {
             return Err(s3_error!(NotImplemented, "object lock is not implemented"));
         }
-        match self.create_with_volume(&objects, bucket).await {
+        match self
+            .create_with_volume(&objects, bucket, Holder::Bucket.initial(&request.headers)?)
+            .await
+        {
             Err(error) if has_status(&error, Status::BucketAlreadyExists) => {
-                self.reject_existing(&objects, bucket, &request).await?;
+                self.reject_existing(&objects, bucket).await?;
             }
             created => created.map_err(to_s3_error)?,
         }
@@ -107,9 +108,15 @@ impl Gateway {
         }))
     }
 
-    async fn create_with_volume(&self, objects: &Objects, bucket: &str) -> Result<(), ClientError> {
+    async fn create_with_volume(
+        &self,
+        objects: &Objects,
+        bucket: &str,
+        acls: Vec<AclEntry>,
+    ) -> Result<(), ClientError> {
         let new = || NewBucket {
             layout: Some(self.layout),
+            acls: acls.clone(),
             ..Default::default()
         };
         match objects.create_bucket(&self.volume, bucket, new()).await {
@@ -117,7 +124,16 @@ impl Gateway {
             created => return created,
         }
         let own = self.users.gateway_client().objects();
-        match own.create_volume(&self.volume, None).await {
+        // As in S3, everyone with a key may create buckets.
+        let everyone = AclEntry::new(AclType::World, "", READ | LIST | CREATE);
+        let volume = VolumeInfo {
+            admin_name: own.user().to_owned(),
+            owner_name: own.user().to_owned(),
+            volume: self.volume.clone(),
+            volume_acls: vec![everyone.into()],
+            ..Default::default()
+        };
+        match own.create_volume_with(volume).await {
             // A concurrent request created the volume.
             Err(error) if has_status(&error, Status::VolumeAlreadyExists) => {}
             created => created?,
@@ -126,21 +142,13 @@ impl Gateway {
     }
 
     /// Fails with `BucketAlreadyOwnedByYou` or `BucketAlreadyExists`, depending on the existing bucket's owner.
-    async fn reject_existing<T>(
-        &self,
-        objects: &Objects,
-        bucket: &str,
-        request: &S3Request<T>,
-    ) -> S3Result<()> {
+    async fn reject_existing(&self, objects: &Objects, bucket: &str) -> S3Result<()> {
         let info = objects
+            .as_process()
             .info_bucket(&self.volume, bucket)
             .await
             .map_err(to_s3_error)?;
-        let access_id = request
-            .credentials
-            .as_ref()
-            .map(|signed| signed.access_key.as_str());
-        match access_id.is_some_and(|id| is_owner(id, info.owner.as_deref())) {
+        match info.owner.as_deref().map(short_name) == Some(objects.user()) {
             true => Err(s3_error!(
                 BucketAlreadyOwnedByYou,
                 "Your previous request to create the named bucket succeeded and you already own it"
@@ -192,7 +200,10 @@ impl Gateway {
         let objects = self
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
-        let info = objects.info_bucket(&self.volume, &input.bucket).await;
+        let info = objects
+            .as_process()
+            .info_bucket(&self.volume, &input.bucket)
+            .await;
         info.map_err(to_s3_error)?;
         // An empty location constraint means us-east-1.
         Ok(S3Response::new(GetBucketLocationOutput::default()))
@@ -208,23 +219,11 @@ impl Gateway {
         let objects = self
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
-        let info = objects.info_bucket(&self.volume, &input.bucket).await;
+        let info = objects
+            .as_process()
+            .info_bucket(&self.volume, &input.bucket)
+            .await;
         info.map_err(to_s3_error)?;
         Ok(S3Response::new(GetBucketVersioningOutput::default()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_principal_owns_the_buckets_of_its_short_name() {
-        for id in ["bilbo", "bilbo@SHIRE", "bilbo/host@SHIRE"] {
-            assert!(is_owner(id, Some("bilbo")), "{id}");
-            assert!(is_owner(id, Some(id)), "{id}");
-            assert!(!is_owner(id, Some("frodo")), "{id}");
-            assert!(!is_owner(id, None), "{id}");
-        }
     }
 }

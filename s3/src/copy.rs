@@ -12,6 +12,7 @@ use crate::buckets::timestamp;
 use crate::conditions::{self, Conditions};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::grants::Holder;
 use crate::names;
 use crate::objects::reject_versions;
 use crate::read::{EMPTY_ETAG, Key};
@@ -120,6 +121,7 @@ impl Gateway {
         let mut new = S3Key {
             metadata: new_metadata,
             tags: tags_from_header(input.tagging.as_deref())?,
+            acls: Holder::Key.initial(&request.headers)?,
             if_absent,
             if_match,
             ..Default::default()

@@ -2,13 +2,14 @@
 //! the next one. They share one command, and thus one write of the OM's log.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures::FutureExt;
 use ozone_client::objects::KeyName;
 use ozone_client::wire::om::Status;
-use ozone_client::{ClientError, Objects};
+use ozone_client::{Claims, ClientError, Objects};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -24,7 +25,7 @@ pub(crate) struct Deletions(Arc<Mutex<HashMap<Scope, Vec<Deletion>>>>);
 /// Deletions of one scope may share a command. It is in the map while a task sends them.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Scope {
-    user: String,
+    caller: (String, Option<IpAddr>, Claims),
     volume: String,
     bucket: String,
 }
@@ -39,7 +40,7 @@ impl Deletions {
     /// Deletes a key as the caller of `objects`, and returns when that is durable. A missing key may be reported.
     pub(crate) async fn delete(&self, objects: &Objects, name: KeyName<'_>) -> Outcome {
         let scope = Scope {
-            user: objects.user().to_owned(),
+            caller: objects.identity(),
             volume: name.volume.to_owned(),
             bucket: name.bucket.to_owned(),
         };

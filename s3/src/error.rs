@@ -161,6 +161,7 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
             );
         }
         S::AccessDenied | S::PermissionDenied => C::AccessDenied,
+        S::MalformedPolicy => C::MalformedPolicy,
         S::NoSuchMultipartUploadError => C::NoSuchUpload,
         S::EntityTooSmall => C::EntityTooSmall,
         S::InvalidPart => C::InvalidPart,

@@ -50,7 +50,7 @@ impl Gateway {
         owner: Option<&String>,
     ) -> S3Result<()> {
         let Some(owner) = owner else { return Ok(()) };
-        let info = objects.info_bucket(&self.volume, bucket).await;
+        let info = objects.as_process().info_bucket(&self.volume, bucket).await;
         if info.map_err(to_s3_error)?.owner.as_ref() == Some(owner) {
             return Ok(());
         }
@@ -92,6 +92,14 @@ operations! {
     delete_bucket(DeleteBucketInput) -> DeleteBucketOutput => bucket_delete [];
     get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput => bucket_location ["location"];
     get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput => bucket_versioning ["versioning"];
+    get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput => bucket_acl_get ["acl"];
+    put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput => bucket_acl_put ["acl"];
+    get_object_acl(GetObjectAclInput) -> GetObjectAclOutput => object_acl_get ["acl" "versionId"];
+    put_object_acl(PutObjectAclInput) -> PutObjectAclOutput => object_acl_put ["acl" "versionId"];
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput => policy_get ["policy"];
+    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput => policy_status ["policyStatus"];
+    put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput => policy_put ["policy"];
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput => policy_delete ["policy"];
     list_objects(ListObjectsInput) -> ListObjectsOutput => objects_list
         ["prefix" "delimiter" "marker" "max-keys" "encoding-type"];
     list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output => objects_list_v2

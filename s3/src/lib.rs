@@ -9,6 +9,7 @@
 //! 5. `s3s` parses the request, except for GetObject and HeadObject, which go to [`read`].
 //! 6. [`gateway`] dispatches to a handler, which calls the cluster as the signing user.
 
+mod access;
 mod attributes;
 mod audit;
 mod auth;
@@ -23,6 +24,7 @@ mod deletions;
 mod error;
 mod gateway;
 mod get_request;
+mod grants;
 mod list;
 mod memory;
 mod multipart;
@@ -38,6 +40,7 @@ mod response_headers;
 mod server;
 mod signature;
 mod stalled;
+mod sts;
 mod tagging;
 mod unconfigured;
 mod unsupported_headers;

@@ -14,6 +14,7 @@ use crate::conditions::{self, Conditions};
 use crate::copy::{source, source_conditions};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::grants::Holder;
 use crate::multipart_metadata;
 use crate::names;
 use crate::objects::{declared, stored};
@@ -91,6 +92,7 @@ impl Gateway {
         let key = S3Key {
             metadata: headers!(input).into_pairs()?,
             tags: tags_from_header(input.tagging.as_deref())?,
+            acls: Holder::Key.initial(&request.headers)?,
             ..Default::default()
         };
         let name = self.name(&objects, &input.bucket, &input.key).await?;

@@ -69,6 +69,7 @@ async fn checked<'a>(
     }
     if let Err(reason) = path_check {
         let info = objects
+            .as_process()
             .info_bucket(volume, bucket)
             .await
             .map_err(to_s3_error)?;

@@ -13,6 +13,7 @@ use crate::conditions;
 use crate::deletions::BATCH_KEYS;
 use crate::error::{error_with_message, is_xml_char, to_s3_error};
 use crate::gateway::{Gateway, HandlerResult};
+use crate::grants::Holder;
 use crate::names;
 
 /// Maximum number of keys per DeleteObjects request.
@@ -72,6 +73,7 @@ impl Gateway {
             .objects_for_bucket(&request, &bucket, owner.as_ref())
             .await?;
         let declared = declared!(request, request.input);
+        let acls = Holder::Key.initial(&request.headers)?;
         let input = &mut request.input;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         let (if_absent, if_match) =
@@ -86,6 +88,7 @@ impl Gateway {
             etag: Some(received.etag.clone()),
             metadata,
             tags,
+            acls,
             if_absent,
             if_match,
         };
@@ -157,7 +160,10 @@ impl Gateway {
             return Err(error_with_message(s3s::S3ErrorCode::MalformedXML, message));
         }
         // Report a missing bucket once rather than for each key.
-        let info = objects.info_bucket(&self.volume, &input.bucket).await;
+        let info = objects
+            .as_process()
+            .info_bucket(&self.volume, &input.bucket)
+            .await;
         info.map_err(to_s3_error)?;
         let delete_one = |item: &ObjectIdentifier| {
             let (key, etag) = (item.key.clone(), item.e_tag.as_ref());

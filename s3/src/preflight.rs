@@ -1,6 +1,6 @@
 //! Checks a request's URI and headers before its signature is verified and its body is read.
 //!
-//! `s3s` verifies only the parts that the client chose to sign. This module requires exactly one signature
+//! `s3s` verifies only the parts that the client chose to sign. This module allows at most one signature
 //! ([`crate::signature`]), which must cover the `x-amz-*` headers.
 
 use http::request::Parts;
@@ -146,10 +146,10 @@ mod tests {
     }
 
     #[test]
-    fn exactly_one_supported_signature_is_required() {
+    fn only_one_supported_signature_is_accepted() {
         assert_eq!(refused("/b/k", &[("authorization", HEADER)]), None);
         let denied = Some("AccessDenied".to_owned());
-        assert_eq!(refused("/b/k", &[]), denied);
+        assert_eq!(refused("/b/k", &[]), None);
         assert_eq!(
             refused("/b/k", &[("authorization", "AWS bilbo:abc")]),
             denied

@@ -5,7 +5,7 @@
 
 use http::Uri;
 use s3s::access::{S3Access, S3AccessContext};
-use s3s::{S3ErrorCode, S3Result, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 use crate::body_digests;
 use crate::error::error_with_message;
@@ -14,17 +14,42 @@ use crate::memory::Memory;
 use crate::preflight::parameters;
 use crate::signature::{self, Presigned};
 
-/// Checks an authenticated request before its body is read, and reserves memory for an XML body.
+/// The operations that an ACL or a policy can open to unsigned requests, besides GetObject and HeadObject.
+const PUBLIC_OPERATIONS: [&str; 12] = [
+    "HeadBucket",
+    "ListObjects",
+    "ListObjectsV2",
+    "GetObjectTagging",
+    "PutObject",
+    "DeleteObject",
+    "DeleteObjects",
+    "CreateMultipartUpload",
+    "UploadPart",
+    "CompleteMultipartUpload",
+    "AbortMultipartUpload",
+    "ListParts",
+];
+/// Maximum bytes that the gateway buffers for a caller before the OM has checked its rights.
+const MAX_UNSIGNED_DOCUMENT: usize = 1 << 20;
+
+pub(crate) fn unsigned() -> S3Error {
+    s3_error!(AccessDenied, "Access Denied: the request is not signed")
+}
+
+/// Checks a request before its body is read, and reserves memory for an XML body.
 pub(crate) struct AccessCheck(pub(crate) Memory);
 
 #[async_trait::async_trait]
 impl S3Access for AccessCheck {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
-        if request.credentials().is_none() {
-            return Err(s3_error!(AccessDenied, "Signature is required"));
-        }
-        check(request.s3_op().name(), request.uri())?;
+        let operation = request.s3_op().name();
         let bytes = body_digests::size(request.method(), request.uri(), request.headers());
+        if request.credentials().is_none()
+            && (!PUBLIC_OPERATIONS.contains(&operation) || bytes > MAX_UNSIGNED_DOCUMENT)
+        {
+            return Err(unsigned());
+        }
+        check(operation, request.uri())?;
         if bytes > 0 {
             let reservation = self.0.reservation(bytes).await?;
             request.extensions_mut().insert(reservation);
@@ -99,7 +124,7 @@ mod tests {
             ("DeleteBucket", "/b?metadataConfiguration"),
             ("DeleteObject", "/b/k?annotation"),
             ("GetObject", "/b/k?prefix=a"),
-            ("GetBucketAcl", "/b?acl"),
+            ("PutBucketCors", "/b?cors"),
             ("", "/b"),
         ] {
             assert!(refused(operation, target), "{operation} {target}");

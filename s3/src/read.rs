@@ -25,7 +25,7 @@ use crate::error::{custom, to_s3_error};
 use crate::gateway::Gateway;
 use crate::get_request::GetRequest;
 use crate::preflight::{bucket_and_key, parameters};
-use crate::{names, query_params, response_headers, unconfigured};
+use crate::{names, query_params, response_headers, sts, unconfigured};
 
 /// The ETag of empty content, also used for directories.
 pub(crate) const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
@@ -194,7 +194,7 @@ pub(crate) struct ReadRoute(pub(crate) Gateway);
 #[async_trait::async_trait]
 impl S3Route for ReadRoute {
     fn is_match(&self, method: &Method, uri: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
-        if unconfigured::is_match(method, uri) {
+        if unconfigured::is_match(method, uri) || sts::is_match(method, uri) {
             return true;
         }
         let query = parameters(uri.query().unwrap_or_default());
@@ -207,7 +207,19 @@ impl S3Route for ReadRoute {
         reads && bucket_and_key(uri.path()).is_some()
     }
 
+    /// The OM decides about unsigned reads.
+    async fn check_access(&self, request: &mut S3Request<Body>) -> S3Result<()> {
+        match request.credentials.is_none() && unconfigured::is_match(&request.method, &request.uri)
+        {
+            true => Err(query_params::unsigned()),
+            false => Ok(()),
+        }
+    }
+
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        if sts::is_match(&request.method, &request.uri) {
+            return self.0.sts(request).await;
+        }
         if unconfigured::is_match(&request.method, &request.uri) {
             return self.0.unconfigured(&request).await;
         }

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::audit::Audit;
-use crate::auth::Users;
+use crate::auth::{SourceAddress, Users};
 use crate::body_digests;
 use crate::chunks;
 use crate::deletions::Deletions;
@@ -218,7 +218,8 @@ impl Acceptor {
         async move {
             let response_pending = ResponsePending::default();
             let pending = response_pending.clone();
-            let handler = service_fn(move |request| {
+            let handler = service_fn(move |mut request: Request<Incoming>| {
+                request.extensions_mut().insert(SourceAddress(peer.ip()));
                 handle(service.clone(), request, pending.clone(), audit.clone())
             });
             let connection = http1::Builder::new()

@@ -35,6 +35,7 @@ const V2_HEADERS: [&str; 2] = ["content-type", "content-md5"];
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 /// The end of a credential scope.
 const SCOPE_END: &str = "/s3/aws4_request";
+const STS_SCOPE_END: &str = "/sts/aws4_request";
 /// Checksums of empty content.
 const EMPTY_CHECKSUMS: [(&str, &str); 5] = [
     ("x-amz-checksum-crc32", "AAAAAA=="),
@@ -60,6 +61,8 @@ pub(crate) enum Signed {
     Named { names: Vec<String>, presigned: bool },
     /// Version 2: all `x-amz-*` headers.
     AllAmz,
+    /// There is no signature.
+    Anonymous,
 }
 
 impl Signed {
@@ -82,7 +85,7 @@ impl Signed {
         match self {
             Self::Named { names, .. } => is_among("host", names),
             // Version 2 never signs the host.
-            Self::AllAmz => true,
+            Self::AllAmz | Self::Anonymous => true,
         }
     }
 }
@@ -117,21 +120,24 @@ pub(crate) fn date<T>(request: &http::Request<T>) -> Option<String> {
     date.map(|(_, value)| value)
 }
 
-/// Returns the signed headers. Fails unless the request has exactly one well-formed signature.
+/// Returns the signed headers. Fails if the request has a malformed signature, or several.
 pub(crate) fn find(request: &Parts) -> S3Result<Signed> {
     let query = parameters(request.uri.query().unwrap_or_default());
     let presigned = presigned(&query);
     let mut headers = request.headers.get_all(header::AUTHORIZATION).iter();
     match (headers.next(), headers.next(), presigned) {
-        (None, _, None) => Err(s3_error!(
-            AccessDenied,
-            "Access Denied: the request is not signed"
-        )),
+        (None, _, None) => Ok(Signed::Anonymous),
         (Some(_), Some(_), _) | (Some(_), None, Some(_)) => Err(s3_error!(
             InvalidArgument,
             "Only one auth mechanism is allowed: an Authorization header or query parameters"
         )),
-        (Some(header), None, None) => parse_header(header.to_str().unwrap_or_default()),
+        (Some(header), None, None) => {
+            let is_sts = crate::sts::is_match(&request.method, &request.uri);
+            parse_header(
+                header.to_str().unwrap_or_default(),
+                if is_sts { STS_SCOPE_END } else { SCOPE_END },
+            )
+        }
         (None, _, Some(Presigned::V4)) => parse_v4_query(&query),
         (None, _, Some(Presigned::V2)) => parse_v2_query(request.uri.path(), &query),
     }
@@ -143,7 +149,7 @@ fn unsupported_algorithm() -> S3Error {
     error_with_message(S3ErrorCode::AccessDenied, message)
 }
 
-fn parse_header(header: &str) -> S3Result<Signed> {
+fn parse_header(header: &str, scope_end: &str) -> S3Result<Signed> {
     let Some(fields) = header.strip_prefix(ALGORITHM) else {
         return Err(unsupported_algorithm());
     };
@@ -158,7 +164,7 @@ fn parse_header(header: &str) -> S3Result<Signed> {
         found.next().filter(|_| found.next().is_none())
     };
     let credential = field("Credential").ok_or_else(|| malformed("no Credential"))?;
-    check_scope(credential).map_err(|_| malformed("the Credential"))?;
+    check_scope(credential, scope_end).map_err(|_| malformed("the Credential"))?;
     let signed = field("SignedHeaders").ok_or_else(|| malformed("no SignedHeaders"))?;
     Ok(Signed::Named {
         names: signed.split(';').map(str::to_owned).collect(),
@@ -187,7 +193,7 @@ fn parse_v4_query(query: &[(String, String)]) -> S3Result<Signed> {
             "X-Amz-Expires must be between 1 and 604800 seconds",
         ));
     }
-    check_scope(one("X-Amz-Credential").unwrap_or_default())
+    check_scope(one("X-Amz-Credential").unwrap_or_default(), SCOPE_END)
         .map_err(|_| malformed("X-Amz-Credential"))?;
     let signed = one("X-Amz-SignedHeaders").ok_or_else(|| malformed("no X-Amz-SignedHeaders"))?;
     Ok(Signed::Named {
@@ -224,8 +230,8 @@ fn parse_v2_query(path: &str, query: &[(String, String)]) -> S3Result<Signed> {
 }
 
 /// `<access id>/<day>/<region>/s3/aws4_request`
-fn check_scope(credential: &str) -> Result<(), ()> {
-    let id = credential.strip_suffix(SCOPE_END).ok_or(())?;
+fn check_scope(credential: &str, scope_end: &str) -> Result<(), ()> {
+    let id = credential.strip_suffix(scope_end).ok_or(())?;
     let id = id.rsplitn(3, '/').nth(2).unwrap_or_default();
     match id.is_empty() {
         true => Err(()),

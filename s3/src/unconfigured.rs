@@ -1,11 +1,10 @@
-//! Unimplemented subresources, such as CORS rules, policies and lifecycle rules. GET returns S3's "not configured"
+//! Unimplemented subresources, such as CORS rules and lifecycle rules. GET returns S3's "not configured"
 //! response, which clients treat as normal. DELETE succeeds, and PUT yields `NotImplemented`.
 
 use http::{HeaderValue, Method, StatusCode, Uri, header};
 use s3s::{Body, S3Request, S3Response, S3Result};
 
-use crate::buckets::OWNER_ID;
-use crate::error::{custom, is_xml_char, to_s3_error};
+use crate::error::{custom, to_s3_error};
 use crate::gateway::Gateway;
 use crate::preflight::{bucket_and_key, parameters};
 use crate::read::Key;
@@ -18,19 +17,15 @@ enum DefaultResponse {
     Missing(&'static str, &'static str),
     /// An XML document: root element and content.
     Document(&'static str, &'static str),
-    /// An ACL that grants the owner full control.
-    Acl,
 }
 
-use DefaultResponse::{Acl, Document, Missing};
+use DefaultResponse::{Document, Missing};
 
 const NO_LOCK: &str = "Object Lock configuration does not exist for this bucket";
-const NO_POLICY: &str = "The bucket policy does not exist";
 const ONE_PAGE: &str = "<IsTruncated>false</IsTruncated>";
 
-const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 20] = [
+const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 17] = [
     ("accelerate", Document("AccelerateConfiguration", "")),
-    ("acl", Acl),
     (
         "analytics",
         Document("ListBucketAnalyticsConfigurationResult", ONE_PAGE),
@@ -81,8 +76,6 @@ const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 20] = [
             "The bucket ownership controls were not found",
         ),
     ),
-    ("policy", Missing("NoSuchBucketPolicy", NO_POLICY)),
-    ("policyStatus", Missing("NoSuchBucketPolicy", NO_POLICY)),
     (
         "publicAccessBlock",
         Missing(
@@ -113,8 +106,7 @@ const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 20] = [
         ),
     ),
 ];
-const OBJECT_SUBRESOURCES: [(&str, DefaultResponse); 3] = [
-    ("acl", Acl),
+const OBJECT_SUBRESOURCES: [(&str, DefaultResponse); 2] = [
     (
         "legal-hold",
         Missing("NoSuchObjectLockConfiguration", NO_LOCK),
@@ -147,7 +139,7 @@ fn find(method: &Method, uri: &Uri) -> Option<(&'static str, DefaultResponse)> {
         }
         Method::GET => Some((name, default)),
         Method::DELETE if matches!(default, Missing(..)) && !is_object => {
-            let deletable = !matches!(name, "object-lock" | "policyStatus");
+            let deletable = name != "object-lock";
             deletable.then_some((name, default))
         }
         _ => None,
@@ -164,21 +156,6 @@ fn document(element: &str, inside: &str) -> String {
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
          <{element} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{inside}</{element}>"
     )
-}
-
-/// Returns an ACL document that grants `owner` full control.
-fn acl(owner: &str) -> String {
-    let owner: String = owner
-        .chars()
-        .filter(|c| is_xml_char(*c) && !matches!(c, '<' | '>' | '&'))
-        .collect();
-    let identity = format!("<ID>{OWNER_ID}</ID><DisplayName>{owner}</DisplayName>");
-    let grantee = format!(
-        "<Grantee xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=\"CanonicalUser\">{identity}</Grantee>"
-    );
-    let grant = format!("<Grant>{grantee}<Permission>FULL_CONTROL</Permission></Grant>");
-    let inside = format!("<Owner>{identity}</Owner><AccessControlList>{grant}</AccessControlList>");
-    document("AccessControlPolicy", &inside)
 }
 
 impl Gateway {
@@ -200,17 +177,17 @@ impl Gateway {
         let objects = self
             .objects_for_bucket(request, &path, owner.as_ref())
             .await?;
-        let owner = match &key {
+        match &key {
             Some((bucket, key)) => {
                 let name = names::key(&objects, &self.volume, bucket, key).await?;
                 let info = objects.head_object(name).await.map_err(to_s3_error)?;
-                Key::new(info, key)?.info.owner_name
+                Key::new(info, key)?;
             }
             None => {
                 let info = objects.info_bucket(&self.volume, &path).await;
-                info.map_err(to_s3_error)?.owner
+                info.map_err(to_s3_error)?;
             }
-        };
+        }
         if request.method == Method::DELETE {
             return Ok(S3Response::with_status(
                 Body::empty(),
@@ -222,7 +199,6 @@ impl Gateway {
                 return Err(custom(code, StatusCode::NOT_FOUND, message.to_owned()));
             }
             Document(element, inside) => document(element, inside),
-            Acl => acl(owner.as_deref().unwrap_or_default()),
         };
         let mut response = S3Response::new(Body::from(text));
         let xml = HeaderValue::from_static("application/xml");
@@ -242,13 +218,7 @@ mod tests {
 
     #[test]
     fn only_get_and_delete_of_subresources_are_handled() {
-        for target in [
-            "/b?cors",
-            "/b/?policy=",
-            "/b?%63ors",
-            "/b/k?acl",
-            "/b/k?retention",
-        ] {
+        for target in ["/b?cors", "/b/?website=", "/b?%63ors", "/b/k?retention"] {
             assert!(found(Method::GET, target).is_some(), "{target}");
         }
         for target in [

@@ -1,4 +1,4 @@
-//! Rejects requests for unsupported features (server-side encryption, object lock, ACL grants) instead of ignoring them
+//! Rejects requests for unsupported features (server-side encryption, object lock) instead of ignoring them
 //! silently.
 
 use http::request::Parts;
@@ -9,21 +9,18 @@ use crate::error::error_with_message;
 use crate::preflight::parameters;
 
 /// Header name prefixes, each with the unsupported feature that it requests.
-const UNSUPPORTED: [(&str, &str); 8] = [
+const UNSUPPORTED: [(&str, &str); 7] = [
     ("x-amz-server-side-encryption", "server-side encryption"),
     (
         "x-amz-copy-source-server-side-encryption",
         "server-side encryption",
     ),
     ("x-amz-object-lock-", "object lock"),
-    ("x-amz-grant-", "an access control list"),
     ("x-amz-website-redirect-location", "website redirection"),
     ("x-amz-write-offset-bytes", "writing at an offset"),
     ("x-amz-rename-source", "renaming an object"),
     ("x-amz-if-match-", "a condition on size or time"),
 ];
-/// Canned ACLs that are accepted because they request no change.
-const ACCEPTED_ACLS: [&str; 3] = ["", "private", "bucket-owner-full-control"];
 /// The prefix of checksum header names.
 const CHECKSUM_PREFIX: &str = "x-amz-checksum-";
 
@@ -56,10 +53,6 @@ fn unsupported_feature(name: &str, value: &str) -> Option<String> {
     }
     let value = value.trim().to_ascii_lowercase();
     match name {
-        "x-amz-acl" => {
-            let accepted = ACCEPTED_ACLS.contains(&value.as_str());
-            (!accepted).then(|| format!("the access control list {value:?}"))
-        }
         "x-amz-sdk-checksum-algorithm" | "x-amz-checksum-algorithm" => checksum(&value),
         "x-amz-trailer" => {
             let announced = value.split(',').map(str::trim);
@@ -109,24 +102,13 @@ mod tests {
     }
 
     #[test]
-    fn only_no_op_acls_are_accepted() {
-        for accepted in ["private", "bucket-owner-full-control"] {
-            assert_eq!(unsupported_feature("x-amz-acl", accepted), None);
-        }
-        for acl in ["public-read", "public-read-write", "authenticated-read"] {
-            assert!(unsupported_feature("x-amz-acl", acl).is_some(), "{acl}");
-        }
-        assert!(unsupported_feature("x-amz-grant-read", "id=frodo").is_some());
-        assert!(unsupported_feature("x-amz-website-redirect-location", "/x").is_some());
-    }
-
-    #[test]
     fn unsupported_conditions_offsets_and_renames_are_rejected() {
         for name in [
             "x-amz-write-offset-bytes",
             "x-amz-if-match-size",
             "x-amz-if-match-last-modified-time",
             "x-amz-rename-source",
+            "x-amz-website-redirect-location",
         ] {
             assert!(unsupported_feature(name, "0").is_some(), "{name}");
         }

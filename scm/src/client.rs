@@ -93,7 +93,7 @@ impl AdminClient {
             None => scm_addresses(&options.config, "ozone.scm.client.address")
                 .map_err(ClientIdentityError::from)?,
         };
-        let identity = client_identity(&options.config)?;
+        let (identity, _) = client_identity(&options.config)?;
         Ok(Self(Caller::new(options, servers, identity, deadline)))
     }
 

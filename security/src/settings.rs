@@ -8,6 +8,7 @@ use ozone_common::config::{Config, ConfigError, HostPort, scm_addresses};
 use ozone_rpc::channel::ClientIdentity;
 
 use crate::credentials::{CredentialError, Credentials};
+use crate::identity::Subject;
 use crate::live::LiveCredentials;
 use crate::tls::client_config;
 
@@ -63,14 +64,18 @@ pub enum ClientIdentityError {
     Credentials(#[from] CredentialError),
 }
 
-/// Loads the configured client credentials and trust root. Blocking.
-pub fn client_identity(config: &Config) -> Result<ClientIdentity, ClientIdentityError> {
+/// Loads the configured client credentials and trust root. Also returns the user that they name. Blocking.
+pub fn client_identity(
+    config: &Config,
+) -> Result<(ClientIdentity, Option<String>), ClientIdentityError> {
     if !tls_enabled(config)? {
-        return Ok(ClientIdentity::Plaintext);
+        return Ok((ClientIdentity::Plaintext, None));
     }
     let path = file(config, CLIENT_FILE).ok_or(ClientIdentityError::Missing)?;
-    let live = LiveCredentials::new(Credentials::load_bundle(&path)?)?;
-    Ok(ClientIdentity::Tls(client_config(&live)?))
+    let credentials = Credentials::load_bundle(&path)?;
+    let user = Subject::of_certificate(credentials.certificate()).map(|subject| subject.id);
+    let live = LiveCredentials::new(credentials)?;
+    Ok((ClientIdentity::Tls(client_config(&live)?), user))
 }
 
 fn file(config: &Config, key: &str) -> Option<PathBuf> {
@@ -114,7 +119,7 @@ mod tests {
 
     #[test]
     fn client_errors_name_the_missing_key_or_the_invalid_file() {
-        let plain = client_identity(&Config::default()).unwrap();
+        let plain = client_identity(&Config::default()).unwrap().0;
         assert!(matches!(plain, ClientIdentity::Plaintext));
         let secure = Config::from_pairs([("ozone.security.enabled", "true")]).unwrap();
         let text = client_identity(&secure).unwrap_err().to_string();
@@ -133,7 +138,7 @@ mod tests {
         let me = Cluster::new(NOW).issue(Role::Client, 3, NOW);
         me.save_bundle(&path).unwrap();
         assert!(matches!(
-            client_identity(&named).unwrap(),
+            client_identity(&named).unwrap().0,
             ClientIdentity::Tls(_)
         ));
         assert_eq!(
@@ -142,7 +147,7 @@ mod tests {
         );
         let unencrypted = named.with([("hdds.grpc.tls.enabled", "false")]).unwrap();
         assert!(matches!(
-            client_identity(&unencrypted).unwrap(),
+            client_identity(&unencrypted).unwrap().0,
             ClientIdentity::Plaintext
         ));
     }

@@ -4,6 +4,7 @@
 //! Datanodes have the same keys and verify tokens locally. The formats are Apache Ozone's.
 
 use std::fmt;
+use std::ops::Range;
 
 use ozone_common::ids::BlockId;
 use ozone_proto::hdds::block_token_secret_proto::AccessModeProto;
@@ -100,6 +101,13 @@ pub enum TokenError {
         /// End offset of the write.
         wanted: u64,
     },
+    /// The token covers only other bytes of the block.
+    #[error("block token of {owner} for block {block} does not cover the requested bytes")]
+    OutOfRange {
+        /// The token's user.
+        owner: String,
+        block: BlockId,
+    },
     /// The token does not allow the access mode.
     #[error("block token of {owner} for block {block} does not allow {mode}")]
     ModeNotAllowed {
@@ -134,6 +142,8 @@ pub struct BlockTokenSecret {
     pub modes: Vec<AccessMode>,
     /// Maximum block length for writes, in bytes.
     pub max_length: u64,
+    /// The byte ranges that may be read. Empty for the whole block.
+    pub readable: Vec<Range<u64>>,
 }
 
 impl BlockTokenSecret {
@@ -148,6 +158,11 @@ impl BlockTokenSecret {
             modes: modes.collect(),
             max_length: self.max_length,
             secret_key_id: Some(uuid_to_proto(key.id)),
+            readable: self
+                .readable
+                .iter()
+                .flat_map(|range| [range.start, range.end])
+                .collect(),
         };
         let identifier = secret.encode_to_vec();
         Token {
@@ -160,6 +175,18 @@ impl BlockTokenSecret {
 }
 
 impl BlockTokenSecret {
+    /// Checks that the token allows reading the bytes from `start` to `end`.
+    pub fn check_range(&self, start: u64, end: u64) -> Result<(), TokenError> {
+        let covers = |range: &Range<u64>| range.start <= start && end <= range.end;
+        match self.readable.is_empty() || self.readable.iter().any(covers) {
+            true => Ok(()),
+            false => Err(TokenError::OutOfRange {
+                owner: self.owner.clone(),
+                block: self.block,
+            }),
+        }
+    }
+
     /// Checks that the token allows writes up to offset `end`.
     pub fn check_length(&self, end: u64) -> Result<(), TokenError> {
         if end <= self.max_length {
@@ -248,6 +275,13 @@ impl TokenVerifier {
             expires_ms: proto.expiry_date,
             modes,
             max_length: proto.max_length,
+            readable: proto
+                .readable
+                .as_chunks()
+                .0
+                .iter()
+                .map(|[start, end]| *start..*end)
+                .collect(),
         })
     }
 
@@ -317,6 +351,7 @@ mod tests {
 
     fn secret() -> BlockTokenSecret {
         BlockTokenSecret {
+            readable: Vec::new(),
             owner: "alice".to_owned(),
             block: BLOCK,
             expires_ms: NOW + 1000,

@@ -127,7 +127,6 @@ def deletes():
 def missing():
     s3.create_bucket(Bucket="missing")
     refused(404, "NoSuchBucketPolicy", s3.get_bucket_policy, Bucket="missing")
-    refused(501, "NotImplemented", s3.put_bucket_acl, Bucket="missing", ACL="public-read")
     versioning = {"Status": "Enabled"}
     assert "Status" not in s3.get_bucket_versioning(Bucket="missing")
     refused(501, "NotImplemented", s3.put_bucket_versioning, Bucket="missing", VersioningConfiguration=versioning)

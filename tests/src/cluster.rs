@@ -393,10 +393,17 @@ impl SecondMount {
 
     /// Mounts the namespace of the OM at `om` on `dir`, with options as for `-o`.
     pub fn start(om: &str, dir: TempDir, options: &str) -> Self {
-        let child = Command::new(binary())
+        let mut command = Command::new(binary());
+        command
             .args(["mount", om])
             .arg(dir.path())
-            .args(["-o", options])
+            .args(["-o", options]);
+        Self::spawn(command, dir)
+    }
+
+    /// Runs a command that mounts on `dir`.
+    pub fn spawn(mut command: Command, dir: TempDir) -> Self {
+        let child = command
             .stdin(Stdio::null())
             .spawn()
             .expect("the binary starts");

@@ -10,7 +10,9 @@ mod view;
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use ozone_client::wire::om::ozone_obj::ObjectType;
 
+use crate::acl::AclCommand;
 use crate::address::Address;
 use crate::error::Result;
 use crate::output::print_json;
@@ -45,6 +47,8 @@ pub(crate) enum KeyCommand {
     Checksum(copy::Checksum),
     #[command(flatten)]
     Quota(QuotaCommand),
+    #[command(flatten)]
+    Acl(AclCommand),
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -105,6 +109,7 @@ impl KeyCommand {
             Self::Cp(cp) => cp.run(shell).await,
             Self::Rewrite(rewrite) => rewrite.run(shell).await,
             Self::Checksum(checksum) => checksum.run(shell).await,
+            Self::Acl(acl) => acl.run(shell, ObjectType::Key).await,
             Self::Quota(quota) => quota.run(shell, |it| it.key().map(drop)).await,
         }
     }

@@ -1,6 +1,6 @@
 //! A reader's cache of one contiguous range of a file's extent map.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -39,7 +39,8 @@ pub(super) struct BlockRange {
 pub(super) struct ExtentMap {
     cached: Range<u64>,
     extents: Vec<Extent>,
-    locations: HashMap<(u64, u64), Arc<LocatedBlock>>,
+    /// By block, and by the file offset at which a page starts: a token may cover only the extents of its page.
+    locations: BTreeMap<(u64, u64, u64), Option<Arc<LocatedBlock>>>,
 }
 
 impl Default for ExtentMap {
@@ -47,7 +48,7 @@ impl Default for ExtentMap {
         Self {
             cached: 0..0,
             extents: Vec::new(),
-            locations: HashMap::new(),
+            locations: BTreeMap::new(),
         }
     }
 }
@@ -110,15 +111,13 @@ impl ExtentMap {
             .extend(response.extents.iter().filter_map(|e| part(e, border, end)));
         self.cached.end = end;
         for location in &response.locations {
-            let block = (location.container, location.local);
-            match LocatedBlock::new(location) {
-                Ok(located) => drop(self.locations.insert(block, Arc::new(located))),
-                // Only reads of this block fail. The rest of the file stays readable.
-                Err(error) => {
-                    tracing::warn!(%error, "block has no usable location: reads of it will fail");
-                    self.locations.remove(&block);
-                }
-            }
+            // Only reads of this block fail. The rest of the file stays readable.
+            let located = LocatedBlock::new(location)
+                .inspect_err(|error| tracing::warn!(%error, "block has no usable location: reads of it will fail"));
+            self.locations.insert(
+                (location.container, location.local, border),
+                located.ok().map(Arc::new),
+            );
         }
         Ok(())
     }
@@ -158,7 +157,13 @@ impl ExtentMap {
             }
             Some(Source::Block(block)) => {
                 let name = || format!("block {}:{}", block.container, block.local);
-                let location = self.locations.get(&(block.container, block.local));
+                let mut pages = self.locations.range(
+                    (block.container, block.local, 0)
+                        ..=(block.container, block.local, extent.file_offset),
+                );
+                let location = pages
+                    .next_back()
+                    .and_then(|(_, location)| location.as_ref());
                 let missing = || ClientError::unavailable(name(), "no replica is known");
                 Ok(Piece::Block(BlockRange {
                     location: location.ok_or_else(missing)?.clone(),

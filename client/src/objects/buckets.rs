@@ -1,7 +1,7 @@
 //! Buckets.
 
 use ozone_proto::hdds::DefaultReplicationConfig;
-use ozone_proto::namespace::Replication;
+use ozone_proto::namespace::{AclEntry, Replication};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
@@ -12,6 +12,9 @@ use ozone_proto::om::{
 use super::{Objects, Page, call};
 use crate::{ClientError, Result};
 
+/// The longest chain of links that the OM follows.
+const MAX_LINKS: usize = 40;
+
 /// Options for a new bucket. The server chooses defaults for unset fields.
 #[derive(Debug, Clone, Default)]
 pub struct NewBucket {
@@ -21,6 +24,8 @@ pub struct NewBucket {
     pub replication: Option<Replication>,
     /// Defaults to the caller.
     pub owner: Option<String>,
+    /// Entries in addition to the default ACL.
+    pub acls: Vec<AclEntry>,
 }
 
 impl Objects {
@@ -35,6 +40,7 @@ impl Objects {
             storage_type: StorageTypeProto::Disk.into(),
             bucket_layout: new.layout.map(Into::into),
             owner: Some(owner),
+            acls: new.acls.into_iter().map(Into::into).collect(),
             default_replication_config: new.replication.map(|replication| {
                 DefaultReplicationConfig {
                     r#type: replication.r#type,
@@ -56,12 +62,28 @@ impl Objects {
     /// Returns the metadata of a bucket.
     pub async fn info_bucket(&self, volume: &str, bucket: &str) -> Result<BucketInfo> {
         let request = InfoBucketRequest {
+            key_to_write: None,
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
         };
         let response = call!(self, InfoBucketRequest, InfoBucketResponse, request)?;
         let missing = || ClientError::protocol("OM", "missing bucket info");
         response.bucket_info.ok_or_else(missing)
+    }
+
+    /// Follows bucket links, and returns the volume and the name of the bucket at their end.
+    pub async fn resolve_bucket(&self, volume: &str, bucket: &str) -> Result<(String, String)> {
+        // Fails for a loop.
+        self.bucket_dir(volume, bucket).await?;
+        let mut info = self.info_bucket(volume, bucket).await?;
+        for _ in 0..MAX_LINKS {
+            let Some((volume, bucket)) = info.source_volume.take().zip(info.source_bucket.take())
+            else {
+                break;
+            };
+            info = self.info_bucket(&volume, &bucket).await?;
+        }
+        Ok((info.volume_name, info.bucket_name))
     }
 
     /// Lists buckets, sorted by name.

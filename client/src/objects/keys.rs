@@ -198,7 +198,9 @@ impl Objects {
         mut source: impl AsyncRead + Unpin,
         new: &NewKey,
     ) -> Result<Content> {
-        let dir = self.bucket_dir(name.volume, name.bucket).await?;
+        let dir = self
+            .dir_for_key(name.volume, name.bucket, Some(name.key))
+            .await?;
         let session = own_session(&self.session, &self.namespace).await?;
         let mut writer = self.data.writer_with(dir, &session, new.replication);
         match copy(&mut writer, first, &mut source).await {

@@ -4,6 +4,7 @@ mod buckets;
 mod keys;
 mod multipart;
 mod quotas;
+mod rights;
 mod s3;
 mod snapshots;
 mod upload;
@@ -23,6 +24,7 @@ pub use buckets::NewBucket;
 pub use keys::{KeyName, NewKey};
 pub use multipart::{CopyFrom, UploadsPage};
 pub use quotas::QuotaChange;
+pub use rights::AclTarget;
 pub use s3::{ListRequest, ListedPage, S3Key};
 pub use snapshots::{BucketName, DiffPage, NewSnapshot, SnapshotPair};
 pub use upload::Upload;
@@ -84,6 +86,26 @@ impl Objects {
         &self.namespace.caller().user
     }
 
+    /// Returns all that the caller's rights depend on.
+    pub fn identity(&self) -> (String, Option<std::net::IpAddr>, crate::Claims) {
+        let om = self.namespace.om();
+        (
+            om.caller().user.clone(),
+            om.caller().remote,
+            om.claims().clone(),
+        )
+    }
+
+    /// Returns the interface for the user of this process. A gateway thus looks up what its own work needs.
+    pub fn as_process(&self) -> Self {
+        let namespace = Namespace::new(self.namespace.om().as_process());
+        Self {
+            data: self.data.with(namespace.clone()),
+            namespace,
+            ..self.clone()
+        }
+    }
+
     pub(crate) fn new(
         namespace: Namespace,
         data: Data,
@@ -119,7 +141,13 @@ impl Objects {
 
     /// Returns the root directory of a bucket.
     pub async fn bucket_dir(&self, volume: &str, bucket: &str) -> Result<DirRef> {
+        self.dir_for_key(volume, bucket, None).await
+    }
+
+    /// Like [`bucket_dir`](Self::bucket_dir). With `key`, it fails unless the caller may write that key.
+    async fn dir_for_key(&self, volume: &str, bucket: &str, key: Option<&str>) -> Result<DirRef> {
         let request = InfoBucketRequest {
+            key_to_write: key.map(str::to_owned),
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
         };

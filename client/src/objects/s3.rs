@@ -2,12 +2,14 @@
 //! order. A small key is written or read with one call.
 
 use ozone_proto::hdds::KeyValue;
+use ozone_proto::namespace::AclEntry;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
     DeleteKeyRequest, DeleteObjectsRequest, GetKeyInfoRequest, GetS3SecretRequest, KeyArgs,
-    KeyInfo, ListObjectsRequest, ListObjectsResponse, LookupS3SecretRequest, PutKeyRequest,
-    ReadKeyRequest, RevokeS3SecretRequest, SetS3SecretRequest,
+    KeyInfo, ListObjectsRequest, ListObjectsResponse, LookupS3SecretRequest,
+    LookupS3SecretResponse, PutKeyRequest, ReadKeyRequest, RevokeS3SecretRequest,
+    SetS3SecretRequest,
 };
 
 use super::upload::Upload;
@@ -29,6 +31,8 @@ pub struct S3Key {
     pub metadata: Vec<(String, String)>,
     /// Tags as name-value pairs.
     pub tags: Vec<(String, String)>,
+    /// Entries in addition to the default ACL.
+    pub acls: Vec<AclEntry>,
     /// Write only if the key does not exist.
     pub if_absent: bool,
     /// Write only if the key exists with this ETag. `*` matches any.
@@ -82,6 +86,7 @@ impl S3Key {
         KeyArgs {
             metadata,
             tags: pairs(&self.tags),
+            acls: self.acls.iter().cloned().map(Into::into).collect(),
             expected_data_generation: self.if_absent.then_some(GENERATION_ABSENT),
             expected_e_tag: self.if_match.clone(),
             ..args
@@ -217,11 +222,11 @@ impl Objects {
         call!(self, RevokeS3SecretRequest, RevokeS3SecretResponse, request).map(drop)
     }
 
-    /// Returns the secret for verifying a user's signatures.
-    pub async fn lookup_s3_secret(&self, access_id: &str) -> Result<Option<String>> {
+    /// Returns the secret for verifying a user's signatures, and the limits of its key.
+    pub async fn lookup_s3_secret(&self, access_id: &str) -> Result<LookupS3SecretResponse> {
         let request = LookupS3SecretRequest {
             access_id: access_id.to_owned(),
         };
-        Ok(call!(self, LookupS3Secret, LookupS3Secret, request)?.secret_key)
+        call!(self, LookupS3Secret, LookupS3Secret, request)
     }
 }

@@ -82,7 +82,10 @@ impl Upload {
 
     async fn open(&mut self) -> Result<()> {
         let (volume, bucket) = (&self.args.volume_name, &self.args.bucket_name);
-        let dir = self.objects.bucket_dir(volume, bucket).await?;
+        let dir = self
+            .objects
+            .dir_for_key(volume, bucket, Some(&self.args.key_name))
+            .await?;
         let session = own_session(&self.objects.session, &self.objects.namespace).await?;
         let data = &self.objects.data;
         let writer = data.writer_with(dir, &session, self.replication);

@@ -139,7 +139,7 @@ impl Ofs {
         }
         let mut dir = ROOT;
         for above in path.prefixes() {
-            let inode = self.directory(dir, above.name()).await?;
+            let inode = self.directory(dir, &above).await?;
             dir = dir_of(&inode)?;
         }
         Ok(())
@@ -330,10 +330,10 @@ impl Ofs {
     }
 
     /// Looks up a directory, and creates it if it is missing.
-    async fn directory(&self, dir: DirRef, name: &str) -> Result<Inode> {
-        let namespace = self.client.namespace();
+    async fn directory(&self, dir: DirRef, path: &OfsPath) -> Result<Inode> {
+        let (namespace, name) = (self.client.namespace(), path.name());
         let found = match namespace.lookup_bucket(dir, name.as_bytes()).await {
-            Err(error) if error.is_not_found() => self.new_directory(dir, name).await?,
+            Err(error) if error.is_not_found() => self.new_directory(dir, path).await?,
             found => found?,
         };
         match is_directory(&found) {
@@ -342,13 +342,17 @@ impl Ofs {
         }
     }
 
-    async fn new_directory(&self, dir: DirRef, name: &str) -> Result<Inode> {
-        let caller = self.client.caller();
+    async fn new_directory(&self, dir: DirRef, path: &OfsPath) -> Result<Inode> {
+        let (caller, name) = (self.client.caller(), path.name());
+        // A file in the trash is no longer protected by the directories that it came from.
+        let is_trash = path.level() == Level::Key
+            && path.parent() == path.bucket_path().child(ozone_common::trash::TRASH);
         let request = CreateRequest {
             dir: Some(dir),
             name: name.as_bytes().to_vec().into(),
             kind: InodeKind::Directory.into(),
-            mode: DIRECTORY_MODE,
+            mode: if is_trash { 0o700 } else { DIRECTORY_MODE },
+            as_key: !is_trash,
             uid: caller.uid,
             gid: caller.gid,
             ..Default::default()

@@ -64,6 +64,12 @@ impl Trash {
         }
         let current = root.child(CURRENT);
         let dir = self.directory(ofs, &current, path).await?;
+        let owner = ofs.status(&root).await?.owner;
+        if ![&*self.user, "root"].contains(&&*owner) {
+            return Err(OfsError::Refused(
+                "Your trash belongs to another user: have it removed, or use -skipTrash",
+            ));
+        }
         for attempt in 0..MAX_ATTEMPTS {
             let name = match attempt {
                 0 => path.name().to_owned(),

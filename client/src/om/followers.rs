@@ -52,7 +52,7 @@ impl Shared {
         request.context.as_mut()?.follower_read = Some(true);
         let attempt = tokio::select! {
             attempt = self.attempt(server.clone(), request) => Some(attempt),
-            () = self.failover.unresponsive(server) => None,
+            () = self.failover.suspected(server) => None,
             () = self.clock.sleep(READ_TIMEOUT) => None,
         };
         match attempt {

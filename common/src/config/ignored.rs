@@ -190,7 +190,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.om.user.rights",
     "ozone.read.blacklist.groups",
     "ozone.read.blacklist.users",
-    "ozone.readonly.administrators.groups",
     "ozone.recon.address",
     "ozone.recon.administrators",
     "ozone.recon.administrators.groups",

@@ -270,14 +270,15 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.x509.renew.grace.duration", "28d", Kind::Duration, "How long before its expiry a certificate is renewed."),
     KeySpec::new("ozone.security.join.certificate.file", "", Kind::Text, "With security on: the file of `ozone admin cert join` with which a server requests its first certificate."),
     KeySpec::new("ozone.security.client.certificate.file", "", Kind::Text, "With security on: the file of `ozone admin cert client` with a client's identity and trusted root certificate."),
-    KeySpec::new("ozone.acl.enabled", "false", Kind::Bool, "Whether access control lists are enforced."),
+    KeySpec::new("ozone.acl.enabled", "false", Kind::Bool, "Whether ACLs and bucket policies are enforced. Unless it is set, they are whenever security is on."),
     KeySpec::unset("ozone.audit.dir", Kind::Dirs, "Directory of the audit logs of the OM, SCM and the S3 gateway. Without it there are none."),
     KeySpec::new("ozone.audit.format", "OZONE", Kind::Choice(&["OZONE", "JSON"]), "Form of a line in the audit log."),
     KeySpec::new("ozone.audit.file.size", "64MB", Kind::Size, "Size at which an audit log is rotated.").above_zero(),
     KeySpec::new("ozone.audit.file.count", "30", Kind::Int, "Files that are kept of each audit log.").above_zero(),
     KeySpec::new("ozone.administrators", "", Kind::List, "Administrators: they may manage containers, and the S3 secrets and bucket snapshots of other users."),
-    KeySpec::new("ozone.administrators.groups", "", Kind::List, "Groups of administrators.").unused(),
-    KeySpec::new("ozone.readonly.administrators", "", Kind::List, "Users with read access to everything.").unused(),
+    KeySpec::new("ozone.administrators.groups", "", Kind::List, "Groups whose members are administrators at the OM."),
+    KeySpec::new("ozone.readonly.administrators", "", Kind::List, "Users with read access to everything."),
+    KeySpec::new("ozone.readonly.administrators.groups", "", Kind::List, "Groups with read access to everything."),
 
     // S3.
     KeySpec::address("ozone.s3g.http-address", "127.0.0.1:9878", 9878, "Address of the S3 gateway."),

@@ -47,7 +47,11 @@ pub(crate) struct Call {
 
 impl Call {
     /// Fails unless the block is in the request's container and the token grants `access` to the block.
-    pub(crate) fn authorize_block(&self, block: &DatanodeBlockId, access: Access) -> OpResult<()> {
+    pub(crate) fn authorize_block(
+        &self,
+        block: &DatanodeBlockId,
+        access: Access,
+    ) -> OpResult<bool> {
         if block.container_id != self.container || block.local_id < 0 || block.container_id < 0 {
             let text = format!(
                 "request for container {} names block {}/{}",

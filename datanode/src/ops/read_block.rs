@@ -1,7 +1,10 @@
 //! ReadBlock: streams a range of a block in pieces of whole checksum windows, which the client verifies.
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use ozone_common::checksum::Checksums;
 use ozone_common::metric;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
@@ -22,7 +25,10 @@ const MAX_PIECE_BYTES: u64 = 16 << 20;
 
 pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult<Response> {
     let block = request.block_id;
-    call.authorize_block(&block, Access::Read)?;
+    let end = request
+        .length
+        .map_or(u64::MAX, |length| request.offset.saturating_add(length));
+    let is_partial = call.authorize_block(&block, Access::ReadRange(request.offset, end))?;
     let container = call.node.containers.get(call.container)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let range = (request.offset, request.length);
@@ -40,7 +46,8 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
         container,
         local,
         plan: Arc::new(plan),
-        in_place: request.short_circuit(),
+        in_place: request.short_circuit() && !is_partial,
+        only: is_partial.then_some(request.offset..end),
     };
     let Some(last) = reader.plan.len().checked_sub(1) else {
         return Ok(empty(request.offset));
@@ -60,6 +67,8 @@ struct Reader<'a> {
     local: i64,
     plan: Arc<ReadPlan>,
     in_place: bool,
+    /// The requested bytes, if the token does not cover the rest of their checksum windows.
+    only: Option<Range<u64>>,
 }
 
 impl Reader<'_> {
@@ -76,9 +85,13 @@ impl Reader<'_> {
     }
 
     async fn piece(&self, index: usize) -> OpResult<Piece> {
-        let plan = self.plan.clone();
+        let (plan, only) = (self.plan.clone(), self.only.clone());
         let read = on_container(&self.container, Lane::Read, move |container| {
-            plan.read(container, index)
+            let piece = plan.read(container, index)?;
+            match only {
+                Some(range) => masked(piece, &range),
+                None => Ok(piece),
+            }
         })
         .await;
         match &read {
@@ -105,6 +118,36 @@ impl Reader<'_> {
     }
 }
 
+/// Zeroes the bytes outside `range`, which may belong to other files. The client cannot verify the windows that change,
+/// so that is done here.
+fn masked(mut piece: Piece, range: &Range<u64>) -> OpResult<Piece> {
+    let within = |offset: u64| {
+        offset
+            .saturating_sub(piece.offset)
+            .min(piece.data.len() as u64) as usize
+    };
+    let (start, end) = (within(range.start), within(range.end));
+    if (start, end) == (0, piece.data.len()) {
+        return Ok(piece);
+    }
+    let window = piece.checksums.bytes_per_checksum;
+    let sums = |data: &[u8]| -> Vec<Bytes> {
+        let sums = Checksums::compute(data, window).to_be_bytes();
+        sums.iter().map(|sum| Bytes::copy_from_slice(sum)).collect()
+    };
+    if sums(&piece.data) != piece.checksums.checksums {
+        return Err(OpError::new(
+            Code::IoException,
+            "the data does not match its checksums",
+        ));
+    }
+    let mut data = vec![0; piece.data.len()];
+    data[start..end].copy_from_slice(&piece.data[start..end]);
+    piece.checksums.checksums = sums(&data);
+    piece.data = data.into();
+    Ok(piece)
+}
+
 fn response(piece: Piece, last: bool, short_circuit_length: Option<u64>) -> Response {
     Response::ReadBlock(ReadBlockResponseProto {
         checksum_data: piece.checksums,
@@ -124,7 +167,7 @@ fn empty(offset: u64) -> Response {
     response(
         Piece {
             offset,
-            data: bytes::Bytes::new(),
+            data: Bytes::new(),
             checksums,
         },
         true,

@@ -5,6 +5,7 @@ mod export;
 mod forward;
 mod import;
 mod link;
+mod prober;
 mod service;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use tonic::transport::Channel;
 
 pub(crate) use export::export_container;
 pub(crate) use forward::Forward;
+pub(crate) use prober::Prober;
 pub(crate) use service::PeerService;
 
 pub(crate) use ozone_proto::address::{CLIENT_PORT, PEER_PORT};

@@ -43,7 +43,7 @@ impl PeerService {
             self.node
                 .tokens
                 .check_block(token_of(request), block.0, block.1, Access::Copy);
-        allowed.map_err(|error| status(&error))
+        allowed.map(drop).map_err(|error| status(&error))
     }
 
     async fn check_data(&self, request: &SyncBlockRequest) -> OpResult<DataStatus> {

@@ -205,6 +205,14 @@ impl Pipelines {
         open.chain(failed).collect()
     }
 
+    /// Returns the open pipelines.
+    pub(crate) fn all(&self) -> Vec<Arc<Pipeline>> {
+        self.open
+            .iter()
+            .map(|entry| entry.value().clone())
+            .collect()
+    }
+
     /// Returns the number of open pipelines.
     pub(crate) fn count(&self) -> usize {
         self.open.len()

@@ -37,10 +37,16 @@ impl Fuse {
     {
         // The future takes kilobytes. Boxing avoids copying it on each move.
         let work = Box::pin(work);
+        let (retries, thread) = (self.vfs.stale_retries.clone(), req.pid());
         let task = async move {
             match work.await {
                 Ok(done) => respond(reply, done),
-                Err(error) => reply::refuse(op, reply, &error),
+                Err(error) => {
+                    if error.is(nix::errno::Errno::ESTALE) {
+                        retries.expect(thread);
+                    }
+                    reply::refuse(op, reply, &error);
+                }
             }
         };
         self.start(req, op, task);

@@ -59,7 +59,7 @@ impl Callers {
         if let Some(cached) = self.objects.get(&key) {
             return cached.value().clone();
         }
-        let objects = match resolve_identity(caller, vec![caller.gid]).await {
+        let objects = match self.identity(caller, vec![caller.gid]).await {
             Some(identity) => self.client.as_caller(identity).objects().clone(),
             None => self.client.objects().clone(),
         };
@@ -76,8 +76,23 @@ impl Callers {
         Some(self.namespace_of(caller, gids).await)
     }
 
+    /// Returns `None` for the mount's own user. With an ordinary user's credentials, all processes are squashed to that one.
+    async fn identity(
+        &self,
+        caller: &Caller,
+        gids: Vec<u32>,
+    ) -> Option<ozone_common::caller::Caller> {
+        let config = self.client.config();
+        match config.is_single_user && caller.uid != config.caller.uid {
+            true => None,
+            false => resolve_identity(caller, gids)
+                .await
+                .filter(|it| !config.is_single_user || it.user == config.caller.user),
+        }
+    }
+
     async fn namespace_of(&self, caller: &Caller, gids: Vec<u32>) -> Namespace {
-        match resolve_identity(caller, gids).await {
+        match self.identity(caller, gids).await {
             Some(identity) => self.namespace.for_caller(&identity),
             None => self.namespace.clone(),
         }

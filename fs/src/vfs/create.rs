@@ -255,6 +255,7 @@ pub(super) fn request(
         gid,
         umask: node.umask,
         unnamed: false,
+        as_key: false,
         rdev: node.rdev,
         symlink_target: node.target,
         exclusive: false,

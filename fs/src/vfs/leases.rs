@@ -110,6 +110,16 @@ impl Vfs {
         with_renewals(&*self.clock, releasing, renew).await;
     }
 
+    /// Tells a new leader when the old leases have expired, and never returns. The buffered changes of other mounts wait
+    /// for that, while this mount's reset may wait for its own.
+    async fn report_lapse(&self, session: &Session, seen: u64, reset: u64) {
+        self.clock.sleep(self.leases.remaining()).await;
+        if let Err(error) = session.report_lapsed(seen, reset).await {
+            tracing::debug!(%error, "cannot report the end of the leases: other mounts wait for a full period");
+        }
+        std::future::pending().await
+    }
+
     /// Invalidates names and attributes, and renews the leases if that takes long.
     async fn invalidate_renewing(&self, changes: &[wire::Change], session: &Session, seen: u64) {
         let renew = || async { drop(self.extend(session, seen, 0).await) };
@@ -230,7 +240,11 @@ pub(crate) async fn renewal_loop(vfs: Arc<Vfs>, mut stop: watch::Receiver<bool>)
                     // A new leader learns of the open files before its grace period ends: they may buffer writes.
                     with_renewals(&*vfs.clock, vfs.probe_session(), renew).await;
                 }
-                vfs.handle_renewal(&renewal, &session, seen).await;
+                tokio::select! {
+                    biased;
+                    () = vfs.handle_renewal(&renewal, &session, seen) => {}
+                    () = vfs.report_lapse(&session, seen, renewal.seq), if renewal.invalidate_all => {}
+                }
                 vfs.leases.renewed(sent + lifetime(&renewal));
                 if was_reset && !renewal.invalidate_all {
                     with_renewals(&*vfs.clock, vfs.invalidate_open_files(), renew).await;

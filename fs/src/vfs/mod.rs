@@ -47,6 +47,7 @@ mod revoke;
 pub(crate) mod router;
 mod sessions;
 mod snapshots;
+mod stale_retries;
 pub mod statfs;
 mod timeouts;
 mod tmpfile;
@@ -63,7 +64,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use nix::errno::Errno;
-use ozone_client::{Client, Namespace};
+use ozone_client::{Claims, Client, Namespace};
 use ozone_common::clock::{Clock, SystemClock};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, RwLock, mpsc, watch};
@@ -137,7 +138,7 @@ pub struct Vfs {
     locks: Locks,
     budget: Budget,
     quotas: Quotas,
-    repeated_opens: crate::alias::RepeatedOpens,
+    pub(crate) stale_retries: Arc<stale_retries::StaleRetries>,
     timeouts: Timeouts,
     /// Files with uncommitted data.
     dirty: DashMap<u64, Arc<Inode>>,
@@ -189,6 +190,11 @@ pub struct Vfs {
 impl Vfs {
     /// Opens a session with the OM and starts the background work of a mount.
     pub async fn start(client: Client, options: VfsOptions) -> Result<Arc<Self>> {
+        let claims = Claims {
+            kernel_checked: true,
+            ..Claims::default()
+        };
+        let client = client.with_claims(client.caller(), claims);
         let sessions = Sessions::open(&client, options.description).await?;
         let namespace = client.namespace().for_session(sessions.number());
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
@@ -211,7 +217,7 @@ impl Vfs {
             locks: Locks::default(),
             budget: Budget::new(options.dirty_limit),
             quotas: Quotas::default(),
-            repeated_opens: Default::default(),
+            stale_retries: Default::default(),
             timeouts: Timeouts::new(options.soft, clock.clone()),
             dirty: DashMap::new(),
             flushing: flush::BackgroundFlushes::default(),

@@ -33,7 +33,10 @@ impl Vfs {
         name: &[u8],
     ) -> Result<LookupReply> {
         let issued = self.leases.request_epoch();
-        let result = self.lookup(caller, self.ino(parent), name).await?;
+        let result = match self.stale_retries.needs_pin(caller.pid) {
+            true => Box::pin(self.lookup_and_pin(caller, self.ino(parent), name)).await?,
+            false => self.lookup(caller, self.ino(parent), name).await?,
+        };
         let LookupReply::Inode(mut attrs) = result else {
             return Ok(result);
         };
@@ -113,12 +116,14 @@ impl Vfs {
         kernel: &dyn BackingRegistry,
     ) -> Result<Opened> {
         let ino = self.ino(node);
-        let opened = match self.repeated_opens.refuses(node, caller.pid) {
+        // The retry keeps its file pinned until it is open.
+        let retry = self.stale_retries.take(caller.pid);
+        let opened = match ino != node && retry.is_none() {
             true => Err(Errno::ESTALE.into()),
             false => self.open(caller, ino, flags, kernel).await,
         };
         if opened.as_ref().is_err_and(|error| error.is(Errno::ESTALE)) {
-            self.repeated_opens.expect(caller.pid);
+            self.stale_retries.expect(caller.pid);
         }
         let mut opened = opened?;
         if ino != node {

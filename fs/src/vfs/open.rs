@@ -64,6 +64,16 @@ impl Vfs {
         Ok(opened)
     }
 
+    /// Keeps a file alive as an open handle would, without touching the kernel's pages. [`Vfs::drop_reference`] ends that.
+    pub(super) async fn pin(&self, caller: &Caller, inode: &Arc<Inode>) -> Result<()> {
+        let _opening = inode.opening.lock().await;
+        if !self.begin_local_open(inode, false) {
+            self.register_open(caller, inode, libc::O_RDONLY).await?;
+        }
+        inode.add_handle(true);
+        Ok(())
+    }
+
     async fn register_open(&self, caller: &Caller, inode: &Inode, flags: i32) -> Result<()> {
         let session = self.session().await?;
         session.track_open(inode.id);
@@ -163,26 +173,36 @@ impl Vfs {
         if file.closing.load(Ordering::Relaxed) {
             file.inode.end_closing();
         }
-        if file.inode.drop_handle() > 0 {
-            return Ok(());
+        self.drop_reference(&file.inode, Some(&file.failures_seen))
+            .await;
+        Ok(())
+    }
+
+    /// Ends a handle or a pin, and closes the file after the last one. `failures_seen` belongs to the handle.
+    pub(super) async fn drop_reference(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        failures_seen: Option<&AtomicU64>,
+    ) {
+        if inode.drop_handle() > 0 {
+            return;
         }
-        if let Some(data) = file.inode.data_if_any() {
+        if let Some(data) = inode.data_if_any() {
             data.delegation.lock().end_append();
             data.end.lock().clear_padding();
             let mut buffer = data.buffer.lock();
-            if !file.inode.is_open() {
+            if !inode.is_open() {
                 buffer.closed();
             }
         }
         // A mapping may have written after the last close.
-        self.queue_or_write_out(&file.inode).await;
+        self.queue_or_write_out(inode).await;
         // A release cannot report errors. The file's next handle, or a rename of it, reports this one.
-        if let Some(error) = file.inode.unreported_failure(&file.failures_seen) {
-            tracing::warn!(inode = file.inode.id, %error, "a file was closed after a loss of written data");
+        if let Some(error) = failures_seen.and_then(|seen| inode.unreported_failure(seen)) {
+            tracing::warn!(inode = inode.id, %error, "a file was closed after a loss of written data");
         }
         // The send fails only at shutdown, when closing the session releases everything.
-        let _ = self.releases.send(file.inode.clone());
-        Ok(())
+        let _ = self.releases.send(inode.clone());
     }
 
     async fn release_all(&self, mut batch: Vec<Arc<Inode>>) {

@@ -21,6 +21,8 @@ struct State {
     sessions: HashSet<u64>,
     /// Those of `sessions` that have sent their changes, and still drop their caches.
     flushed: HashSet<u64>,
+    /// Those of `sessions` whose leases have expired by their own clocks.
+    lapsed: HashSet<u64>,
     /// No earlier leader has granted a lease after this time.
     since: Duration,
     /// Until when buffered changes may arrive.
@@ -33,10 +35,8 @@ impl State {
         self.sessions.iter().all(|known| *known == session)
     }
 
-    fn others_have_flushed(&self, session: u64) -> bool {
-        self.sessions
-            .difference(&self.flushed)
-            .all(|known| *known == session)
+    fn others_are_in(&self, set: &HashSet<u64>, session: u64) -> bool {
+        self.sessions.difference(set).all(|known| *known == session)
     }
 }
 
@@ -46,6 +46,7 @@ impl GracePeriod {
         self.0.send_replace(State {
             sessions,
             flushed: HashSet::new(),
+            lapsed: HashSet::new(),
             since,
             flush_until: since + LEASE_DURATION,
         });
@@ -61,6 +62,13 @@ impl GracePeriod {
     pub(super) fn flushed(&self, session: u64) {
         self.0.send_if_modified(|state| {
             state.sessions.contains(&session) && state.flushed.insert(session)
+        });
+    }
+
+    /// Records that `session` has no lease from before.
+    pub(super) fn lapsed(&self, session: u64) {
+        self.0.send_if_modified(|state| {
+            state.sessions.contains(&session) && state.lapsed.insert(session)
         });
     }
 
@@ -91,7 +99,7 @@ impl GracePeriod {
     /// Waits for the old leases of other sessions. Buffered changes wait only for this, or two sessions would wait for
     /// each other.
     pub(super) async fn wait_for_leases(&self, session: u64, clock: &dyn Clock) {
-        let done = |state: &State| state.only(session);
+        let done = |state: &State| state.others_are_in(&state.lapsed, session);
         self.wait(done, clock, |state| state.since + LEASE_DURATION)
             .await;
     }
@@ -109,7 +117,7 @@ impl GracePeriod {
     /// Waits for the buffered changes of other sessions. Reads wait only for this: a read locks its page in the kernel, so
     /// its mount cannot finish a cache reset before the reply.
     pub(super) async fn wait_for_changes(&self, session: u64, clock: &dyn Clock) {
-        let done = |state: &State| state.others_have_flushed(session);
+        let done = |state: &State| state.others_are_in(&state.flushed, session);
         self.wait(done, clock, |state| state.flush_until).await;
     }
 

@@ -16,18 +16,43 @@ pub(crate) enum Kind {
     Leader,
 }
 
-/// The right that a request needs. [`crate::admins::authorize`] enforces it.
-///
-/// `Read` to `Delete` are Ozone's ACL rights on the targets. The OM has no ACLs yet, so every user has them.
+/// A right on a volume, a bucket or a key. [`crate::access`] checks it, and docs/rights.md says who has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Right {
+    /// To see the attributes.
+    Stat,
+    /// To work in a bucket.
+    Enter,
+    Read,
+    List,
+    Lock,
+    Write,
+    Create,
+    /// To create a key, or to replace it.
+    Put,
+    Delete,
+    /// To delete a directory with its content.
+    DeleteTree,
+    /// To rename.
+    Move,
+    ReadAcl,
+    WriteAcl,
+    /// To give a new key an ACL.
+    Grant,
+    /// To do what only the owner may.
+    Own,
+}
+
+/// Receives each right that a request needs, with its target.
+pub(crate) type NeedVisitor<'v> = &'v mut dyn FnMut(Right, Target<'_>);
+
+/// Who may make a request. [`crate::admins::authorize`] enforces all but [`Access::Right`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access<'a> {
     /// Any authenticated user. As for every request, a target session must belong to the calling client.
     Authenticated,
-    Read,
-    List,
-    Create,
-    Write,
-    Delete,
+    /// Whoever has this right on the targets.
+    Right(Right),
     /// The bucket's owner or an administrator. `action` completes the error text "Only bucket owners ... can".
     BucketOwner {
         volume: &'a str,
@@ -85,14 +110,14 @@ pub(crate) type Visitor<'v> = &'v mut dyn FnMut(Target<'_>);
 /// Visits the session and the key of `args`.
 pub(crate) fn visit_key(args: &KeyArgs, visit: Visitor<'_>) {
     visit(Target::Session(args.session()));
-    visit(Target::Key(
-        &args.volume_name,
-        &args.bucket_name,
-        &args.key_name,
-    ));
+    visit(Target::key(args));
 }
 
 impl<'a> Target<'a> {
+    pub(crate) fn key(args: &'a KeyArgs) -> Self {
+        Self::Key(&args.volume_name, &args.bucket_name, &args.key_name)
+    }
+
     pub(crate) fn upload(args: &'a KeyArgs) -> Self {
         Self::Upload(&args.volume_name, &args.bucket_name, &args.key_name)
     }
@@ -165,6 +190,10 @@ pub(crate) enum ContentAccess<'a> {
 }
 
 impl<'a> ContentAccess<'a> {
+    pub(crate) fn writes(self) -> bool {
+        matches!(self, Self::Write(_) | Self::WriteThrough(_))
+    }
+
     /// The access of a change that may depend on the key's ETag or generation, and so on its buffered writes.
     pub(crate) fn of_condition(args: &'a KeyArgs) -> Option<Self> {
         let is_conditional =

@@ -31,6 +31,8 @@ macro_rules! registry {
         // The block keeps these imports out of the registry's module.
         const _: () = {
             use ozone_proto::namespace::Change;
+            use ozone_proto::om::OzoneAclInfo;
+            use $crate::access::Principal;
             use $crate::apply::{BatchOverlay, CommandContext};
             use $crate::delegations::Grantor;
             use $crate::leader::Leader;
@@ -69,6 +71,24 @@ macro_rules! registry {
             fn row_bound(&self) -> RowBound {
                 match self {
                     $(Body::$verb(op) => op.row_bound(),)*
+                }
+            }
+
+            fn needs(&self, visit: NeedVisitor<'_>) {
+                match self {
+                    $(Body::$verb(op) => op.needs(visit),)*
+                }
+            }
+
+            fn s3_action(&self) -> Option<&'static str> {
+                match self {
+                    $(Body::$verb(op) => op.s3_action(),)*
+                }
+            }
+
+            fn wanted_buckets(&mut self) -> Vec<&mut Vec<u64>> {
+                match self {
+                    $(Body::$verb(op) => op.wanted_buckets(),)*
                 }
             }
 
@@ -127,6 +147,20 @@ macro_rules! registry {
                 match self {
                     $(Body::$verb(op) => op.restrict(owner),)*
                     _ => Ok(()),
+                }
+            }
+
+            fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+                match self {
+                    $(Body::$verb(op) => op.acls_mut(),)*
+                    _ => &mut [],
+                }
+            }
+
+            fn new_owner(&self) -> Option<&str> {
+                match self {
+                    $(Body::$verb(op) => op.new_owner(),)*
+                    _ => None,
                 }
             }
 
@@ -249,9 +283,9 @@ macro_rules! registry {
                 }
             }
 
-            async fn complete(&self, reply: &mut Reply, replica: &Replica) -> Result<()> {
+            async fn complete(&self, reply: &mut Reply, replica: &Replica, who: Option<&Principal>) -> Result<()> {
                 match (self, reply) {
-                    $((Body::$verb(op), Reply::$reply(reply)) => op.complete(reply, replica).await,)*
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.complete(reply, replica, who).await,)*
                     _ => Ok(()),
                 }
             }

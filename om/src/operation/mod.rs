@@ -8,11 +8,13 @@ mod declarations;
 pub(crate) mod dispatch;
 
 use ozone_proto::namespace::{Change, OpenHolders};
+use ozone_proto::om::OzoneAclInfo;
 
 pub(crate) use self::declarations::{
-    Access, ContentAccess, Kind, LeaseEffects, RowBound, SnapshotStep, Space, Target, Visitor,
-    visit_key,
+    Access, ContentAccess, Kind, LeaseEffects, NeedVisitor, Right, RowBound, SnapshotStep, Space,
+    Target, Visitor, visit_key,
 };
+use crate::access::Principal;
 use crate::apply::{Apply, BatchOverlay, CommandContext};
 use crate::delegations::Grantor;
 use crate::error::{Result, refuse};
@@ -40,6 +42,23 @@ pub(crate) trait Operation {
 
     /// Returns the bound on the rows that the request touches.
     fn row_bound(&self) -> RowBound;
+
+    /// Calls `visit` for each right that the request needs. By default, that is its [`access`](Self::access) on all targets.
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        if let Access::Right(right) = self.access() {
+            self.targets(&mut |target| visit(right, target));
+        }
+    }
+
+    /// Returns the name of the request in policies, in lower case, if that is not the one of its right.
+    fn s3_action(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Returns the lists of the buckets whose delegation the request asks for.
+    fn wanted_buckets(&mut self) -> Vec<&mut Vec<u64>> {
+        Vec::new()
+    }
 
     /// Whether the request is dropped when its client disconnects. Otherwise it runs to completion in its own task.
     fn is_cancellable(&self) -> bool {
@@ -82,6 +101,16 @@ pub(crate) trait WriteOperation: Operation {
     /// Replaces or refuses the owners and modes that an ordinary caller may not assign.
     fn restrict(&mut self, _owner: &Owner<'_>) -> Result<()> {
         Ok(())
+    }
+
+    /// Returns the ACL entries in the request. The leader validates them, and adds their ids.
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut []
+    }
+
+    /// Returns the name of the owner that the request assigns. The leader looks up its uid.
+    fn new_owner(&self) -> Option<&str> {
+        None
     }
 
     /// Refuses oversized fields.
@@ -162,8 +191,13 @@ pub(crate) trait ReadOperation: Operation {
         ))
     }
 
-    /// Adds data that the tables do not contain: block locations and tokens.
-    async fn complete(&self, _reply: &mut Self::Reply, _replica: &Replica) -> Result<()> {
+    /// Adds data that the tables do not contain: block locations and tokens, and names.
+    async fn complete(
+        &self,
+        _reply: &mut Self::Reply,
+        _replica: &Replica,
+        _who: Option<&Principal>,
+    ) -> Result<()> {
         Ok(())
     }
 

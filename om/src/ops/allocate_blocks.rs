@@ -8,7 +8,7 @@ use crate::apply::Apply;
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::operation::{
-    Access, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, Operation, Prepare, Right, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::{block_refs, namespace};
 
@@ -19,7 +19,7 @@ impl Operation for AllocateBlocksRequest {
     type Reply = AllocateBlocksResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Enter)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -50,7 +50,7 @@ impl Operation for AllocateBlockRequest {
     type Reply = AllocateBlockResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Put)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

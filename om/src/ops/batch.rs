@@ -22,7 +22,8 @@ use crate::leader::Leader;
 use crate::leases::Leasable;
 use crate::namespace;
 use crate::operation::{
-    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    Access, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Visitor,
+    WriteOperation,
 };
 use crate::reads::inode::without_map;
 use crate::rights::Owner;
@@ -32,6 +33,8 @@ use crate::runner::Runner;
 const MAX_REPLY: usize = 1 << 20;
 /// Extents and ancestor directories read, after which a batch ends. A small part can rewrite a large row of extents.
 const MAX_ITEMS_READ: usize = 100_000;
+/// What the check of a part's rights counts towards that limit.
+const CHECK_COST: usize = 500;
 /// Maximum number of parts. Each reads, writes and returns a whole inode, however small the part is.
 const MAX_PARTS: usize = 1000;
 
@@ -39,7 +42,7 @@ impl Operation for BatchRequest {
     type Reply = BatchResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Write)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -55,6 +58,9 @@ impl Operation for BatchRequest {
             }
         }
     }
+
+    /// Each part is checked when it is applied: it may depend on earlier ones.
+    fn needs(&self, _: NeedVisitor<'_>) {}
 
     fn row_bound(&self) -> RowBound {
         let items = self.parts.iter().map(|part| match &part.change {
@@ -251,6 +257,18 @@ fn apply_part(part: &BatchPart, apply: &mut Apply<'_>) -> Result<Option<Inode>> 
     let Some(change) = &part.change else {
         return Err(refuse::invalid("a batch part must have a change"));
     };
+    if let Some(who) = &apply.command.principal {
+        match change {
+            Part::Create(r) => who.check(r, apply),
+            Part::SetAttr(r) => who.check(r, apply),
+            Part::Commit(r) => who.check(r, apply),
+            Part::Link(r) => who.check(r, apply),
+            Part::Unlink(r) => who.check(r, apply),
+            Part::Rename(r) => who.check(r, apply),
+        }?;
+        // Each check walks up to the bucket's root.
+        apply.command.count_items_read(CHECK_COST);
+    }
     match (&part.precondition, change) {
         (Some(expected), _) => precondition::check(change, expected, apply)?,
         (None, Part::Unlink(_) | Part::Rename(_)) => {

@@ -3,15 +3,18 @@
 use ozone_common::names;
 use ozone_proto::bucket::OBJECT_STORE;
 use ozone_proto::namespace::{Accounting, BucketRow, InodeKind, InodeRow, Replication, VolumeRow};
-use ozone_proto::om::{BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, Status};
+use ozone_proto::om::{
+    BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, OzoneAclInfo, Status,
+};
 
 use super::volume_create::container_inode;
+use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
-use crate::layout::QUOTA_LAYOUT;
+use crate::layout::{ACL_LAYOUT, QUOTA_LAYOUT};
 use crate::namespace::{self, ROW_VERSION, Slot};
 use crate::operation::{
-    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::rights::Owner;
 use crate::rows::Rows;
@@ -35,7 +38,7 @@ impl Operation for CreateBucketRequest {
     type Reply = CreateBucketResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Create
+        Access::Right(Right::Create)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -51,6 +54,18 @@ impl Operation for CreateBucketRequest {
 impl WriteOperation for CreateBucketRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut self.bucket_info.acls
+    }
+
+    fn since_layout(&self) -> u32 {
+        new_objects::since_layout(&self.bucket_info.acls)
+    }
+
+    fn new_owner(&self) -> Option<&str> {
+        self.bucket_info.owner.as_deref()
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
@@ -102,16 +117,24 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
         quota_bytes: quota(info.quota_in_bytes),
         quota_namespace: quota(info.quota_in_namespace),
     };
-    create(apply, volume, new)?;
+    let parent = volume.inode.clone().unwrap_or_default();
+    let mut row = create(apply, volume, new)?;
+    new_objects::init_container(apply, &mut row, &parent, &info.acls)?;
+    let slot = Slot::Bucket {
+        volume: info.volume_name.clone(),
+        bucket: info.bucket_name.clone(),
+    };
+    apply.store_unchanged(&slot, row)?;
     Ok(CreateBucketResponse {})
 }
 
 /// Creates a bucket and returns its inode.
 pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Result<InodeRow> {
-    if new.layout == BucketLayoutProto::Legacy {
+    // It is stored as a tree, and so serves keys and files, as in Ozone with ozone.om.enable.filesystem.paths.
+    if new.layout == BucketLayoutProto::Legacy && apply.command.layout < ACL_LAYOUT {
         return Err(OmError::refused(
             Status::NotSupportedOperation,
-            "bucket layout LEGACY is not supported: use FILE_SYSTEM_OPTIMIZED or OBJECT_STORE",
+            "an OM does not support the bucket layout LEGACY: upgrade it, or use FILE_SYSTEM_OPTIMIZED",
         ));
     }
     new.replication

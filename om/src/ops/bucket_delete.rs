@@ -8,7 +8,7 @@ use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::namespace;
 use crate::operation::{
-    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::rows::Rows;
 use crate::{snapshots, tables};
@@ -17,7 +17,7 @@ impl Operation for DeleteBucketRequest {
     type Reply = DeleteBucketResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Delete
+        Access::Right(Right::Delete)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -55,6 +55,9 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
         check_empty(apply, &bucket)?;
     }
     let id = snapshots::bucket_id(&bucket);
+    if bucket.has_rules {
+        apply.delete(tables::META, &tables::rules_key(id));
+    }
     apply.delete(tables::BUCKET, &tables::bucket_key(volume_name, name));
     apply.delete(
         tables::BUCKET_ID,

@@ -5,7 +5,9 @@ use ozone_proto::om::{
 };
 
 use crate::error::Result;
-use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::operation::{
+    Access, NeedVisitor, Operation, ReadOperation, Right, RowBound, Target, Visitor,
+};
 use crate::reads::listing;
 use crate::rows::Rows;
 
@@ -13,11 +15,21 @@ impl Operation for InfoBucketRequest {
     type Reply = InfoBucketResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Read)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Bucket(&self.volume_name, &self.bucket_name));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        match &self.key_to_write {
+            Some(key) => visit(
+                Right::Put,
+                Target::Key(&self.volume_name, &self.bucket_name, key),
+            ),
+            None => self.targets(&mut |bucket| visit(Right::Read, bucket)),
+        }
     }
 
     fn row_bound(&self) -> RowBound {
@@ -39,7 +51,7 @@ impl Operation for ListBucketsRequest {
     type Reply = ListBucketsResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::List
+        Access::Right(Right::List)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -18,8 +18,8 @@ use crate::incremental::Steps;
 use crate::leases::Leasable;
 use crate::namespace::{self, layout};
 use crate::operation::{
-    Access, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor,
-    WriteOperation,
+    Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target,
+    Visitor, WriteOperation,
 };
 use crate::rows::Rows;
 use crate::{block_refs, fencing, inline_packing, limits, tables, unlink};
@@ -33,7 +33,7 @@ impl Operation for CommitRequest {
     type Reply = CommitResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Write)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -127,7 +127,13 @@ pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitRes
     let size = limits::file_size(request.size)?;
     let file = FileId::of(dir, &row);
     let extents = positioned(request, row.size);
-    let extents = store_with_limit(apply, file, &extents, CommitRequest::MAX_INLINE)?;
+    let extents = store_with_limit(
+        apply,
+        file,
+        &extents,
+        CommitRequest::MAX_INLINE,
+        Some(request.session),
+    )?;
     let reach = extents.iter().map(crate::extents::end).max().unwrap_or(0);
     inline_packing::queue::add(apply, dir, &location.name, &row, &extents)?;
     let holes = request
@@ -186,8 +192,9 @@ pub fn store_extents(
     apply: &mut Apply<'_>,
     file: FileId,
     extents: &[Extent],
+    session: u64,
 ) -> Result<Vec<Extent>> {
-    store_with_limit(apply, file, extents, MAX_INLINE)
+    store_with_limit(apply, file, extents, MAX_INLINE, Some(session))
 }
 
 /// Like [`store_extents`], for extents that the OM copies from another file. The caller limits their size.
@@ -196,14 +203,16 @@ pub fn store_copied_extents(
     file: FileId,
     extents: &[Extent],
 ) -> Result<Vec<Extent>> {
-    store_with_limit(apply, file, extents, usize::MAX)
+    store_with_limit(apply, file, extents, usize::MAX, None)
 }
 
+/// `writer` is the session in the request that has brought the extents.
 fn store_with_limit(
     apply: &mut Apply<'_>,
     file: FileId,
     extents: &[Extent],
     limit: usize,
+    writer: Option<u64>,
 ) -> Result<Vec<Extent>> {
     let mut inline = InlineWriter { bytes: 0, limit };
     let mut stored = Vec::with_capacity(extents.len());
@@ -212,7 +221,26 @@ fn store_with_limit(
         match &extent.source {
             Some(Source::Block(block)) => {
                 limits::check_block_range(block.offset, extent.length)?;
-                if !block_refs::may_refer(apply, block.container, block.local)? {
+                let allowed = match writer.filter(|_| {
+                    apply
+                        .command
+                        .principal
+                        .as_ref()
+                        .is_some_and(|who| who.is_confined)
+                }) {
+                    // Any other block may hold the data of other users.
+                    Some(session) => {
+                        session != 0
+                            && block_refs::is_open_for(
+                                apply,
+                                session,
+                                block.container,
+                                block.local,
+                            )?
+                    }
+                    None => block_refs::may_refer(apply, block.container, block.local)?,
+                };
+                if !allowed {
                     return Err(refuse::block(block));
                 }
                 stored.push(extent.clone());

@@ -7,6 +7,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::{BucketLayoutProto, Status};
 
 use super::{bucket_create, session, tmpfile, volume_create};
+use crate::access::new_objects;
 use crate::apply::{Apply, without_location};
 use crate::delegations::Grantor;
 use crate::error::{OmError, Result, refuse};
@@ -14,7 +15,7 @@ use crate::leader::Leader;
 use crate::leases::Leasable;
 use crate::namespace::{self, Level, ROW_VERSION, layout};
 use crate::operation::{
-    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::rights::Owner;
 use crate::{tables, usage};
@@ -27,7 +28,7 @@ impl Operation for CreateRequest {
     type Reply = CreateResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Create
+        Access::Right(Right::Create)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -151,7 +152,7 @@ fn create_volume(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<Inode
     let name = directory_only(request, "volume")?;
     let owner = apply.command.caller.user.clone();
     let row = volume_create::create(apply, &name, &owner, &owner)?;
-    let row = owned_by(request, row, &namespace::root(apply)?);
+    let row = owned_by(request, row, &namespace::root(apply)?, apply);
     apply.store(&namespace::Slot::Volume(name), &row)?;
     Ok(row)
 }
@@ -169,7 +170,7 @@ fn create_bucket(request: &CreateRequest, apply: &mut Apply<'_>, dir: &DirRef) -
         quota_namespace: -1,
     };
     let row = bucket_create::create(apply, volume.clone(), new)?;
-    let row = owned_by(request, row, &volume.inode.unwrap_or_default());
+    let row = owned_by(request, row, &volume.inode.unwrap_or_default(), apply);
     apply.store(
         &namespace::Slot::Bucket {
             volume: volume.name,
@@ -180,15 +181,42 @@ fn create_bucket(request: &CreateRequest, apply: &mut Apply<'_>, dir: &DirRef) -
     Ok(row)
 }
 
-fn owned_by(request: &CreateRequest, row: InodeRow, parent: &InodeRow) -> InodeRow {
+fn owned_by(
+    request: &CreateRequest,
+    row: InodeRow,
+    parent: &InodeRow,
+    apply: &Apply<'_>,
+) -> InodeRow {
     let mut row = InodeRow {
         mode: request.mode & 0o7777,
         uid: request.uid,
         gid: request.gid,
         ..row
     };
-    row.inherit_permissions(parent, request.umask);
+    inherit(request, &mut row, parent, apply);
     row
+}
+
+/// Returns whether the directory has got the rights of one that a key creates.
+fn inherit(
+    request: &CreateRequest,
+    row: &mut InodeRow,
+    parent: &InodeRow,
+    apply: &Apply<'_>,
+) -> bool {
+    let as_key = request.as_key && apply.command.private && namespace::is_dir(row);
+    if as_key {
+        row.mode |= 0o777;
+    }
+    row.inherit_permissions(
+        parent,
+        if as_key {
+            apply.command.umask()
+        } else {
+            request.umask
+        },
+    );
+    as_key
 }
 
 /// The row of a new inode in a bucket. It is not stored yet.
@@ -225,7 +253,9 @@ pub(super) fn new_row(
     if row.kind == i32::from(InodeKind::Symlink) {
         row.size = row.symlink_target.len() as u64;
     }
-    row.inherit_permissions(parent, request.umask);
+    if inherit(request, &mut row, parent, apply) {
+        new_objects::follow_parent(apply, &mut row);
+    }
     Ok(row)
 }
 

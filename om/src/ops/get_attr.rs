@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::leader::Leader;
 use crate::leases::Leasable;
 use crate::operation::{
-    Access, ContentAccess, Operation, ReadOperation, RowBound, Target, Visitor,
+    Access, ContentAccess, Operation, ReadOperation, Right, RowBound, Target, Visitor,
 };
 use crate::reads::inode;
 use crate::rows::Rows;
@@ -15,7 +15,7 @@ impl Operation for GetAttrRequest {
     type Reply = GetAttrResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Stat)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

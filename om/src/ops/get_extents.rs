@@ -2,9 +2,10 @@
 
 use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse};
 
+use crate::access::Principal;
 use crate::error::Result;
 use crate::leader::Leader;
-use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
 use crate::reads::inode;
 use crate::replica::Replica;
 use crate::rows::Rows;
@@ -13,7 +14,7 @@ impl Operation for GetExtentsRequest {
     type Reply = GetExtentsResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Read)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -35,9 +36,14 @@ impl ReadOperation for GetExtentsRequest {
         inode::get_extents(self, rows)
     }
 
-    async fn complete(&self, reply: &mut Self::Reply, replica: &Replica) -> Result<()> {
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        who: Option<&Principal>,
+    ) -> Result<()> {
         let fresh = self.fresh_locations;
-        reply.locations = replica.blocks.locate(&reply.extents, fresh).await?;
+        reply.locations = replica.blocks.locate(&reply.extents, fresh, who).await?;
         Ok(())
     }
 }

@@ -73,6 +73,10 @@ impl Operation for RenewLeasesRequest {
         visit(Target::Session(self.session));
     }
 
+    fn wanted_buckets(&mut self) -> Vec<&mut Vec<u64>> {
+        vec![&mut self.requested_buckets, &mut self.optional_buckets]
+    }
+
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
     }

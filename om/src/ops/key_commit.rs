@@ -9,6 +9,7 @@ use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation,
 
 use super::create::{Attributes, initial_row, insert_entry};
 use super::key_create::check_path;
+use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::block_refs::Referrer;
 use crate::error::{OmError, Result, refuse};
@@ -18,7 +19,8 @@ use crate::key_path;
 use crate::layout::{FIRST_LAYOUT, QUOTA_LAYOUT};
 use crate::namespace;
 use crate::operation::{
-    Access, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+    Access, ContentAccess, Operation, Prepare, Right, RowBound, Space, Visitor, WriteOperation,
+    visit_key,
 };
 use crate::rights::{Owner, PRIVILEGED};
 use crate::rows::Rows;
@@ -28,7 +30,7 @@ impl Operation for CommitKeyRequest {
     type Reply = CommitKeyResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Put)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -89,6 +91,9 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
             format!("Failed to commit key, as {} was not opened", args.key_name),
         )
     })?;
+    if let (Some(who), Some(inode)) = (&apply.command.principal, &opened.inode) {
+        who.check_uploader(apply, &bucket, &inode.owner)?;
+    }
     let root = namespace::bucket_root(&bucket);
     if let Some(expected) =
         etag::expected_generation(args).filter(|_| apply.command.layout >= QUOTA_LAYOUT)
@@ -136,26 +141,50 @@ pub fn put(
     let name = path[path.len() - 1];
     let old = namespace::child(apply, &dir, name)?;
     etag::check_conditions(args, old.as_ref().map(|old| &old.row))?;
+    let requested = std::mem::take(&mut row.acls);
+    let who = apply
+        .command
+        .principal
+        .as_ref()
+        .filter(|who| who.is_bound_by_acls());
+    match old
+        .as_ref()
+        .filter(|old| who.is_none_or(|who| who.may_write(&old.row)))
+    {
+        Some(old) => {
+            let keeps_owner =
+                who.is_some() || old.row.owner == row.owner || apply.command.caller.is_root();
+            keep_rights(&mut row, &old.row, keeps_owner);
+        }
+        None => new_objects::inherit(
+            apply,
+            &mut row,
+            (&dir, &args.key_name),
+            args.mode.unwrap_or(0o777),
+        )?,
+    }
+    new_objects::add_requested(&mut row, &requested)?;
     if let Some(old) = old {
-        // Keep the mode, except set-uid and set-gid, which were granted to the old content. Keep the owner only if the
-        // writer is that owner or root.
-        row.mode = old.row.mode & !PRIVILEGED;
-        if let Some(acl) = old.row.acl(acl::ACCESS) {
-            row.set_access_acl(&acl);
-        }
-        if old.row.owner == row.owner || apply.command.caller.is_root() {
-            (row.uid, row.gid) = (old.row.uid, old.row.gid);
-            row.owner.clone_from(&old.row.owner);
-        }
         unlink::drop_name(apply, &dir, name, old, args.holders.as_ref())?;
-    } else if !dir.is_object_store() {
-        row.inherit_permissions(&namespace::directory(apply, &dir)?.row, 0);
     }
     insert_entry(apply, &dir, name, &row)?;
     // This command has written the whole map, so its own limits bound the read.
     let file = FileId::of(&dir, &row);
     let (extents, _) = file_map::read(apply, file, &row, 0, u64::MAX, usize::MAX)?;
     inline_packing::queue::add(apply, &dir, name, &row, &extents)
+}
+
+/// Keeps the rights of an overwritten key, except set-uid and set-gid, which were granted to the old content.
+fn keep_rights(row: &mut InodeRow, old: &InodeRow, keeps_owner: bool) {
+    row.mode = old.mode & !PRIVILEGED;
+    if let Some(acl) = old.acl(acl::ACCESS) {
+        row.set_access_acl(&acl);
+    }
+    row.acls.clone_from(&old.acls);
+    if keeps_owner {
+        (row.uid, row.gid) = (old.uid, old.gid);
+        row.owner.clone_from(&old.owner);
+    }
 }
 
 /// The inode of the committed key.
@@ -170,7 +199,8 @@ fn committed_inode(
     } else {
         args.extents.clone()
     };
-    let extents = super::commit::store_extents(apply, FileId::of(root, &opened), &requested)?;
+    let extents =
+        super::commit::store_extents(apply, FileId::of(root, &opened), &requested, args.session())?;
     let reach = extents.iter().map(crate::extents::end).max().unwrap_or(0);
     let size = args.data_size.unwrap_or(reach);
     with_content(args, opened, (size, extents), root, apply)
@@ -188,7 +218,7 @@ pub fn with_content(
         version: namespace::ROW_VERSION,
         update_id: apply.index,
         kind: InodeKind::File.into(),
-        mode: args.mode.unwrap_or(0o644),
+        mode: args.mode.unwrap_or(0o666 & !apply.command.umask()),
         uid: args.uid.unwrap_or(apply.command.caller.uid),
         gid: args.gid.unwrap_or(apply.command.caller.gid),
         nlink: 1,
@@ -280,7 +310,8 @@ fn create_directory(
         implied: true,
         ..initial_row(apply, attributes, &parent)?
     };
-    row.inherit_permissions(&parent, 0o022);
+    row.inherit_permissions(&parent, apply.command.umask());
+    new_objects::follow_parent(apply, &mut row);
     insert_entry(apply, dir, name, &row)?;
     Ok(row.object_id)
 }

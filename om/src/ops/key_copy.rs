@@ -2,18 +2,20 @@
 //! content and updates the metadata.
 
 use ozone_proto::namespace::{Extent, InodeKind, InodeRow, extent::Source};
-use ozone_proto::om::{CopyKeyRequest, CopyKeyResponse, KeyArgs, Status};
+use ozone_proto::om::{CopyKeyRequest, CopyKeyResponse, KeyArgs, OzoneAclInfo, Status};
 
 use super::commit::store_copied_extents;
 use super::key_commit::{put, with_content};
 use super::key_create::{check_path, new_inode};
 use super::multipart;
+use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::error::{OmError, Result, refuse};
 use crate::file_id::FileId;
 use crate::namespace::{self, StoredInode};
 use crate::operation::{
-    Access, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+    Access, ContentAccess, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target,
+    Visitor, WriteOperation, visit_key,
 };
 use crate::rights::Owner;
 use crate::rows::Rows;
@@ -28,12 +30,17 @@ impl Operation for CopyKeyRequest {
     type Reply = CopyKeyResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Create
+        Access::Right(Right::Put)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit_key(&self.source, visit);
         visit_key(&self.key_args, visit);
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        visit(Right::Read, Target::key(&self.source));
+        new_objects::key_needs(&self.key_args, visit);
     }
 
     fn row_bound(&self) -> RowBound {
@@ -49,6 +56,14 @@ impl Operation for CopyKeyRequest {
 impl WriteOperation for CopyKeyRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut self.key_args.acls
+    }
+
+    fn since_layout(&self) -> u32 {
+        new_objects::since_layout(&self.key_args.acls)
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {

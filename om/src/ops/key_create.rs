@@ -1,13 +1,16 @@
 //! CreateKey: opens a key for writing. It is not visible until it is committed.
 
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, OpenKeyRow, Replication};
-use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, Status};
+use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, OzoneAclInfo, Status};
 
+use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::key_path;
 use crate::namespace::{self, ROW_VERSION};
-use crate::operation::{Access, Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
+use crate::operation::{
+    Access, Operation, Right, RowBound, Space, Visitor, WriteOperation, visit_key,
+};
 use crate::rights::Owner;
 use crate::rows::Rows;
 use crate::{key_info, limits, tables};
@@ -16,7 +19,7 @@ impl Operation for CreateKeyRequest {
     type Reply = CreateKeyResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Create
+        Access::Right(Right::Put)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -31,6 +34,14 @@ impl Operation for CreateKeyRequest {
 impl WriteOperation for CreateKeyRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut self.key_args.acls
+    }
+
+    fn since_layout(&self) -> u32 {
+        new_objects::since_layout(&self.key_args.acls)
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
@@ -105,6 +116,8 @@ pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> R
             .unwrap_or_else(|| apply.command.caller.user.clone()),
         metadata: args.metadata.clone(),
         tags: args.tags.clone(),
+        // They take effect when the key is published.
+        acls: new_objects::entries(&args.acls),
         ..Default::default()
     })
 }

@@ -11,7 +11,7 @@ use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::namespace::{self, StoredInode, layout};
 use crate::operation::{
-    Access, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
+    Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Visitor,
     WriteOperation, visit_key,
 };
 use crate::{etag, key_path, unlink};
@@ -20,7 +20,11 @@ impl Operation for DeleteKeyRequest {
     type Reply = DeleteKeyResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Delete
+        Access::Right(if self.key_args.recursive() {
+            Right::DeleteTree
+        } else {
+            Right::Delete
+        })
     }
 
     fn targets(&self, visit: Visitor<'_>) {

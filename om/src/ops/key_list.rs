@@ -3,7 +3,7 @@
 use ozone_proto::om::{ListKeysRequest, ListKeysResponse, ListObjectsRequest, ListObjectsResponse};
 
 use crate::error::Result;
-use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
 use crate::reads::{keys, objects};
 use crate::rows::Rows;
 use crate::snapshots;
@@ -12,7 +12,7 @@ impl Operation for ListKeysRequest {
     type Reply = ListKeysResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::List
+        Access::Right(Right::List)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -42,7 +42,7 @@ impl Operation for ListObjectsRequest {
     type Reply = ListObjectsResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::List
+        Access::Right(Right::List)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -1,16 +1,17 @@
 //! PutKey: creates and publishes a key in one command. In a filesystem bucket, a trailing slash creates a directory.
 
 use ozone_proto::namespace::DirRef;
-use ozone_proto::om::{KeyArgs, PutKeyRequest, PutKeyResponse, Status};
+use ozone_proto::om::{KeyArgs, OzoneAclInfo, PutKeyRequest, PutKeyResponse, Status};
 
 use super::key_commit::{create_parents, store_key};
 use super::key_create::{check_path, new_inode};
+use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::error::{OmError, Result, refuse};
 use crate::namespace::{self, layout};
 use crate::operation::{
-    Access, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
-    WriteOperation, visit_key,
+    Access, ContentAccess, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space,
+    Visitor, WriteOperation, visit_key,
 };
 use crate::rights::Owner;
 use crate::{etag, key_path, limits};
@@ -19,11 +20,15 @@ impl Operation for PutKeyRequest {
     type Reply = PutKeyResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Create
+        Access::Right(Right::Put)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit_key(&self.key_args, visit);
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        new_objects::key_needs(&self.key_args, visit);
     }
 
     fn row_bound(&self) -> RowBound {
@@ -38,6 +43,14 @@ impl Operation for PutKeyRequest {
 impl WriteOperation for PutKeyRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut self.key_args.acls
+    }
+
+    fn since_layout(&self) -> u32 {
+        new_objects::since_layout(&self.key_args.acls)
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {

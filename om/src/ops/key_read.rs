@@ -5,9 +5,10 @@ use ozone_proto::om::{
     ReadKeyRequest, ReadKeyResponse,
 };
 
+use crate::access::Principal;
 use crate::error::Result;
 use crate::operation::{
-    Access, ContentAccess, Operation, ReadOperation, RowBound, Visitor, visit_key,
+    Access, ContentAccess, Operation, ReadOperation, Right, RowBound, Visitor, visit_key,
 };
 use crate::reads::keys;
 use crate::replica::Replica;
@@ -18,7 +19,7 @@ impl Operation for GetKeyInfoRequest {
     type Reply = GetKeyInfoResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Read)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -53,7 +54,12 @@ impl ReadOperation for GetKeyInfoRequest {
         })
     }
 
-    async fn complete(&self, reply: &mut Self::Reply, replica: &Replica) -> Result<()> {
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
         if self.key_args.head_op() {
             return Ok(());
         }
@@ -65,7 +71,7 @@ impl Operation for LookupKeyRequest {
     type Reply = LookupKeyResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Read)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -96,7 +102,12 @@ impl ReadOperation for LookupKeyRequest {
         })
     }
 
-    async fn complete(&self, reply: &mut Self::Reply, replica: &Replica) -> Result<()> {
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
         locate_blocks(reply.key_info.as_mut(), replica).await
     }
 }
@@ -105,7 +116,7 @@ impl Operation for ReadKeyRequest {
     type Reply = ReadKeyResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Read)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -134,9 +145,14 @@ impl ReadOperation for ReadKeyRequest {
         snapshots::reads::read(self, bucket, rows)
     }
 
-    async fn complete(&self, reply: &mut Self::Reply, replica: &Replica) -> Result<()> {
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        who: Option<&Principal>,
+    ) -> Result<()> {
         if let Some(map) = &mut reply.map {
-            map.locations = replica.blocks.locate(&map.extents, false).await?;
+            map.locations = replica.blocks.locate(&map.extents, false, who).await?;
         }
         Ok(())
     }

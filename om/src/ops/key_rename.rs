@@ -9,7 +9,8 @@ use crate::key_path;
 use crate::leader::Leader;
 use crate::namespace;
 use crate::operation::{
-    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation, visit_key,
+    Access, LeaseEffects, NeedVisitor, Operation, Right, RowBound, Space, Target, Visitor,
+    WriteOperation, visit_key,
 };
 use crate::runner::Runner;
 use crate::store::Store;
@@ -18,7 +19,7 @@ impl Operation for RenameKeyRequest {
     type Reply = RenameKeyResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Move)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -29,6 +30,15 @@ impl Operation for RenameKeyRequest {
             &args.bucket_name,
             &self.to_key_name,
         ));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        let args = &self.key_args;
+        visit(Right::Move, Target::key(args));
+        visit(
+            Right::Create,
+            Target::Key(&args.volume_name, &args.bucket_name, &self.to_key_name),
+        );
     }
 
     fn row_bound(&self) -> RowBound {

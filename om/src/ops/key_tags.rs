@@ -5,18 +5,28 @@ use ozone_proto::om::{KeyArgs, PutObjectTaggingRequest, PutObjectTaggingResponse
 use crate::apply::Apply;
 use crate::error::Result;
 use crate::namespace::{self, layout};
-use crate::operation::{Access, Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
+use crate::operation::{
+    Access, Operation, Right, RowBound, Space, Visitor, WriteOperation, visit_key,
+};
 use crate::{key_path, limits};
 
 impl Operation for PutObjectTaggingRequest {
     type Reply = PutObjectTaggingResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Write)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit_key(&self.key_args, visit);
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        Some(if self.key_args.tags.is_empty() {
+            "deleteobjecttagging"
+        } else {
+            "putobjecttagging"
+        })
     }
 
     fn row_bound(&self) -> RowBound {

@@ -9,7 +9,8 @@ use crate::file_id::FileId;
 use crate::leases::Leasable;
 use crate::namespace::{self, ROW_VERSION, Slot, layout};
 use crate::operation::{
-    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, LeaseEffects, NeedVisitor, Operation, Right, RowBound, Space, Target, Visitor,
+    WriteOperation,
 };
 use crate::{links, tables, usage};
 
@@ -20,12 +21,22 @@ impl Operation for LinkRequest {
     type Reply = LinkResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Create
+        Access::Right(Right::Create)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Inode(self.source.as_ref()));
         visit(Target::EntryInBucket(self.dir.as_ref(), &self.name));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        // As with Linux's `protected_hardlinks`.
+        visit(Right::Read, Target::Inode(self.source.as_ref()));
+        visit(Right::Write, Target::Inode(self.source.as_ref()));
+        visit(
+            Right::Create,
+            Target::EntryInBucket(self.dir.as_ref(), &self.name),
+        );
     }
 
     fn row_bound(&self) -> RowBound {

@@ -14,7 +14,8 @@ use crate::error::{Result, refuse};
 use crate::locks;
 use crate::namespace::ROW_VERSION;
 use crate::operation::{
-    Access, LeaderOperation, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, LeaderOperation, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target,
+    Visitor, WriteOperation,
 };
 use crate::rows::Rows;
 use crate::runner::Runner;
@@ -32,12 +33,19 @@ impl Operation for SetLocksRequest {
     type Reply = LockResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Lock)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Session(self.session));
         visit(Target::ObjectId(self.object_id));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        if !self.locks.is_empty() {
+            visit(Right::Enter, Target::ObjectId(self.bucket_id));
+            visit(Right::Lock, Target::ObjectId(self.object_id));
+        }
     }
 
     fn row_bound(&self) -> RowBound {
@@ -74,13 +82,16 @@ impl Operation for DelegateLocksRequest {
     type Reply = LockResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Own)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Session(self.session));
         visit(Target::ObjectId(self.bucket_id));
     }
+
+    /// `apply` answers with a conflict instead, after which a mount takes its locks at the OM.
+    fn needs(&self, _: NeedVisitor<'_>) {}
 
     fn row_bound(&self) -> RowBound {
         RowBound::Few
@@ -118,12 +129,17 @@ impl Operation for QueryLockRequest {
     type Reply = LockResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Lock)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Session(self.session));
         visit(Target::ObjectId(self.object_id));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        visit(Right::Enter, Target::ObjectId(self.bucket_id));
+        visit(Right::Lock, Target::ObjectId(self.object_id));
     }
 
     fn row_bound(&self) -> RowBound {
@@ -220,6 +236,11 @@ pub fn delegate(request: &DelegateLocksRequest, apply: &mut Apply<'_>) -> Result
         return Ok(reply(LockOutcome::Granted));
     }
     if hold && (request.contended || bucket.sessions.iter().any(|s| s.session != session)) {
+        return Ok(reply(LockOutcome::Conflict));
+    }
+    if let Some(who) = apply.command.principal.as_ref().filter(|_| hold)
+        && !who.controls(apply, request.bucket_id)?
+    {
         return Ok(reply(LockOutcome::Conflict));
     }
     if !account(apply, row, usize::from(!hold), usize::from(hold)) {

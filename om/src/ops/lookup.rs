@@ -5,7 +5,7 @@ use ozone_proto::namespace::{LocateRequest, LocateResponse, LookupRequest, Looku
 use crate::error::Result;
 use crate::leases::Leasable;
 use crate::namespace::locations;
-use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
 use crate::reads::inode;
 use crate::rows::Rows;
 
@@ -13,7 +13,7 @@ impl Operation for LookupRequest {
     type Reply = LookupResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Stat)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -54,7 +54,7 @@ impl Operation for LocateRequest {
     type Reply = LocateResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Stat)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -3,10 +3,12 @@
 //! To add a verb, declare its messages in `OmClientProtocol.proto`, implement the traits of `crate::operation` in a new
 //! module here, and add one line to the table below.
 
+mod acl;
 pub mod allocate_blocks;
 pub mod batch;
 pub mod bucket_create;
 pub mod bucket_delete;
+mod bucket_policy;
 mod bucket_read;
 mod checksum;
 pub mod commit;
@@ -38,6 +40,7 @@ mod preallocate;
 pub mod purge;
 mod read_dir;
 pub mod rename;
+mod s3_keys;
 pub mod s3_secret;
 pub mod session;
 pub mod set_attr;
@@ -69,6 +72,7 @@ use crate::rows::Rows;
 registry! {
     write {
         AbortMultiPartUploadRequest => AbortMultiPartUploadResponse,
+        AddAclRequest => AddAclResponse,
         AllocateBlockRequest => AllocateBlockResponse,
         AllocateBlocks => AllocateBlocks,
         Batch => Batch,
@@ -82,12 +86,14 @@ registry! {
         Create => Create,
         CreateBucketRequest => CreateBucketResponse,
         CreateKeyRequest => CreateKeyResponse,
+        CreateS3Key => CreateS3Key,
         CreateSnapshotRequest => CreateSnapshotResponse,
         CreateVolumeRequest => CreateVolumeResponse,
         DelegateLocks => DelegateLocks,
         DeleteBucketRequest => DeleteBucketResponse,
         DeleteKeyRequest => DeleteKeyResponse,
         DeleteObjects => DeleteObjects,
+        DeleteS3Key => DeleteS3Key,
         DeleteSnapshotRequest => DeleteSnapshotResponse,
         DeleteVolumeRequest => DeleteVolumeResponse,
         DropOrphans => CloseSession,
@@ -103,6 +109,7 @@ registry! {
         PutObjectTaggingRequest => PutObjectTaggingResponse,
         ReclaimSnapshot => ReclaimSnapshot,
         ReleaseBlocks => ReleaseBlocks,
+        RemoveAclRequest => RemoveAclResponse,
         Rename => Rename,
         RenameKeyRequest => RenameKeyResponse,
         RenameSnapshotRequest => RenameSnapshotResponse,
@@ -110,7 +117,9 @@ registry! {
         ReserveIds => ReserveIds,
         ReserveQuota => ReserveQuota,
         RevokeS3SecretRequest => RevokeS3SecretResponse,
+        SetAclRequest => SetAclResponse,
         SetAttr => SetAttr,
+        SetBucketPolicy => SetBucketPolicy,
         SetBucketPropertyRequest => SetBucketPropertyResponse,
         SetDirectoryQuota => SetDirectoryQuota,
         SetLocks => SetLocks,
@@ -119,7 +128,9 @@ registry! {
         Unlink => Unlink,
     }
     read {
+        GetAclRequest => GetAclResponse,
         GetAttr => GetAttr,
+        GetBucketPolicy => GetBucketPolicy,
         GetExtents => GetExtents,
         GetKeyInfoRequest => GetKeyInfoResponse,
         GetUsage => GetUsage,
@@ -130,6 +141,7 @@ registry! {
         ListMultiPartUploadPartsRequest => ListMultiPartUploadPartsResponse,
         ListMultipartUploadsRequest => ListMultipartUploadsResponse,
         ListObjects => ListObjects,
+        ListS3Keys => ListS3Keys,
         ListSnapshotRequest => ListSnapshotResponse,
         ListVolumeRequest => ListVolumeResponse,
         Locate => Locate,
@@ -162,7 +174,12 @@ registry! {
 /// Applies an atomic write. Refuses other requests, including a batch, with `INVALID_REQUEST`.
 pub fn apply(request: &OmRequest, ctx: &mut Apply<'_>) -> Result<Reply> {
     match &request.body {
-        Some(body) => body.apply(ctx),
+        Some(body) => {
+            if let Some(who) = &ctx.command.principal {
+                who.check(body, ctx)?;
+            }
+            body.apply(ctx)
+        }
         None => Err(refuse::invalid(
             "the request body is missing or unknown to this version",
         )),

@@ -86,6 +86,9 @@ pub fn find(args: &KeyArgs, bucket: &BucketRow, rows: &impl Rows) -> Result<Mult
 fn upload(args: &KeyArgs, apply: &Apply<'_>) -> Result<Upload> {
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let row = find(args, &bucket, apply)?;
+    if let (Some(who), Some(inode)) = (&apply.command.principal, &row.inode) {
+        who.check_uploader(apply, &bucket, &inode.owner)?;
+    }
     let (volume, name) = (&bucket.volume, &bucket.name);
     Ok(Upload {
         key: tables::multipart_key(volume, name, &args.key_name, &row.upload_id),
@@ -103,7 +106,12 @@ pub fn commit_part(
     check_session(apply, args.session.unwrap_or(0))?;
     let upload = upload(args, apply)?;
     let inode = part_inode(&upload, apply)?;
-    let extents = store_extents(apply, FileId::of(&upload.root, &inode), &args.extents)?;
+    let extents = store_extents(
+        apply,
+        FileId::of(&upload.root, &inode),
+        &args.extents,
+        args.session(),
+    )?;
     put_part(&upload, args, (inode, args.data_size(), extents), apply)?;
     Ok(MultipartCommitUploadPartResponse {
         e_tag: Some(digest(args)),
@@ -138,6 +146,7 @@ fn part_inode(upload: &Upload, apply: &mut Apply<'_>) -> Result<InodeRow> {
         nlink: 0,
         metadata: Vec::new(),
         tags: Vec::new(),
+        acls: Vec::new(),
         ..of_upload
     })
 }

@@ -6,7 +6,7 @@ use ozone_proto::om::{
 };
 
 use crate::error::Result;
-use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
 use crate::reads::uploads;
 use crate::rows::Rows;
 
@@ -14,11 +14,15 @@ impl Operation for MultipartUploadListPartsRequest {
     type Reply = MultipartUploadListPartsResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Put)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Upload(&self.volume, &self.bucket, &self.key));
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        Some("listmultipartuploadparts")
     }
 
     fn row_bound(&self) -> RowBound {
@@ -36,11 +40,15 @@ impl Operation for ListMultipartUploadsRequest {
     type Reply = ListMultipartUploadsResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::List
+        Access::Right(Right::List)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::BucketMetadata(&self.volume, &self.bucket));
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        Some("listbucketmultipartuploads")
     }
 
     fn row_bound(&self) -> RowBound {

@@ -4,15 +4,17 @@ use ozone_proto::om::{
     MultipartCommitUploadPartRequest, MultipartCommitUploadPartResponse,
     MultipartInfoInitiateRequest, MultipartInfoInitiateResponse, MultipartUploadAbortRequest,
     MultipartUploadAbortResponse, MultipartUploadCompleteRequest, MultipartUploadCompleteResponse,
+    OzoneAclInfo,
 };
 
 use super::multipart;
+use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::error::Result;
 use crate::limits;
 use crate::operation::{
-    Access, ContentAccess, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
-    visit_key,
+    Access, ContentAccess, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target,
+    Visitor, WriteOperation, visit_key,
 };
 use crate::rights::Owner;
 
@@ -20,11 +22,15 @@ impl Operation for MultipartInfoInitiateRequest {
     type Reply = MultipartInfoInitiateResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Create
+        Access::Right(Right::Put)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit_key(&self.key_args, visit);
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        new_objects::key_needs(&self.key_args, visit);
     }
 
     fn row_bound(&self) -> RowBound {
@@ -35,6 +41,14 @@ impl Operation for MultipartInfoInitiateRequest {
 impl WriteOperation for MultipartInfoInitiateRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut self.key_args.acls
+    }
+
+    fn since_layout(&self) -> u32 {
+        new_objects::since_layout(&self.key_args.acls)
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
@@ -60,7 +74,7 @@ impl Operation for MultipartCommitUploadPartRequest {
     type Reply = MultipartCommitUploadPartResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Put)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -96,7 +110,7 @@ impl Operation for MultipartUploadCompleteRequest {
     type Reply = MultipartUploadCompleteResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Put)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -141,11 +155,15 @@ impl Operation for MultipartUploadAbortRequest {
     type Reply = MultipartUploadAbortResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Put)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::upload(&self.key_args));
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        Some("abortmultipartupload")
     }
 
     fn row_bound(&self) -> RowBound {

@@ -9,7 +9,8 @@ use super::key_delete::{Object, prune};
 use crate::apply::Apply;
 use crate::error::{Result, refuse};
 use crate::operation::{
-    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
+    WriteOperation,
 };
 use crate::{key_path, namespace};
 
@@ -20,7 +21,7 @@ impl Operation for DeleteObjectsRequest {
     type Reply = DeleteObjectsResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Delete
+        Access::Right(Right::Delete)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

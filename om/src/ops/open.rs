@@ -10,7 +10,8 @@ use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::leases::Leasable;
 use crate::operation::{
-    Access, ContentAccess, LeaderOperation, Operation, ReadOperation, RowBound, Target, Visitor,
+    Access, ContentAccess, LeaderOperation, Operation, ReadOperation, Right, RowBound, Target,
+    Visitor,
 };
 use crate::reads::inode;
 use crate::rows::Rows;
@@ -24,8 +25,8 @@ impl Operation for OpenRequest {
 
     fn access(&self) -> Access<'_> {
         match self.write {
-            true => Access::Write,
-            false => Access::Read,
+            true => Access::Right(Right::Write),
+            false => Access::Right(Right::Read),
         }
     }
 

@@ -4,7 +4,7 @@ use ozone_proto::namespace::{ReadDirRequest, ReadDirResponse};
 
 use crate::error::Result;
 use crate::leases::Leasable;
-use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
 use crate::reads::listing;
 use crate::rows::Rows;
 
@@ -12,7 +12,7 @@ impl Operation for ReadDirRequest {
     type Reply = ReadDirResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::List
+        Access::Right(Right::List)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

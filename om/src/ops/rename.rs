@@ -13,7 +13,8 @@ use crate::file_id::FileId;
 use crate::leases::Leasable;
 use crate::namespace::{self, ROW_VERSION, StoredInode, layout};
 use crate::operation::{
-    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
+    WriteOperation,
 };
 use crate::rows::Rows;
 use crate::runner::Runner;
@@ -24,7 +25,7 @@ impl Operation for RenameRequest {
     type Reply = RenameResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Move)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -33,6 +34,26 @@ impl Operation for RenameRequest {
             &self.from_name,
         ));
         visit(Target::EntryInBucket(self.to_dir.as_ref(), &self.to_name));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        let from = Target::EntryInBucket(self.from_dir.as_ref(), &self.from_name);
+        let to = Target::EntryInBucket(self.to_dir.as_ref(), &self.to_name);
+        visit(Right::Move, from);
+        visit(Right::Create, to);
+        if self.exchange || !self.no_replace {
+            visit(
+                if self.exchange {
+                    Right::Move
+                } else {
+                    Right::Delete
+                },
+                to,
+            );
+        }
+        if self.exchange || self.whiteout {
+            visit(Right::Create, from);
+        }
     }
 
     fn row_bound(&self) -> RowBound {

@@ -136,14 +136,18 @@ impl ReadOperation for LookupS3SecretRequest {
 
 /// Runs on the leader: generates a secret, overwriting any value from the client.
 pub fn prepare(request: &mut GetS3SecretRequest, leader: &Leader) {
-    let mut bytes = [0; 32];
-    leader.rng.fill(&mut bytes);
-    let hex = bytes.iter().fold(String::new(), |mut hex, byte| {
+    request.generated = Some(random_hex::<32>(&*leader.rng));
+}
+
+/// Returns `N` random bytes in hexadecimal.
+pub(super) fn random_hex<const N: usize>(rng: &dyn ozone_common::rng::Rng) -> String {
+    let mut bytes = [0; N];
+    rng.fill(&mut bytes);
+    bytes.iter().fold(String::new(), |mut hex, byte| {
         // Writing to a string does not fail.
         let _ = write!(hex, "{byte:02x}");
         hex
-    });
-    request.generated = Some(hex);
+    })
 }
 
 /// Creates and returns a user's secret. An existing secret is never returned: that fails with
@@ -202,12 +206,22 @@ pub fn revoke(
 
 /// The secret of an access id, if it has one.
 pub fn lookup(request: &LookupS3SecretRequest, rows: &impl Rows) -> Result<LookupS3SecretResponse> {
+    let row = match find(rows, &request.access_id)? {
+        Some(row) if row.parent.is_empty() || find(rows, &row.parent)?.is_some() => row,
+        _ => return Ok(LookupS3SecretResponse::default()),
+    };
     Ok(LookupS3SecretResponse {
-        secret_key: find(rows, &request.access_id)?.map(|row| row.secret),
+        secret_key: Some(row.secret),
+        user: Some(row.user).filter(|user| !user.is_empty()),
+        expires_ms: Some(row.expires_ms).filter(|ms| *ms != 0),
+        session_token: Some(row.session_token).filter(|token| !token.is_empty()),
+        policy: row
+            .policy
+            .map(|policy| prost::Message::encode_to_vec(&policy).into()),
     })
 }
 
-fn find(rows: &impl Rows, id: &str) -> Result<Option<S3SecretRow>> {
+pub(super) fn find(rows: &impl Rows, id: &str) -> Result<Option<S3SecretRow>> {
     rows.get(tables::S3_SECRET, id.as_bytes())
 }
 
@@ -215,11 +229,12 @@ fn store(apply: &mut Apply<'_>, id: &str, secret: &str) {
     let row = S3SecretRow {
         version: ROW_VERSION,
         secret: secret.to_owned(),
+        ..Default::default()
     };
     apply.put(tables::S3_SECRET, id.as_bytes(), &row);
 }
 
-fn check_id(id: &str) -> Result<()> {
+pub(super) fn check_id(id: &str) -> Result<()> {
     let fits = !id.is_empty() && id.len() <= MAX_LEN;
     if fits && !id.contains(|c: char| c.is_control() || c == '/' || c == ' ') {
         return Ok(());
@@ -227,7 +242,7 @@ fn check_id(id: &str) -> Result<()> {
     Err(refuse::invalid(format!("{id:?} is not a valid access id")))
 }
 
-fn not_found(id: &str) -> OmError {
+pub(super) fn not_found(id: &str) -> OmError {
     OmError::refused(
         Status::S3SecretNotFound,
         format!("Secret for '{id}' doesn't exist"),

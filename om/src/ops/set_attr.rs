@@ -16,8 +16,8 @@ use crate::leases::Leasable;
 use crate::limits;
 use crate::namespace::{self, Slot, layout};
 use crate::operation::{
-    Access, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor,
-    WriteOperation,
+    Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target,
+    Visitor, WriteOperation,
 };
 use crate::unlink;
 
@@ -28,7 +28,11 @@ impl Operation for SetAttrRequest {
     type Reply = SetAttrResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(if self.accessed {
+            Right::Read
+        } else {
+            Right::Write
+        })
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -118,7 +122,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
         };
         set_owner_name(apply, &found.slot, &mut row, owner)?;
     }
-    row.gid = request.gid.unwrap_or(row.gid);
+    row.change_group(request.gid.unwrap_or(row.gid));
     set_xattrs(request, &mut row)?;
     if let Some(size) = request.size {
         resize(apply, dir, &found.slot, &mut row, size)?;
@@ -251,6 +255,13 @@ fn set_xattrs(request: &SetAttrRequest, row: &mut InodeRow) -> Result<()> {
     }
     row.xattrs
         .retain(|x| !removed.contains(&*x.name) && !new.contains_key(&*x.name));
+    for name in removed
+        .iter()
+        .chain(new.keys())
+        .filter(|name| acl::is_acl(name))
+    {
+        row.yield_to_posix_acl(name);
+    }
     for xattr in new.into_values() {
         match acl::is_acl(&xattr.name) {
             true => set_acl(row, xattr)?,

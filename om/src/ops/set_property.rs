@@ -55,6 +55,10 @@ impl WriteOperation for SetVolumePropertyRequest {
         Space::Frees
     }
 
+    fn new_owner(&self) -> Option<&str> {
+        self.owner_name.as_deref()
+    }
+
     fn since_layout(&self) -> u32 {
         QUOTA_LAYOUT
     }
@@ -64,7 +68,7 @@ impl WriteOperation for SetVolumePropertyRequest {
     }
 
     fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
+        LeaseEffects::GLOBAL
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -84,6 +88,7 @@ impl WriteOperation for SetVolumePropertyRequest {
         }
         volume.owner = self.owner_name.clone().unwrap_or(volume.owner);
         apply.put_volume(&volume);
+        set_owner_uid(apply, namespace::volume_inode(volume.clone()))?;
         Ok(SetVolumePropertyResponse {
             response: Some(volume != old),
         })
@@ -135,6 +140,10 @@ impl WriteOperation for SetBucketPropertyRequest {
         Space::Frees
     }
 
+    fn new_owner(&self) -> Option<&str> {
+        args_of(self).owner_name.as_deref()
+    }
+
     fn since_layout(&self) -> u32 {
         QUOTA_LAYOUT
     }
@@ -158,7 +167,8 @@ impl WriteOperation for SetBucketPropertyRequest {
     }
 
     fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
+        self.new_owner()
+            .map_or(LeaseEffects::METADATA, |_| LeaseEffects::GLOBAL)
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -183,6 +193,7 @@ impl WriteOperation for SetBucketPropertyRequest {
             bucket.replication = Some(replication);
         }
         apply.put_bucket(&bucket);
+        set_owner_uid(apply, namespace::bucket_inode(bucket.clone()))?;
         if args.quota_in_bytes.is_some() {
             let unlimited =
                 "Can not clear bucket spaceQuota because volume spaceQuota is not cleared.";
@@ -196,6 +207,14 @@ impl WriteOperation for SetBucketPropertyRequest {
             response: Some(is_new_owner),
         })
     }
+}
+
+fn set_owner_uid(apply: &mut Apply<'_>, mut found: namespace::StoredInode) -> Result<()> {
+    let Some(uid) = apply.command.owner_uid.filter(|uid| *uid != found.row.uid) else {
+        return Ok(());
+    };
+    found.row.uid = uid;
+    apply.store(&found.slot, &found.row)
 }
 
 fn not_a_link(rows: &impl crate::rows::Rows, volume: &str, name: &str) -> Result<BucketRow> {

@@ -7,7 +7,7 @@ use ozone_proto::om::{
 };
 
 use crate::error::Result;
-use crate::operation::{Access, LeaderOperation, Operation, RowBound, Target, Visitor};
+use crate::operation::{Access, LeaderOperation, Operation, Right, RowBound, Target, Visitor};
 use crate::runner::Runner;
 use crate::snapshots::diff::service;
 
@@ -15,7 +15,7 @@ impl Operation for SubmitSnapshotDiffRequest {
     type Reply = SubmitSnapshotDiffResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Own)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -40,7 +40,7 @@ impl Operation for SnapshotDiffRequest {
     type Reply = SnapshotDiffResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Own)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -65,7 +65,7 @@ impl Operation for CancelSnapshotDiffRequest {
     type Reply = CancelSnapshotDiffResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Own)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -90,7 +90,7 @@ impl Operation for ListSnapshotDiffJobRequest {
     type Reply = ListSnapshotDiffJobResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::List
+        Access::Right(Right::List)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -5,7 +5,7 @@ use ozone_proto::om::{
 };
 
 use crate::error::Result;
-use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
 use crate::reads::snapshots;
 use crate::rows::Rows;
 
@@ -13,7 +13,7 @@ impl Operation for SnapshotInfoRequest {
     type Reply = SnapshotInfoResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Enter)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -38,7 +38,7 @@ impl Operation for ListSnapshotRequest {
     type Reply = ListSnapshotResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::List
+        Access::Right(Right::List)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -9,7 +9,8 @@ use crate::error::{OmError, Result, refuse};
 use crate::leases::Leasable;
 use crate::namespace::{self, Level, Slot, StoredInode};
 use crate::operation::{
-    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
+    WriteOperation,
 };
 use crate::usage;
 use crate::{tables, unlink};
@@ -18,7 +19,7 @@ impl Operation for UnlinkRequest {
     type Reply = UnlinkResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Delete
+        Access::Right(Right::Delete)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

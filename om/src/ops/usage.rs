@@ -10,8 +10,8 @@ use crate::apply::Apply;
 use crate::error::{Result, refuse};
 use crate::layout::QUOTA_LAYOUT;
 use crate::operation::{
-    Access, LeaseEffects, Operation, ReadOperation, RowBound, Space, Target, Visitor,
-    WriteOperation,
+    Access, LeaseEffects, NeedVisitor, Operation, ReadOperation, Right, RowBound, Space, Target,
+    Visitor, WriteOperation,
 };
 use crate::rows::Rows;
 use crate::runner::Runner;
@@ -39,7 +39,7 @@ impl Operation for GetUsageRequest {
     type Reply = GetUsageResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Stat)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -47,6 +47,20 @@ impl Operation for GetUsageRequest {
             Some(root) => Target::ObjectId(root.bucket_id),
             None => Target::Bucket(&self.volume, &self.bucket),
         });
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        match &self.root {
+            Some(root) if self.key.is_empty() => visit(Right::Enter, Target::Blocks(Some(root))),
+            Some(root) => visit(Right::Own, Target::Blocks(Some(root))),
+            None if self.key.trim_matches('/').is_empty() => {
+                visit(Right::Enter, Target::Bucket(&self.volume, &self.bucket))
+            }
+            None => visit(
+                Right::List,
+                Target::Key(&self.volume, &self.bucket, &format!("{}/", self.key)),
+            ),
+        }
     }
 
     fn row_bound(&self) -> RowBound {
@@ -81,12 +95,18 @@ impl Operation for ReserveQuotaRequest {
     type Reply = ReserveQuotaResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Write
+        Access::Right(Right::Write)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Session(self.session));
         visit(Target::Blocks(self.root.as_ref()));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        if self.wants_more || self.keep.is_some_and(|keep| keep != Amount::default()) {
+            visit(Right::Write, Target::Blocks(self.root.as_ref()));
+        }
     }
 
     fn row_bound(&self) -> RowBound {

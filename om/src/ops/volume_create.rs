@@ -2,14 +2,15 @@
 
 use ozone_common::names;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, VolumeRow};
-use ozone_proto::om::{CreateVolumeRequest, CreateVolumeResponse, Status};
+use ozone_proto::om::{CreateVolumeRequest, CreateVolumeResponse, OzoneAclInfo, Status};
 
 use super::create::{Attributes, initial_row};
+use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::namespace::{ROW_VERSION, root};
 use crate::operation::{
-    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::rights::Owner;
 use crate::rows::Rows;
@@ -19,7 +20,7 @@ impl Operation for CreateVolumeRequest {
     type Reply = CreateVolumeResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Create
+        Access::Right(Right::Create)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -34,6 +35,18 @@ impl Operation for CreateVolumeRequest {
 impl WriteOperation for CreateVolumeRequest {
     fn space(&self) -> Space {
         Space::Takes
+    }
+
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut self.volume_info.volume_acls
+    }
+
+    fn since_layout(&self) -> u32 {
+        new_objects::since_layout(&self.volume_info.volume_acls)
+    }
+
+    fn new_owner(&self) -> Option<&str> {
+        Some(&self.volume_info.owner_name)
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
@@ -56,7 +69,7 @@ impl WriteOperation for CreateVolumeRequest {
 
 pub fn apply(request: &CreateVolumeRequest, apply: &mut Apply<'_>) -> Result<CreateVolumeResponse> {
     let info = &request.volume_info;
-    let row = create(apply, &info.volume, &info.owner_name, &info.admin_name)?;
+    let mut row = create(apply, &info.volume, &info.owner_name, &info.admin_name)?;
     let mut volume = namespace::volume(apply, &info.volume)?;
     volume.quota_bytes = info
         .quota_in_bytes
@@ -64,11 +77,8 @@ pub fn apply(request: &CreateVolumeRequest, apply: &mut Apply<'_>) -> Result<Cre
         .filter(|q| *q > 0)
         .unwrap_or(-1);
     volume.quota_namespace = info.quota_in_namespace.filter(|q| *q > 0).unwrap_or(-1);
-    volume.inode = Some(InodeRow {
-        uid: apply.command.caller.uid,
-        gid: apply.command.caller.gid,
-        ..row
-    });
+    new_objects::init_container(apply, &mut row, &InodeRow::default(), &info.volume_acls)?;
+    volume.inode = Some(row);
     apply.put_volume(&volume);
     Ok(CreateVolumeResponse {})
 }
@@ -117,7 +127,7 @@ pub fn container_inode(apply: &mut Apply<'_>) -> Result<InodeRow> {
     let attributes = Attributes {
         object_id: apply.next_id()?,
         kind: InodeKind::Directory,
-        mode: 0o755,
+        mode: 0o777 & !apply.command.umask(),
         uid: apply.command.caller.uid,
         gid: apply.command.caller.gid,
         replication: None,

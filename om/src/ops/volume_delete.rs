@@ -7,7 +7,7 @@ use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::namespace::{self, Slot};
 use crate::operation::{
-    Access, LeaseEffects, Operation, RowBound, Space, Target, Visitor, WriteOperation,
+    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::tables;
 
@@ -15,7 +15,7 @@ impl Operation for DeleteVolumeRequest {
     type Reply = DeleteVolumeResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Delete
+        Access::Right(Right::Delete)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -1,19 +1,22 @@
 //! InfoVolume and ListVolume.
 
 use ozone_proto::om::{
-    InfoVolumeRequest, InfoVolumeResponse, ListVolumeRequest, ListVolumeResponse,
+    InfoVolumeRequest, InfoVolumeResponse, ListVolumeRequest, ListVolumeResponse, VolumeInfo,
 };
 
+use crate::access::Principal;
 use crate::error::Result;
-use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::key_info;
+use crate::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
 use crate::reads::listing;
+use crate::replica::Replica;
 use crate::rows::Rows;
 
 impl Operation for InfoVolumeRequest {
     type Reply = InfoVolumeResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Read
+        Access::Right(Right::Read)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -29,13 +32,22 @@ impl ReadOperation for InfoVolumeRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         listing::info_volume(self, rows)
     }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        complete_acls(&mut reply.volume_info, replica).await
+    }
 }
 
 impl Operation for ListVolumeRequest {
     type Reply = ListVolumeResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::List
+        Access::Right(Right::List)
     }
 
     fn targets(&self, _visit: Visitor<'_>) {}
@@ -49,4 +61,23 @@ impl ReadOperation for ListVolumeRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         listing::list_volumes(self, rows)
     }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        complete_acls(&mut reply.volume_info, replica).await
+    }
+}
+
+async fn complete_acls(
+    volumes: impl IntoIterator<Item = &mut VolumeInfo>,
+    replica: &Replica,
+) -> Result<()> {
+    for volume in volumes {
+        key_info::complete_acls(&mut volume.volume_acls, replica).await?;
+    }
+    Ok(())
 }

@@ -2,6 +2,8 @@
 //! The same code that reads the live database then reads the checkpoint. Snapshots are immutable, so the replies need
 //! no lease.
 
+use std::sync::Arc;
+
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{
@@ -9,6 +11,7 @@ use ozone_proto::om::{
     ReadKeyRequest, ReadKeyResponse, Status,
 };
 
+use crate::access::{AsOf, Principal, Visible};
 use crate::error::{OmError, Result};
 use crate::operation::{Operation, ReadOperation, Target};
 use crate::reads;
@@ -51,7 +54,7 @@ pub(crate) fn target_of(body: &Body, targets: &RequestTargets) -> Option<Snapsho
 }
 
 /// The snapshot's name and the rest of a key that begins with `.snapshot/<name>`.
-fn split(key: &str) -> Option<(&str, &str)> {
+pub(crate) fn split(key: &str) -> Option<(&str, &str)> {
     let rest = key
         .trim_start_matches('/')
         .strip_prefix(snapshots::DIRECTORY)?;
@@ -73,12 +76,21 @@ pub(crate) async fn serve(
     body: &Body,
     snapshot: SnapshotTarget,
     replica: &Replica,
+    who: Option<Arc<Principal>>,
 ) -> Result<Reply> {
     let (mut original, state) = (body.clone(), replica.state.clone());
     replica
         .read(move |store| {
+            let live = store.view();
+            let check = |rows: &dyn Rows| {
+                who.as_ref()
+                    .map(|who| who.check(&original, rows))
+                    .transpose()
+            };
             let row = match snapshot {
-                SnapshotTarget::List => return original.read_snapshot_dir(&store.view()),
+                SnapshotTarget::List => {
+                    return check(&live).and_then(|_| original.read_snapshot_dir(&live));
+                }
                 SnapshotTarget::Ids(bucket, index) => snapshots::at(store, bucket, index)?,
                 SnapshotTarget::RequestTargets(volume, bucket, name) => {
                     snapshots::find(store, &volume, &bucket, &name)?
@@ -87,7 +99,15 @@ pub(crate) async fn serve(
             let checkpoint = state.checkpoints.open(&row)?;
             // The snapshot's own bucket: a link may have pointed elsewhere at that time.
             let names = (&*row.volume, &*row.bucket);
-            original.read_snapshot(names, &checkpoint)
+            let listing = check(&AsOf {
+                snapshot: &checkpoint,
+                live: &live,
+            })?
+            .flatten();
+            original.read_snapshot(
+                names,
+                &Visible::new(&checkpoint, who.as_deref().zip(listing)),
+            )
         })
         .await
 }

@@ -46,6 +46,7 @@ fn put_by(om: &mut Om, link: &str, key: &str) -> Status {
 fn info(om: &Om, name: &str) -> BucketInfo {
     let store = om.state.store().unwrap();
     let request = InfoBucketRequest {
+        key_to_write: None,
         volume_name: "vol".into(),
         bucket_name: name.into(),
     };
@@ -93,6 +94,7 @@ fn a_cache_miss_does_not_make_a_link_appear_dangling() {
     let cold = namespace::bucket(&store.view_in_memory(), "vol", "bucket");
     assert!(matches!(cold, Err(OmError::NotInMemory)), "{cold:?}");
     let request = InfoBucketRequest {
+        key_to_write: None,
         volume_name: "vol".into(),
         bucket_name: "link".into(),
     };

@@ -109,7 +109,7 @@ async fn a_failed_refresh_keeps_the_cached_locations() {
         ..Default::default()
     };
     // The refresh keeps retrying, so cancel it.
-    let query = blocks.locate(slice::from_ref(&extent), true);
+    let query = blocks.locate(slice::from_ref(&extent), true, None);
     assert!(timeout(Duration::from_millis(200), query).await.is_err());
     assert!(find().await);
 }

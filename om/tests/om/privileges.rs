@@ -29,10 +29,8 @@ fn call_as(om: &mut Om, user: &str, uid: u32, body: Body) -> Status {
         }),
         leader_context: Some(LeaderContext {
             time_ns: Some(1),
-            replication: None,
             unprivileged_caller: Some(true),
-            revoked_digest: None,
-            layout_version: None,
+            ..Default::default()
         }),
         body: Some(body),
         ..Default::default()

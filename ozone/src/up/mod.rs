@@ -109,7 +109,6 @@ struct ReadyState {
 /// Runs the cluster until a stop signal, an unmount or a fatal error.
 pub(crate) async fn run(args: UpArgs, config: Config) -> Result<(), String> {
     let started = Instant::now();
-    ozone_om::server::check_config(&config).map_err(|e| e.to_string())?;
     let requested = args.clone();
     let plan = blocking(move || plan(&requested)).await??;
     if !args.auto_ports {

@@ -14,8 +14,16 @@ use crate::liveness::Liveness;
 const HEDGE_INTERVAL: Duration = Duration::from_millis(40);
 
 impl Failover {
-    /// Completes when `server` fails a liveness probe, at once if it has already. Race it against a request.
-    pub async fn unresponsive(&self, server: &str) {
+    /// Completes when a liveness probe of `server` is late. Race it against a request that another server can answer too.
+    pub async fn suspected(&self, server: &str) {
+        match self.liveness(server) {
+            Some(liveness) => liveness.wait_suspected(Instant::now()).await,
+            None => pending().await,
+        }
+    }
+
+    /// Completes when `server` fails a liveness probe, at once if it has already.
+    async fn unresponsive(&self, server: &str) {
         match self.liveness(server) {
             Some(liveness) => liveness.wait_unresponsive(Instant::now()).await,
             None => pending().await,

@@ -12,6 +12,7 @@ mod om_checksum;
 mod ozone_fs;
 mod ozone_fs_tools;
 mod packages;
+mod rights;
 mod shell_and_mount;
 mod snapshot_model;
 mod snapshot_refusals;

@@ -8,11 +8,13 @@ use std::process::Command;
 use ozone_tests::cluster::binary;
 use ozone_tests::{Cluster, ClusterOptions};
 
-/// The block of commands under `## A tour`.
-fn tour() -> String {
+/// The first block of commands under a heading.
+fn commands_under(heading: &str) -> String {
     let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md");
     let readme = fs::read_to_string(readme).unwrap();
-    let (_, section) = readme.split_once("\n## A tour\n").expect("the tour");
+    let (_, section) = readme
+        .split_once(&format!("\n## {heading}\n"))
+        .expect("the heading");
     let (_, block) = section
         .split_once("\n```sh\n")
         .expect("the tour's code block");
@@ -40,7 +42,7 @@ fn the_readme_tour_runs_verbatim() {
     // The default ports may be in use.
     let gateway = cluster.summary().iter().find(|line| line.contains(" S3 "));
     let gateway = gateway.unwrap().split_whitespace().last().unwrap();
-    let tour = tour();
+    let tour = commands_under("A tour");
     assert!(tour.contains(" http://127.0.0.1:9878 "), "{tour}");
     let tour = tour.replace("http://127.0.0.1:9878", gateway);
     // The tour must be repeatable.
@@ -70,6 +72,29 @@ fn the_readme_tour_runs_verbatim() {
             .collect();
         assert!(left.is_empty(), "{left:?}");
     }
+}
+
+#[test]
+fn the_readme_section_on_several_users_runs_verbatim() {
+    let cluster = Cluster::start(ClusterOptions {
+        sets: vec!["ozone.acl.enabled=true".into()],
+        ..ClusterOptions::default()
+    });
+    fs::write(cluster.scratch().join("README.md"), "the plan\n").unwrap();
+    let path = format!("{}:/usr/bin:/bin", binary().parent().unwrap().display());
+    let output = Command::new("bash")
+        .args(["-euo", "pipefail", "-c", &commands_under("Several users")])
+        .current_dir(cluster.scratch())
+        .env("PATH", path)
+        .env("OZONE-SITE.XML_ozone.om.address", cluster.om_address())
+        .output()
+        .unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && stdout.contains("bob may not\n"),
+        "{output:?}"
+    );
+    assert_eq!(stdout.matches("the plan").count(), 1, "{stdout}");
 }
 
 #[test]

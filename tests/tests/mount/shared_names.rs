@@ -232,6 +232,34 @@ fn a_change_that_one_client_has_seen_is_visible_to_all() {
     });
 }
 
+/// The kernel repeats a call only once after ESTALE.
+#[test]
+fn a_name_that_is_replaced_all_the_time_can_always_be_opened() {
+    let shared = shared();
+    let replace = |writer: usize| {
+        let dir = &shared.dirs[writer % 2];
+        fs::write(dir.join(writer.to_string()), b"content").unwrap();
+        fs::rename(dir.join(writer.to_string()), dir.join("key")).unwrap();
+    };
+    replace(0);
+    let done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _stop = SetOnDrop(&done);
+        for writer in 1..=5 {
+            let (done, replace) = (&done, &replace);
+            scope.spawn(move || {
+                while !done.load(Ordering::Relaxed) {
+                    replace(writer);
+                }
+            });
+        }
+        for _ in 0..200 {
+            assert_eq!(fs::read(shared.dirs[0].join("key")).unwrap(), b"content");
+            assert_eq!(fs::metadata(shared.dirs[0].join("key")).unwrap().len(), 7);
+        }
+    });
+}
+
 /// The OM cannot predict which file a put replaces while others are in flight.
 #[test]
 fn concurrent_puts_of_a_key_that_mounts_cache_all_succeed() {

@@ -186,13 +186,7 @@ fn one_corrupt_pipeline_log_of_three_is_reported_and_tolerated() {
 }
 
 #[test]
-fn unenforced_settings_are_refused_and_unused_settings_warn_once() {
-    let mut cluster = Cluster::new(ClusterOptions {
-        sets: vec!["ozone.acl.enabled=true".to_owned()],
-        ..ClusterOptions::default()
-    });
-    let refused = cluster.try_start().expect_err("a refusal");
-    assert_refused(&refused, &["ozone.acl.enabled", "not enforced"]);
+fn unused_settings_warn_once() {
     let idle = [
         "ozone.client.checksum.type=MD5",
         "ozone.recon.db.dir=/r",

@@ -241,10 +241,13 @@ fn ozone_sh_supports_the_layout_and_ozone_fs_rejects_it() {
         !output.status.success() && stderr.contains("OBJECT_STORE"),
         "{stderr}"
     );
-    let output = fixture
-        .cluster
-        .ozone(&["sh", "bucket", "create", "-l", "LEGACY", "s3v/legacy"]);
-    assert_eq!(output.status.code(), Some(255), "{output:?}");
+    fixture.cluster.sh("bucket create -l LEGACY s3v/legacy");
+    assert!(
+        fixture
+            .cluster
+            .sh("bucket info s3v/legacy")
+            .contains("LEGACY")
+    );
     for key in ["a/", "a/b", "a"] {
         fixture.put(key, b"");
     }

@@ -143,8 +143,6 @@ fn unsupported_headers_are_refused_without_side_effects() {
     let copy = ("x-amz-copy-source", "/unsupported/key");
     for header in [
         ("x-amz-write-offset-bytes", "4"),
-        ("x-amz-acl", "public-read"),
-        ("x-amz-grant-full-control", "id=frodo"),
         ("x-amz-website-redirect-location", "/elsewhere"),
         ("x-amz-checksum-md5", "XUFAKrxLKna5cZ2REBfFkg=="),
         ("x-amz-checksum-xxhash64", "AAAAAAAAAAA="),
@@ -165,10 +163,10 @@ fn unsupported_headers_are_refused_without_side_effects() {
     }
     let open = store.call(
         ("PUT", "/opened", &[]),
-        &[("x-amz-acl", "public-read")],
+        &[("x-amz-acl", "no-such-acl")],
         b"",
     );
-    refused(&open, 501, "NotImplemented");
+    refused(&open, 400, "InvalidArgument");
     assert_eq!(store.s3.call("HEAD", "/opened", b"").status, 404);
     let private = store.call(
         ("PUT", "/unsupported/own", &[]),
@@ -291,7 +289,7 @@ fn headers_in_a_presigned_query_are_honoured() {
     let wrong = presigned("/signed/wrong", "x-amz-checksum-crc32", "AAAAAQ==");
     refused(&wrong, 400, "BadDigest");
     refused(
-        &presigned("/signed/wrong", "X-Amz-Acl", "public-read"),
+        &presigned("/signed/wrong", "X-Amz-Write-Offset-Bytes", "4"),
         501,
         "NotImplemented",
     );

@@ -1,0 +1,174 @@
+//! The commands of `ozone s3` for further keys, temporary keys and bucket policies.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ozone_client::Client;
+use ozone_client::wire::om::{CreateS3KeyRequest, S3Key};
+use ozone_common::units::parse_duration;
+use serde::Serialize;
+
+use crate::error::{CliError, Result};
+use crate::json::Instant;
+use crate::output::{print_json, print_line};
+use crate::s3::{OutputFormat, User};
+
+#[derive(Debug, Clone, clap::Subcommand)]
+pub(crate) enum AccessCommand {
+    /// Create a further key for a user; its secret is shown only once
+    #[command(name = "createkey", visible_alias = "create-key")]
+    CreateKey {
+        #[command(flatten)]
+        user: User,
+        /// Make the key temporary, as AssumeRole does, for at most 12h
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        valid: Option<Duration>,
+        /// Narrow the key's rights by the session policy in this JSON file
+        #[arg(long, value_name = "FILE")]
+        policy: Option<PathBuf>,
+        #[command(flatten)]
+        output: OutputFormat,
+    },
+    /// List the permanent keys of a user as JSON
+    #[command(name = "listkeys", visible_alias = "list-keys")]
+    ListKeys {
+        #[command(flatten)]
+        user: User,
+    },
+    /// Delete a key, and the temporary keys that it has obtained
+    #[command(name = "deletekey", visible_alias = "delete-key")]
+    DeleteKey {
+        #[command(flatten)]
+        user: User,
+        access_id: String,
+    },
+    /// Replace the policy of a bucket
+    #[command(name = "setpolicy", visible_alias = "set-policy")]
+    SetPolicy {
+        #[command(flatten)]
+        bucket: Bucket,
+        /// A JSON file
+        file: PathBuf,
+    },
+    /// Print the policy of a bucket
+    #[command(name = "getpolicy", visible_alias = "get-policy")]
+    GetPolicy(Bucket),
+    /// Remove the policy of a bucket
+    #[command(name = "deletepolicy", visible_alias = "delete-policy")]
+    DeletePolicy(Bucket),
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Bucket {
+    /// An S3 bucket, or VOLUME/BUCKET
+    bucket: String,
+    /// OM service id
+    #[arg(long = "om-service-id", value_name = "ID")]
+    service: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct KeyView {
+    access_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    creation_time: Option<Instant>,
+}
+
+impl Bucket {
+    fn names<'a>(&'a self, s3_volume: &'a str) -> (&'a str, &'a str) {
+        let path = self.bucket.trim_matches('/');
+        path.split_once('/').unwrap_or((s3_volume, path))
+    }
+}
+
+async fn read_policy(file: PathBuf) -> Result<String> {
+    let invalid = |reason| {
+        CliError::Argument(format!(
+            "cannot read the policy in {}: {reason}",
+            file.display()
+        ))
+    };
+    match tokio::fs::read_to_string(&file).await {
+        Ok(text) if text.is_empty() => Err(invalid("the file is empty".to_owned())),
+        read => read.map_err(|error| invalid(error.to_string())),
+    }
+}
+
+impl AccessCommand {
+    /// Returns the OM service that the command names.
+    pub(crate) fn service(&self) -> Option<&str> {
+        match self {
+            Self::CreateKey { user, .. }
+            | Self::ListKeys { user }
+            | Self::DeleteKey { user, .. } => user.service.as_deref(),
+            Self::SetPolicy { bucket, .. }
+            | Self::GetPolicy(bucket)
+            | Self::DeletePolicy(bucket) => bucket.service.as_deref(),
+        }
+    }
+
+    pub(crate) async fn run(self, client: &Client, s3_volume: &str) -> Result<()> {
+        let objects = client.objects();
+        match self {
+            Self::CreateKey {
+                user,
+                valid,
+                policy,
+                output,
+            } => {
+                let request = CreateS3KeyRequest {
+                    user: user.name(client),
+                    lifetime_seconds: valid
+                        .map(|valid| u32::try_from(valid.as_secs()).unwrap_or(u32::MAX)),
+                    document: futures::future::OptionFuture::from(policy.map(read_policy))
+                        .await
+                        .transpose()?,
+                    ..Default::default()
+                };
+                let key = objects.create_s3_key(request).await?;
+                output
+                    .print(&key.access_id, key.secret(), key.session_token.as_deref())
+                    .await
+            }
+            Self::ListKeys { user } => {
+                let view = |key: S3Key| KeyView {
+                    creation_time: key.created_ms.map(|ms| Instant(ms.unsigned_abs())),
+                    access_id: key.access_id,
+                };
+                let keys = objects.list_s3_keys(&user.name(client)).await?;
+                print_json(&keys.into_iter().map(view).collect::<Vec<_>>()).await
+            }
+            Self::DeleteKey { user, access_id } => Ok(objects
+                .delete_s3_key(&user.name(client), &access_id)
+                .await?),
+            Self::SetPolicy { bucket, file } => {
+                let (volume, name) = bucket.names(s3_volume);
+                Ok(objects
+                    .set_bucket_policy(volume, name, &read_policy(file).await?)
+                    .await?)
+            }
+            Self::GetPolicy(bucket) => {
+                let (volume, name) = bucket.names(s3_volume);
+                let none = || {
+                    CliError::Argument(format!(
+                        "{volume}/{name} has no policy: set one with `ozone s3 setpolicy`"
+                    ))
+                };
+                print_line(
+                    objects
+                        .bucket_policy(volume, name)
+                        .await?
+                        .document
+                        .ok_or_else(none)?
+                        .trim_end(),
+                )
+                .await
+            }
+            Self::DeletePolicy(bucket) => {
+                let (volume, name) = bucket.names(s3_volume);
+                Ok(objects.set_bucket_policy(volume, name, "").await?)
+            }
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Native ACLs, bucket policies, and the further S3 keys of a user.
+
+use ozone_proto::namespace::AclEntry;
+use ozone_proto::native_acl::AclEdit;
+use ozone_proto::om::om_request::Body as Request;
+use ozone_proto::om::om_response::Body as Response;
+use ozone_proto::om::ozone_obj::{ObjectType, StoreType};
+use ozone_proto::om::{
+    AddAclRequest, CreateS3KeyRequest, DeleteS3KeyRequest, GetAclRequest, GetBucketPolicyRequest,
+    GetBucketPolicyResponse, ListS3KeysRequest, OzoneObj, RemoveAclRequest, S3Key, SetAclRequest,
+    SetBucketPolicyRequest,
+};
+
+use super::{KeyName, Objects, call};
+use crate::{ClientError, Result};
+
+/// Something that has an ACL. The parts of the name that its kind lacks are empty.
+#[derive(Debug, Clone, Copy)]
+pub struct AclTarget<'a> {
+    pub kind: ObjectType,
+    pub name: KeyName<'a>,
+}
+
+impl AclTarget<'_> {
+    fn object(&self) -> OzoneObj {
+        let KeyName {
+            volume,
+            bucket,
+            key,
+        } = self.name;
+        let path = match self.kind {
+            ObjectType::Volume => format!("/{volume}"),
+            ObjectType::Bucket => format!("/{volume}/{bucket}"),
+            ObjectType::Key | ObjectType::Prefix => format!("/{volume}/{bucket}/{key}"),
+        };
+        OzoneObj {
+            res_type: self.kind.into(),
+            store_type: StoreType::Ozone.into(),
+            path,
+        }
+    }
+
+    /// A slash in the name of a volume or bucket would make the path that of another object.
+    fn checked(&self) -> Result<OzoneObj> {
+        match self.name.volume.contains('/') || self.name.bucket.contains('/') {
+            true => Err(ClientError::om(
+                ozone_proto::om::Status::InvalidBucketName,
+                "a name has a slash".to_owned(),
+            )),
+            false => Ok(self.object()),
+        }
+    }
+}
+
+impl Objects {
+    /// Returns the ACL and the owner's name. A bucket link has an ACL of its own, and a prefix no owner.
+    pub async fn acl(&self, target: AclTarget<'_>) -> Result<(Vec<AclEntry>, String)> {
+        let request = GetAclRequest {
+            obj: target.checked()?,
+        };
+        let response = call!(self, GetAclRequest, GetAclResponse, request)?;
+        Ok((
+            response.acls.iter().map(AclEntry::from).collect(),
+            response.owner.unwrap_or_default(),
+        ))
+    }
+
+    /// Changes an ACL, for a bucket link that of its source. Returns whether it is different now.
+    pub async fn edit_acl(&self, target: AclTarget<'_>, edit: AclEdit<'_>) -> Result<bool> {
+        let obj = target.checked()?;
+        match edit {
+            AclEdit::Add(entry) => {
+                let request = AddAclRequest {
+                    obj,
+                    acl: entry.clone().into(),
+                };
+                Ok(call!(self, AddAclRequest, AddAclResponse, request)?.response)
+            }
+            AclEdit::Remove(entry) => {
+                let request = RemoveAclRequest {
+                    obj,
+                    acl: entry.clone().into(),
+                };
+                Ok(call!(self, RemoveAclRequest, RemoveAclResponse, request)?.response)
+            }
+            AclEdit::Set(entries) => {
+                let acl = entries.iter().cloned().map(Into::into).collect();
+                Ok(call!(
+                    self,
+                    SetAclRequest,
+                    SetAclResponse,
+                    SetAclRequest { obj, acl }
+                )?
+                .response)
+            }
+        }
+    }
+
+    /// Replaces the policy of a bucket by a JSON document, or removes it if that is empty.
+    pub async fn set_bucket_policy(
+        &self,
+        volume: &str,
+        bucket: &str,
+        document: &str,
+    ) -> Result<()> {
+        let request = SetBucketPolicyRequest {
+            volume_name: volume.to_owned(),
+            bucket_name: bucket.to_owned(),
+            document: document.to_owned(),
+            policy: None,
+        };
+        call!(self, SetBucketPolicy, SetBucketPolicy, request).map(drop)
+    }
+
+    /// Returns the policy of a bucket, if it has one.
+    pub async fn bucket_policy(
+        &self,
+        volume: &str,
+        bucket: &str,
+    ) -> Result<GetBucketPolicyResponse> {
+        let request = GetBucketPolicyRequest {
+            volume_name: volume.to_owned(),
+            bucket_name: bucket.to_owned(),
+        };
+        call!(self, GetBucketPolicy, GetBucketPolicy, request)
+    }
+
+    /// Creates a further or a temporary S3 key, and returns it with its secret.
+    pub async fn create_s3_key(&self, request: CreateS3KeyRequest) -> Result<S3Key> {
+        Ok(call!(self, CreateS3Key, CreateS3Key, request)?.key)
+    }
+
+    /// Lists the permanent S3 keys of a user.
+    pub async fn list_s3_keys(&self, user: &str) -> Result<Vec<S3Key>> {
+        let request = ListS3KeysRequest {
+            user: user.to_owned(),
+        };
+        Ok(call!(self, ListS3Keys, ListS3Keys, request)?.keys)
+    }
+
+    /// Deletes an S3 key of a user, and with it the temporary keys that it has obtained.
+    pub async fn delete_s3_key(&self, user: &str, access_id: &str) -> Result<()> {
+        let request = DeleteS3KeyRequest {
+            user: user.to_owned(),
+            access_id: access_id.to_owned(),
+        };
+        call!(self, DeleteS3Key, DeleteS3Key, request).map(drop)
+    }
+}

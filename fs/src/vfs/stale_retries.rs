@@ -1,0 +1,117 @@
+//! The second attempt of a system call that has failed with ESTALE.
+//!
+//! Another client can replace a name between the kernel's lookup and its use of the file. The kernel then looks the name
+//! up again, but only once. So the second lookup pins the file that it finds, and the second open accepts an
+//! [alias](crate::alias).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::errno::Result;
+use crate::vfs::lookup::LookupReply;
+use crate::vfs::{Caller, Vfs};
+use crate::wire::InodeKind;
+
+/// Maximum number of threads that are tracked.
+const MAX_THREADS: usize = 1024;
+/// How long a retry is awaited, and its file stays pinned if no open follows. Longer than a failover.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// An expected retry. Dropping it releases its pin.
+pub(super) struct Retry {
+    thread: u32,
+    since: Instant,
+    pin: Option<oneshot::Sender<()>>,
+}
+
+/// The threads whose last call failed with ESTALE.
+#[derive(Default)]
+pub(crate) struct StaleRetries {
+    retries: Mutex<Vec<Retry>>,
+    /// Spares other lookups and opens the lock.
+    any: AtomicBool,
+}
+
+impl StaleRetries {
+    /// Records that a call of `thread` fails with ESTALE.
+    pub(crate) fn expect(&self, thread: u32) {
+        let mut retries = self.retries.lock();
+        retries.retain(|retry| retry.thread != thread);
+        if retries.len() == MAX_THREADS {
+            retries.remove(0);
+        }
+        retries.push(Retry {
+            thread,
+            since: Instant::now(),
+            pin: None,
+        });
+        self.any.store(true, Ordering::Release);
+    }
+
+    fn with<T>(&self, thread: u32, action: impl FnOnce(&mut Vec<Retry>, usize) -> T) -> Option<T> {
+        if !self.any.load(Ordering::Acquire) {
+            return None;
+        }
+        let mut retries = self.retries.lock();
+        retries.retain(|retry| retry.since.elapsed() < PATIENCE);
+        self.any.store(!retries.is_empty(), Ordering::Release);
+        let at = retries.iter().position(|retry| retry.thread == thread)?;
+        Some(action(&mut retries, at))
+    }
+
+    pub(super) fn needs_pin(&self, thread: u32) -> bool {
+        self.with(thread, |retries, at| retries[at].pin.is_none()) == Some(true)
+    }
+
+    pub(super) fn take(&self, thread: u32) -> Option<Retry> {
+        self.with(thread, Vec::remove)
+    }
+}
+
+impl Vfs {
+    /// Like [`Vfs::lookup`], but a file in the result outlives its name until the caller has opened it.
+    pub(super) async fn lookup_and_pin(
+        self: &Arc<Self>,
+        caller: &Caller,
+        parent: u64,
+        name: &[u8],
+    ) -> Result<LookupReply> {
+        let began = Instant::now();
+        loop {
+            let reply = self.lookup(caller, parent, name).await?;
+            let file = match &reply {
+                LookupReply::Inode(found) if found.attr.kind == InodeKind::File => {
+                    self.inodes.peek(found.attr.ino)
+                }
+                _ => None,
+            };
+            let Some(inode) = file else {
+                return Ok(reply);
+            };
+            match self.pin(caller, &inode).await {
+                Ok(()) => {}
+                Err(error) if error.is(Errno::ESTALE) && began.elapsed() < PATIENCE => {
+                    self.forget(inode.id, 1);
+                    continue;
+                }
+                // The call that follows meets the error itself, if it concerns that call.
+                Err(_) => return Ok(reply),
+            }
+            let (pin, dropped) = oneshot::channel();
+            self.stale_retries.expect(caller.pid);
+            self.stale_retries
+                .with(caller.pid, |retries, at| retries[at].pin = Some(pin));
+            let vfs = self.clone();
+            tokio::spawn(async move {
+                let _ = tokio::time::timeout(PATIENCE, dropped).await;
+                vfs.drop_reference(&inode, None).await;
+            });
+            return Ok(reply);
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! The rules by which a right is granted or refused, in the order of docs/rights.md.
+
+use ozone_proto::namespace::{AclType, InodeRow};
+use ozone_proto::native_acl::{CREATE, DELETE, LIST, READ, READ_ACL, WRITE, WRITE_ACL};
+use ozone_proto::om::{Standing, Status};
+
+use super::place::{Depth, Place};
+use super::policy::{self, Effect, Question};
+use super::{Principal, rules};
+use crate::error::{OmError, Result};
+use crate::namespace;
+use crate::operation::Right;
+
+/// Why a right is granted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ground {
+    /// Standing, ownership or a policy, which hold for everything below too.
+    Authority,
+    Acl,
+}
+
+/// The position of the bucket in [`Place::above`]. The volume precedes it.
+const BUCKET: usize = 1;
+const NO_ENTRY: &str = "no entry of the ACL grants it";
+
+impl Right {
+    /// The name in a refusal.
+    fn name(self, exists: bool) -> &'static str {
+        match self {
+            Self::Stat | Self::Enter | Self::Read | Self::Lock => "READ",
+            Self::List => "LIST",
+            Self::Create => "CREATE",
+            Self::Put if !exists => "CREATE",
+            Self::Write | Self::Put => "WRITE",
+            Self::Delete | Self::DeleteTree | Self::Move => "DELETE",
+            Self::ReadAcl => "READ_ACL",
+            Self::WriteAcl | Self::Grant => "WRITE_ACL",
+            Self::Own => "ALL",
+        }
+    }
+
+    /// The action that a policy names. Rights without one are not subject to policies.
+    fn action(self, depth: Depth) -> Option<&'static str> {
+        Some(match (self, depth) {
+            (Self::Stat | Self::Enter | Self::Lock | Self::Own, _) => return None,
+            (Self::List, Depth::Root | Depth::Volume) => "listallmybuckets",
+            (Self::List, _) | (Self::Read, Depth::Bucket) => "listbucket",
+            (Self::Create, Depth::Bucket) => "createbucket",
+            (Self::Delete, Depth::Bucket) => "deletebucket",
+            (Self::ReadAcl, Depth::Bucket) => "getbucketacl",
+            (Self::WriteAcl, Depth::Bucket) => "putbucketacl",
+            (_, Depth::Root | Depth::Volume | Depth::Bucket) => return None,
+            (Self::Read, _) => "getobject",
+            (Self::Create | Self::Put | Self::Write, _) => "putobject",
+            (Self::Delete | Self::DeleteTree | Self::Move, _) => "deleteobject",
+            (Self::ReadAcl, _) => "getobjectacl",
+            (Self::WriteAcl | Self::Grant, _) => "putobjectacl",
+        })
+    }
+
+    fn only_reads(self) -> bool {
+        matches!(
+            self,
+            Self::Stat | Self::Read | Self::List | Self::ReadAcl | Self::Lock
+        )
+    }
+}
+
+impl Principal {
+    /// `action` replaces the right's own S3 action. A refusal names its rule.
+    pub(super) fn decide(
+        &self,
+        right: Right,
+        action: Option<&str>,
+        place: &Place,
+    ) -> Result<Ground> {
+        let ground = match self.by_policies(right, action, place) {
+            Ok(true) => Ok(Ground::Authority),
+            Ok(false) => self.by_acls(right, place),
+            Err(rule) => Err(Refusal::of(right, place, rule)),
+        };
+        ground.map_err(|refusal| self.refused(&refusal, place))
+    }
+
+    fn refused(&self, refusal: &Refusal, place: &Place) -> OmError {
+        let kind = match refusal.depth {
+            Depth::Root | Depth::Volume => "volume",
+            Depth::Bucket => "bucket",
+            Depth::Key => "key",
+        };
+        let names = [
+            ("Volume", &place.volume),
+            ("Bucket", &place.bucket),
+            ("Key", &place.key),
+        ];
+        let names = names.iter().filter(|(_, name)| !name.is_empty());
+        let names: String = names
+            .map(|(label, name)| format!(" {label}:{name}"))
+            .collect();
+        let (user, Refusal { right, rule, .. }) = (&self.identity.user, refusal);
+        let message =
+            format!("User {user} doesn't have {right} permission to access {kind}{names} ({rule})");
+        OmError::refused(Status::PermissionDenied, message)
+    }
+
+    /// Returns whether the bucket's policy allows the request, or the rule that forbids it.
+    fn by_policies(
+        &self,
+        right: Right,
+        action: Option<&str>,
+        place: &Place,
+    ) -> Result<bool, String> {
+        if self.session_policy.is_none() && place.rules.policy.is_none() {
+            return Ok(false);
+        }
+        let Some(action) = action.or(right.action(place.depth)) else {
+            return Ok(false);
+        };
+        let inside = match place.depth == Depth::Key && right != Right::List {
+            true => format!("/{}", place.key),
+            false => String::new(),
+        };
+        let question = |resource| Question {
+            who: &self.identity,
+            action,
+            resource,
+            prefix: (right == Right::List).then_some(&*place.key),
+        };
+        let whole = format!("{}{inside}", place.bucket);
+        match self
+            .session_policy
+            .as_ref()
+            .map(|policy| policy::evaluate(policy, &question(&whole)))
+        {
+            None | Some(Effect::Allow) => {}
+            Some(Effect::Deny(name)) => {
+                return Err(format!("statement {name} of the session policy denies it"));
+            }
+            Some(Effect::Silent) => {
+                return Err(format!("the session policy does not allow s3:{action}"));
+            }
+        }
+        // A policy can neither lock out the bucket's owner from itself, nor open itself to others.
+        let is_exempt = self.standing == Standing::Exempt || right == Right::Own;
+        let policy = place.rules.policy.as_ref().filter(|_| !is_exempt);
+        match policy.map(|policy| policy::evaluate(policy, &question(&inside))) {
+            None | Some(Effect::Silent) => Ok(false),
+            Some(Effect::Deny(name)) => {
+                Err(format!("statement {name} of the bucket policy denies it"))
+            }
+            // A statement about one key says nothing about those below it.
+            Some(Effect::Allow) => {
+                Ok(!(matches!(right, Right::DeleteTree | Right::Move) && place.is_directory()))
+            }
+        }
+    }
+
+    fn by_acls(&self, right: Right, place: &Place) -> Result<Ground, Refusal> {
+        if self.standing == Standing::Exempt
+            || (self.standing == Standing::Reader && right.only_reads())
+        {
+            return Ok(Ground::Authority);
+        }
+        if place.depth == Depth::Volume && matches!(right, Right::Create | Right::Put) {
+            return Err(Refusal::of(
+                right,
+                place,
+                "only ozone.administrators create volumes",
+            ));
+        }
+        let who = &self.identity;
+        let is_public = place.depth == Depth::Key
+            && right == Right::Read
+            && place.target.as_ref().is_some_and(is_public);
+        for (at, row) in place.above.iter().chain(&place.target).enumerate() {
+            if at <= BUCKET && place.depth != Depth::Root && row.is_owned_by(who) {
+                return Ok(Ground::Authority);
+            }
+            if at < place.above.len() && !(row.may_search(who) || (is_public && at <= BUCKET)) {
+                let depth = [Depth::Volume, Depth::Bucket]
+                    .get(at)
+                    .copied()
+                    .unwrap_or(Depth::Key);
+                let rule = if depth == Depth::Key {
+                    "a directory above it may not be searched"
+                } else {
+                    NO_ENTRY
+                };
+                return Err(Refusal {
+                    depth,
+                    ..Refusal::of(Right::Read, place, rule)
+                });
+            }
+        }
+        match self.is_granted(right, place) {
+            true => Ok(Ground::Acl),
+            false if matches!(right, Right::Own | Right::DeleteTree) => {
+                Err(Refusal::of(right, place, "it is reserved to owners"))
+            }
+            false => Err(Refusal::of(right, place, NO_ENTRY)),
+        }
+    }
+
+    /// The caller may search all directories above the target.
+    fn is_granted(&self, right: Right, place: &Place) -> bool {
+        let who = &self.identity;
+        let by_prefix = who.granted_by(rules::prefix_acl(&place.rules, &place.key));
+        let upwards = || place.above.iter().rev();
+        let may_create = || {
+            by_prefix & (WRITE | CREATE) != 0
+                || shared(upwards(), |dir| dir.rights_of(who) & CREATE != 0)
+        };
+        let Some(target) = &place.target else {
+            return match right {
+                Right::Create | Right::Put | Right::Grant => may_create(),
+                _ => !who.is_anonymous || shared(upwards(), |dir| dir.rights_of(who) & LIST != 0),
+            };
+        };
+        let has = |wanted: u32| (target.rights_of(who) | by_prefix) & wanted != 0;
+        let may_delete = || has(DELETE) || shared(upwards(), |dir| dir.may_remove_entries(who));
+        match right {
+            Right::Stat => true,
+            Right::Enter => target.may_search(who) || place.rules.policy.is_some(),
+            Right::Read => has(READ),
+            Right::Lock => has(READ | WRITE),
+            Right::Write => has(WRITE),
+            Right::List => {
+                has(LIST)
+                    || (target.follows_parent
+                        && shared(upwards(), |dir| dir.rights_of(who) & LIST != 0))
+            }
+            Right::Create => may_create(),
+            Right::Put => has(WRITE) || (may_create() && (may_delete() || target.follows_parent)),
+            Right::Delete => may_delete(),
+            Right::DeleteTree if place.is_directory() => {
+                has(DELETE) || (target.follows_parent && may_delete())
+            }
+            Right::DeleteTree => may_delete(),
+            // Under another prefix, its mover might have more rights on it.
+            Right::Move if place.rules.policy.is_some() || !place.rules.prefixes.is_empty() => {
+                may_delete()
+                    && (target.is_owned_by(who)
+                        || (!place.is_directory() && has(READ) && has(WRITE)))
+            }
+            Right::Move => may_delete(),
+            Right::ReadAcl => has(READ_ACL),
+            Right::WriteAcl => target.rights_of(who) & WRITE_ACL != 0,
+            // The new key is the caller's, unless it may write the old one: that keeps its owner.
+            Right::Grant => {
+                target.rights_of(who) & WRITE_ACL != 0 || (!self.may_write(target) && may_create())
+            }
+            Right::Own => target.is_owned_by(who),
+        }
+    }
+
+    /// Returns whether a recursive listing that has reached the parent of the directory may descend into it.
+    pub(super) fn may_descend(&self, directory: &InodeRow) -> bool {
+        directory.follows_parent
+            || directory.rights_of(&self.identity) & (LIST | READ) == LIST | READ
+    }
+
+    /// Returns whether the caller may change the content of `file`, and not only replace it.
+    pub(crate) fn may_write(&self, file: &InodeRow) -> bool {
+        file.rights_of(&self.identity) & WRITE != 0
+    }
+}
+
+/// Returns whether the first directory `allows` something, or a parent whose rights it follows.
+fn shared<'a>(
+    upwards: impl Iterator<Item = &'a InodeRow>,
+    allows: impl Fn(&InodeRow) -> bool,
+) -> bool {
+    for dir in upwards {
+        if allows(dir) {
+            return true;
+        }
+        if !dir.follows_parent {
+            break;
+        }
+    }
+    false
+}
+
+fn is_public(key: &InodeRow) -> bool {
+    let mut entries = key.acls.iter().filter(|entry| !entry.is_default);
+    entries.any(|entry| entry.r#type() == AclType::Anonymous && entry.grants() & READ != 0)
+}
+
+impl Place {
+    fn is_directory(&self) -> bool {
+        self.target.as_ref().is_some_and(namespace::is_dir)
+    }
+}
+
+/// The right that is missing, on what, and by which rule.
+struct Refusal {
+    right: &'static str,
+    depth: Depth,
+    rule: String,
+}
+
+impl Refusal {
+    fn of(right: Right, place: &Place, rule: impl Into<String>) -> Self {
+        Self {
+            right: right.name(place.target.is_some()),
+            depth: place.depth,
+            rule: rule.into(),
+        }
+    }
+}

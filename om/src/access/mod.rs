@@ -1,0 +1,158 @@
+//! Checks the rights that a request declares against ACLs, modes and policies (docs/rights.md).
+//!
+//! The check is a pure function of the rows and the request. A read is checked in the view that serves it. A write is
+//! checked by the leader, so that a refusal costs no log entry, and again when it is applied, so that it cannot race with
+//! a change of names or rights.
+
+mod decision;
+pub(crate) mod new_objects;
+mod place;
+pub(crate) mod policy;
+pub(crate) mod policy_document;
+pub(crate) mod rules;
+mod views;
+
+use ozone_proto::namespace::{BucketRow, Policy};
+use ozone_proto::native_acl::{Identity, UNMAPPED};
+use ozone_proto::om::{OmRequest, Standing, Status};
+use prost::Message;
+
+use self::decision::Ground;
+use self::place::Place;
+pub(crate) use self::views::{AsOf, Visible};
+use crate::error::{OmError, Result};
+use crate::leader::session_of;
+use crate::operation::{Operation, Right, Target};
+use crate::rows::Rows;
+use crate::{namespace, snapshots};
+
+/// A caller whose rights are checked.
+#[derive(Debug, Clone)]
+pub struct Principal {
+    identity: Identity,
+    standing: Standing,
+    /// Whether the caller holds block tokens itself, and must not reach the bytes of other files in the same block.
+    pub(crate) is_confined: bool,
+    session_policy: Option<Policy>,
+    session: u64,
+}
+
+/// A recursive listing that must not descend into the directories that its caller may not list.
+pub(crate) struct Listing {
+    /// The directory in which it starts, and its ancestors.
+    start: Vec<u64>,
+}
+
+impl Principal {
+    /// Returns the caller of an authenticated request, or `None` if it is not checked.
+    pub(crate) fn of(request: &OmRequest) -> Option<Self> {
+        let decided = request
+            .leader_context
+            .filter(|decided| decided.standing.is_some())?;
+        let (context, user) = (request.context.as_ref()?, request.user_info.as_ref()?);
+        let is_mapped = |id: &u32| *id != UNMAPPED;
+        // An undecodable policy allows nothing.
+        let decode = |bytes: &bytes::Bytes| Policy::decode(&**bytes).unwrap_or_default();
+        Some(Self {
+            identity: Identity {
+                user: user.user_name().to_owned(),
+                groups: context.groups.clone(),
+                uid: context.uid.filter(is_mapped),
+                gids: context.gids.iter().copied().filter(is_mapped).collect(),
+                address: user.remote_address().parse().ok(),
+                is_anonymous: decided.standing() == Standing::Anonymous,
+            },
+            standing: decided.standing(),
+            is_confined: decided.confined(),
+            session_policy: context.session_policy.as_ref().map(decode),
+            session: session_of(request),
+        })
+    }
+
+    /// Refuses with `PERMISSION_DENIED` unless the caller has all rights that `request` needs. A request for something
+    /// that does not exist passes if the caller may see that, and then fails by itself.
+    pub(crate) fn check(
+        &self,
+        request: &impl Operation,
+        rows: &dyn Rows,
+    ) -> Result<Option<Listing>> {
+        let mut outcome = Ok(None);
+        request.needs(&mut |right, target| {
+            if outcome.is_ok() {
+                outcome = self.check_need(right, target, request.s3_action(), rows);
+            }
+        });
+        outcome.map_err(|error| match error.status() {
+            Status::PermissionDenied => error,
+            _ if error.is_refusal() && self.identity.is_anonymous => anonymous_refusal(),
+            _ => error,
+        })
+    }
+
+    fn check_need(
+        &self,
+        right: Right,
+        target: Target<'_>,
+        action: Option<&str>,
+        rows: &dyn Rows,
+    ) -> Result<Option<Listing>> {
+        let target = match target {
+            Target::Key(volume, bucket, key) if rows.snapshot() != 0 => Target::Key(
+                volume,
+                bucket,
+                snapshots::reads::split(key).map_or(key, |(_, inner)| inner),
+            ),
+            target => target,
+        };
+        let Some(place) = Place::find(&rows, right, target, self.session)? else {
+            return Ok(None);
+        };
+        let ground = self.decide(right, action, &place)?;
+        let is_recursive = right == Right::List && matches!(target, Target::Key(..));
+        Ok((is_recursive && ground == Ground::Acl).then(|| Listing { start: place.ids() }))
+    }
+
+    /// Returns false if only a session policy restricts the caller.
+    pub(crate) fn is_bound_by_acls(&self) -> bool {
+        self.standing != Standing::Exempt
+    }
+
+    /// Returns whether the caller may do anything in the bucket, now and after its mount has buffered the change.
+    pub(crate) fn controls(&self, rows: &dyn Rows, bucket: u64) -> Result<bool> {
+        match Place::find(&rows, Right::Own, Target::ObjectId(bucket), 0) {
+            Ok(Some(place)) => {
+                Ok(place.rules.policy.is_none() && self.decide(Right::Own, None, &place).is_ok())
+            }
+            Err(fault) if !fault.is_refusal() => Err(fault),
+            _ => Ok(false),
+        }
+    }
+
+    /// Refuses to continue or end another user's upload. `owner` has begun it.
+    pub(crate) fn check_uploader(
+        &self,
+        rows: &impl Rows,
+        bucket: &BucketRow,
+        owner: &str,
+    ) -> Result<()> {
+        let user = &self.identity.user;
+        if owner == user
+            || !self.is_bound_by_acls()
+            || (!self.identity.is_anonymous
+                && (bucket.owner == *user
+                    || namespace::volume(rows, &bucket.volume)?.owner == *user))
+        {
+            return Ok(());
+        }
+        let message = format!("User {user} may not change an upload that {owner} has begun");
+        Err(OmError::refused(Status::PermissionDenied, message))
+    }
+}
+
+/// Tells an anonymous caller nothing about what exists.
+pub(crate) fn anonymous_refusal() -> OmError {
+    OmError::refused(
+        Status::PermissionDenied,
+        "Access Denied: the request is not signed",
+    )
+}

@@ -1,0 +1,124 @@
+//! The first rights of the volumes, buckets, directories and keys that the object interface creates.
+
+use ozone_proto::namespace::{AclEntry, DirRef, InodeRow};
+use ozone_proto::native_acl::AclEdit;
+use ozone_proto::om::{KeyArgs, OzoneAclInfo};
+
+use super::rules;
+use crate::apply::{Apply, CommandContext};
+use crate::error::{Result, refuse};
+use crate::layout::{ACL_LAYOUT, FIRST_LAYOUT};
+use crate::namespace;
+use crate::operation::{NeedVisitor, Right, Target};
+
+/// Maximum number of native entries of an inode. With them, its POSIX ACL stays within its own limit.
+const MAX_ENTRIES: usize = 250;
+
+impl CommandContext {
+    /// Returns the bits that new objects lack. Under ACLs, their mode then reads as Ozone's default ACL: all rights for
+    /// the owner, and READ and LIST for the group.
+    pub(crate) fn umask(&self) -> u32 {
+        if self.private { 0o027 } else { 0o022 }
+    }
+}
+
+/// Checks the ACL entries of a request.
+pub(crate) fn validate(entries: &[OzoneAclInfo]) -> Result<()> {
+    check_count(entries.len())?;
+    let valid = entries
+        .iter()
+        .try_for_each(|entry| AclEntry::from(entry).validate());
+    valid.map_err(|reason| refuse::invalid(format!("invalid ACL entry: {reason}")))
+}
+
+pub(crate) fn check_count(entries: usize) -> Result<()> {
+    match entries <= MAX_ENTRIES {
+        true => Ok(()),
+        false => Err(refuse::invalid(format!(
+            "an ACL may have {MAX_ENTRIES} entries: use groups"
+        ))),
+    }
+}
+
+/// Returns the layout that a request with these entries needs.
+pub(crate) fn since_layout(entries: &[OzoneAclInfo]) -> u32 {
+    if entries.is_empty() {
+        FIRST_LAYOUT
+    } else {
+        ACL_LAYOUT
+    }
+}
+
+/// Adds the entries of a request to the ACL of the new inode. Only a directory can have DEFAULT entries.
+pub(crate) fn add_requested(row: &mut InodeRow, entries: &[AclEntry]) -> Result<()> {
+    let is_directory = namespace::is_dir(row);
+    for entry in entries
+        .iter()
+        .filter(|entry| is_directory || !entry.is_default)
+    {
+        row.edit_native_acl(AclEdit::Add(entry));
+    }
+    check_count(row.acls.len())
+}
+
+/// Converts the entries of a request.
+pub(crate) fn entries(requested: &[OzoneAclInfo]) -> Vec<AclEntry> {
+    requested.iter().map(AclEntry::from).collect()
+}
+
+/// Gives a new volume or bucket its owner's uid, and its first ACL.
+pub(crate) fn init_container(
+    apply: &Apply<'_>,
+    row: &mut InodeRow,
+    parent: &InodeRow,
+    requested: &[OzoneAclInfo],
+) -> Result<()> {
+    row.uid = apply.command.owner_uid.unwrap_or(row.uid);
+    if parent.acls.iter().any(|entry| entry.is_default) {
+        row.inherit_native_acl(&parent.acls, 0o777);
+    }
+    add_requested(row, &entries(requested))
+}
+
+/// Opens a new directory of keys to those who may use its parent. Ozone checks no directory on the way to a key.
+pub(crate) fn follow_parent(apply: &Apply<'_>, row: &mut InodeRow) {
+    if apply.command.private {
+        row.chmod(row.mode | 0o001);
+        row.follows_parent = true;
+    }
+}
+
+/// Gives the new key `key` in `dir` the DEFAULT entries of its longest prefix, or else those of its directory. Its mode is
+/// complete, unless a POSIX default ACL changes it. `requested` limits what it inherits.
+pub(crate) fn inherit(
+    apply: &Apply<'_>,
+    row: &mut InodeRow,
+    (dir, key): (&DirRef, &str),
+    requested: u32,
+) -> Result<()> {
+    let bucket = namespace::bucket_by_id(apply, dir.volume_id, dir.bucket_id)?;
+    let bucket = bucket.ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
+    let rules = rules::of(apply, &bucket)?;
+    let parent = match dir.parent_id == dir.bucket_id {
+        true => bucket.inode.unwrap_or_default(),
+        false => namespace::directory(apply, dir)?.row,
+    };
+    let sources = [rules::prefix_acl(&rules, key), &parent.acls];
+    match sources
+        .into_iter()
+        .find(|list| list.iter().any(|entry| entry.is_default))
+    {
+        Some(inherited) => row.inherit_native_acl(inherited, requested),
+        None if dir.is_object_store() => {}
+        None => row.inherit_permissions(&parent, 0),
+    }
+    Ok(())
+}
+
+/// Visits the rights that a new key needs.
+pub(crate) fn key_needs(args: &KeyArgs, visit: NeedVisitor<'_>) {
+    visit(Right::Put, Target::key(args));
+    if !args.acls.is_empty() {
+        visit(Right::Grant, Target::key(args));
+    }
+}

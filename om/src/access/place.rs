@@ -1,0 +1,334 @@
+//! Resolves the target of a request to the inodes that decide about it: the target, and all directories above it.
+
+use ozone_proto::namespace::{
+    BucketRow, BucketRules, DirRef, InodeRef, InodeRow, LocateRequest, VolumeRow,
+};
+use ozone_proto::om::Status;
+
+use super::rules;
+use crate::error::{OmError, Result, refuse};
+use crate::file_id::FileId;
+use crate::namespace::{self, Level, Slot, StoredInode, locations};
+use crate::operation::{Right, Target};
+use crate::rows::Rows;
+use crate::{key_path, limits, links, snapshots, tables, unlink};
+
+/// What a target is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Depth {
+    #[default]
+    Root,
+    Volume,
+    Bucket,
+    Key,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Place {
+    pub(super) depth: Depth,
+    /// The volume, the bucket and the directories above the target, as far as they exist. All have their `owner` set.
+    pub(super) above: Vec<InodeRow>,
+    pub(super) target: Option<InodeRow>,
+    /// The names in the request, which may be those of a link.
+    pub(super) volume: String,
+    pub(super) bucket: String,
+    /// The path in the bucket, or the prefix of a listing.
+    pub(super) key: String,
+    pub(super) rules: BucketRules,
+}
+
+fn text(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).into_owned()
+}
+
+impl Place {
+    /// Returns `None` for a target that needs no right. `session` is the caller's.
+    pub(super) fn find(
+        rows: &impl Rows,
+        right: Right,
+        target: Target<'_>,
+        session: u64,
+    ) -> Result<Option<Self>> {
+        let place = match target {
+            Target::Session(_) | Target::Secret(_) => return Ok(None),
+            Target::Volume(name) => Self::volume_named(rows, name)?,
+            Target::BucketList(list) => {
+                Self::of_volume(namespace::volume(rows, &list.volume_name)?)
+            }
+            Target::Bucket(volume, bucket) | Target::BucketMetadata(volume, bucket) => {
+                match right {
+                    Right::Create | Right::Delete | Right::Read | Right::ReadAcl => {
+                        Self::bucket_entry(rows, namespace::volume(rows, volume)?, bucket)?
+                    }
+                    _ => Self::bucket_named(rows, volume, bucket)?.0,
+                }
+            }
+            Target::Key(volume, bucket, key) | Target::Upload(volume, bucket, key) => {
+                Self::of_key(rows, (volume, bucket), key, right == Right::List)?
+            }
+            Target::Entry(dir, name) | Target::EntryInBucket(dir, name) => {
+                Self::of_entry(rows, namespace::dir_of(dir)?, name)?
+            }
+            Target::Listing(page) => {
+                Self::of_directory(rows, namespace::dir_of(page.dir.as_ref())?)?
+            }
+            Target::Blocks(dir) => Self::of_directory(rows, &bucket_root(namespace::dir_of(dir)?))?,
+            Target::Inode(inode) => Self::of_inode(rows, namespace::ref_of(inode)?.0, session)?,
+            Target::ObjectId(object_id) => {
+                match locations::locate(&LocateRequest { object_id }, rows) {
+                    // Unlinked files and the keys of object stores have no location, but can be locked.
+                    Err(error) if right == Right::Lock && error.status() == Status::Stale => {
+                        return Ok(None);
+                    }
+                    found => {
+                        Self::of_inode(rows, namespace::ref_of(found?.r#ref.as_ref())?.0, session)?
+                    }
+                }
+            }
+        };
+        Ok(Some(place))
+    }
+
+    /// Returns the object ids of the target and the directories above it.
+    pub(super) fn ids(&self) -> Vec<u64> {
+        self.above
+            .iter()
+            .chain(&self.target)
+            .map(|row| row.object_id)
+            .collect()
+    }
+
+    fn descend(&mut self, depth: Depth, child: Option<InodeRow>) {
+        self.above
+            .extend(std::mem::replace(&mut self.target, child));
+        self.depth = depth;
+    }
+
+    fn of_volume(row: VolumeRow) -> Self {
+        Self {
+            depth: Depth::Volume,
+            target: row.inode.map(|inode| InodeRow {
+                owner: row.owner,
+                ..inode
+            }),
+            volume: row.name,
+            ..Self::default()
+        }
+    }
+
+    fn volume_named(rows: &impl Rows, name: &str) -> Result<Self> {
+        let found: Option<VolumeRow> = rows.get(tables::VOLUME, &tables::volume_key(name))?;
+        Ok(Self::of_volume(found.unwrap_or_else(|| VolumeRow {
+            name: name.to_owned(),
+            ..Default::default()
+        })))
+    }
+
+    fn of_bucket(rows: &impl Rows, volume: VolumeRow, bucket: BucketRow) -> Result<Self> {
+        let mut place = Self::of_volume(volume);
+        place.rules = rules::of(rows, &bucket)?;
+        place.descend(
+            Depth::Bucket,
+            bucket.inode.map(|inode| InodeRow {
+                owner: bucket.owner,
+                ..inode
+            }),
+        );
+        place.bucket = bucket.name;
+        Ok(place)
+    }
+
+    /// Does not follow a link. The bucket need not exist.
+    fn bucket_entry(rows: &impl Rows, volume: VolumeRow, name: &str) -> Result<Self> {
+        let found: Option<BucketRow> =
+            rows.get(tables::BUCKET, &tables::bucket_key(&volume.name, name))?;
+        let missing = || BucketRow {
+            name: name.to_owned(),
+            ..Default::default()
+        };
+        Self::of_bucket(rows, volume, found.unwrap_or_else(missing))
+    }
+
+    /// Follows links. Also returns the bucket's root.
+    fn bucket_named(rows: &impl Rows, volume: &str, name: &str) -> Result<(Self, DirRef)> {
+        let bucket = namespace::bucket(rows, volume, name)?;
+        let root = namespace::bucket_root(&bucket);
+        let mut place = Self::of_bucket(rows, namespace::volume(rows, &bucket.volume)?, bucket)?;
+        (place.volume, place.bucket) = (volume.to_owned(), name.to_owned());
+        Ok((place, root))
+    }
+
+    /// The target of a listing is the deepest directory that the prefix `key` names.
+    fn of_key(
+        rows: &impl Rows,
+        (volume, bucket): (&str, &str),
+        key: &str,
+        is_listing: bool,
+    ) -> Result<Self> {
+        let (mut place, mut dir) = Self::bucket_named(rows, volume, bucket)?;
+        let names = match (is_listing, dir.is_object_store()) {
+            (true, true) => Vec::new(),
+            (true, false) => {
+                let directories = key
+                    .rsplit_once('/')
+                    .map_or("", |(directories, _)| directories);
+                directories
+                    .split('/')
+                    .filter(|name| !name.is_empty())
+                    .map(str::as_bytes)
+                    .collect()
+            }
+            (false, _) if key.is_empty() => Vec::new(),
+            (false, _) => key_path::split(&dir, key)?,
+        };
+        for (at, name) in names.iter().enumerate() {
+            let found = namespace::child(rows, &dir, name)?.map(|found| found.row);
+            let found = found
+                .filter(|row| namespace::is_dir(row) || (!is_listing && at + 1 == names.len()));
+            let Some(row) = found else {
+                if !is_listing {
+                    place.descend(Depth::Key, None);
+                }
+                break;
+            };
+            dir.parent_id = row.object_id;
+            place.descend(Depth::Key, Some(row));
+        }
+        // A policy must see one spelling of each path.
+        place.key = text(&names.join(&b'/'));
+        match (is_listing, dir.is_object_store()) {
+            (true, true) => key.clone_into(&mut place.key),
+            (true, false) => place.push_name(key.rsplit('/').next().unwrap_or_default().as_bytes()),
+            (false, false) if key.ends_with('/') => place.key.push('/'),
+            (false, _) => {}
+        }
+        Ok(place)
+    }
+
+    fn push_name(&mut self, name: &[u8]) {
+        if !self.key.is_empty() && !self.key.ends_with('/') {
+            self.key.push('/');
+        }
+        self.key.push_str(&String::from_utf8_lossy(name));
+    }
+
+    /// The key of a directory ends with a slash.
+    fn of_directory(rows: &impl Rows, dir: &DirRef) -> Result<Self> {
+        if namespace::level(dir) == Level::Root {
+            let target = Some(namespace::root(rows)?);
+            return Ok(Self {
+                target,
+                ..Self::default()
+            });
+        }
+        let gone = || refuse::no_directory(namespace::id_of(dir));
+        let volume = namespace::volume_by_id(rows, dir.volume_id)?.ok_or_else(gone)?;
+        if dir.bucket_id == 0 {
+            return Ok(Self::of_volume(volume));
+        }
+        let bucket = namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id)?;
+        let mut place = Self::of_bucket(
+            rows,
+            volume,
+            bucket
+                .filter(|row| !namespace::is_link(row))
+                .ok_or_else(gone)?,
+        )?;
+        let (mut upwards, mut id) = (Vec::new(), dir.parent_id);
+        while id != dir.bucket_id {
+            if upwards.len() == limits::MAX_DEPTH {
+                return Err(namespace::too_deep());
+            }
+            let location = namespace::directory_location(rows, dir.volume_id, dir.bucket_id, id)?
+                .ok_or_else(gone)?;
+            id = location.parent_id;
+            let key = tables::child_key(dir.volume_id, dir.bucket_id, id, &location.name);
+            upwards.push((
+                location.name,
+                rows.get(tables::DIRECTORY, &key)?.ok_or_else(gone)?,
+            ));
+        }
+        for (name, row) in upwards.into_iter().rev() {
+            place.push_name(&name);
+            place.key.push('/');
+            place.descend(Depth::Key, Some(row));
+        }
+        Ok(place)
+    }
+
+    fn of_entry(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Self> {
+        match namespace::level(dir) {
+            Level::Root => Self::volume_named(rows, &text(name)),
+            Level::Volume(id) => {
+                let volume =
+                    namespace::volume_by_id(rows, id)?.ok_or_else(|| refuse::no_directory(id))?;
+                Self::bucket_entry(rows, volume, &text(name))
+            }
+            Level::Bucket { .. } if dir.snapshot == snapshots::LIST => {
+                Self::in_directory(rows, dir, b"", None)
+            }
+            Level::Bucket { .. } => {
+                let found = namespace::child(rows, dir, name)?;
+                Self::in_directory(rows, dir, name, found.map(|found| found.row))
+            }
+        }
+    }
+
+    fn in_directory(
+        rows: &impl Rows,
+        dir: &DirRef,
+        name: &[u8],
+        row: Option<InodeRow>,
+    ) -> Result<Self> {
+        let mut place = Self::of_directory(rows, dir)?;
+        place.push_name(name);
+        place.descend(Depth::Key, row);
+        Ok(place)
+    }
+
+    /// Uses the inode's real location: a request may name any directory beside the id.
+    fn of_inode(rows: &impl Rows, inode: &InodeRef, session: u64) -> Result<Self> {
+        let dir = namespace::dir_of(inode.dir.as_ref())?;
+        if dir.snapshot == snapshots::LIST {
+            return Self::in_directory(rows, dir, b"", None);
+        }
+        let StoredInode { slot, row } = namespace::find(rows, inode)?;
+        let stale = || refuse::stale(inode.object_id);
+        let (parent_id, name) = match &slot {
+            Slot::Root => return Self::of_directory(rows, &DirRef::default()),
+            Slot::Volume(name) => return Self::volume_named(rows, name),
+            Slot::Bucket { volume, bucket } => {
+                return Self::bucket_entry(rows, namespace::volume(rows, volume)?, bucket);
+            }
+            Slot::Key { name, .. } => (dir.bucket_id, name.clone()),
+            Slot::Orphan(_)
+                if unlink::session_orphans(rows, session, row.object_id)?.is_empty() =>
+            {
+                return Err(stale());
+            }
+            Slot::Orphan(_) => (dir.bucket_id, Vec::new()),
+            Slot::Row {
+                table: tables::INODE,
+                ..
+            } => match namespace::child(rows, dir, &inode.name)? {
+                Some(named) if named.row.object_id == row.object_id => {
+                    (dir.parent_id, inode.name.to_vec())
+                }
+                _ => links::first(rows, FileId::of(dir, &row))?.ok_or_else(stale)?,
+            },
+            Slot::Row { key, .. } => {
+                let key = tables::parse_child_key(key)
+                    .ok_or_else(|| OmError::Storage("a row has a bad key".into()))?;
+                (key.parent, key.name.to_vec())
+            }
+        };
+        Self::in_directory(rows, &DirRef { parent_id, ..*dir }, &name, Some(row))
+    }
+}
+
+fn bucket_root(dir: &DirRef) -> DirRef {
+    DirRef {
+        parent_id: dir.bucket_id,
+        ..*dir
+    }
+}

@@ -1,0 +1,139 @@
+//! Evaluates S3 policies by the rules of AWS IAM: an explicit Deny beats an Allow.
+
+use std::borrow::Cow;
+
+use ozone_proto::namespace::{Condition, ConditionKey, Policy, Statement};
+use ozone_proto::native_acl::{Identity, is_in_network};
+
+/// The policy variable for the caller's name.
+pub(super) const USER_VARIABLE: &str = "${aws:username}";
+/// The principal that stands for everyone, including anonymous callers.
+pub(super) const EVERYONE: &str = "*";
+
+/// What a caller asks to do.
+pub(super) struct Question<'a> {
+    pub(super) who: &'a Identity,
+    /// In lower case, without `s3:`.
+    pub(super) action: &'a str,
+    /// In the form of [`Statement::resources`].
+    pub(super) resource: &'a str,
+    /// The prefix of a listing.
+    pub(super) prefix: Option<&'a str>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Effect<'p> {
+    Allow,
+    /// With the name of the statement.
+    Deny(&'p str),
+    Silent,
+}
+
+pub(super) fn evaluate<'p>(policy: &'p Policy, question: &Question<'_>) -> Effect<'p> {
+    let mut effect = Effect::Silent;
+    for statement in policy.statements.iter().filter(|it| applies(it, question)) {
+        if statement.deny {
+            return Effect::Deny(&statement.name);
+        }
+        effect = Effect::Allow;
+    }
+    effect
+}
+
+/// Returns whether the policy allows anything to everyone, from any address.
+pub(crate) fn is_public(policy: &Policy) -> bool {
+    let limits_callers = |it: &Condition| it.key() != ConditionKey::Prefix && !it.negated;
+    let mut open = policy
+        .statements
+        .iter()
+        .filter(|it| !it.deny && !it.conditions.iter().any(limits_callers));
+    open.any(|statement| statement.users.iter().any(|user| user == EVERYONE))
+}
+
+fn applies(statement: &Statement, question: &Question<'_>) -> bool {
+    let who = question.who;
+    let is_caller = |user: &String| user == EVERYONE || (!who.is_anonymous && *user == who.user);
+    let any_matches =
+        |patterns: &[String], text| patterns.iter().any(|pattern| matches(pattern, text, who));
+    statement.users.iter().any(is_caller)
+        && any_matches(&statement.actions, question.action) != statement.except_actions
+        && any_matches(&statement.resources, question.resource) != statement.except_resources
+        && statement
+            .conditions
+            .iter()
+            .all(|condition| holds(condition, question))
+}
+
+fn holds(condition: &Condition, question: &Question<'_>) -> bool {
+    let who = question.who;
+    let equals = |value: &str, text: &str| match condition.like {
+        true => matches(value, text, who),
+        false => expand(value, who).is_some_and(|value| value == text),
+    };
+    let any = condition.values.iter().any(|value| match condition.key() {
+        ConditionKey::SourceIp => is_in_network(who.address, value),
+        ConditionKey::Prefix => question.prefix.is_some_and(|prefix| equals(value, prefix)),
+        ConditionKey::User => !who.is_anonymous && equals(value, &who.user),
+    });
+    any != condition.negated
+}
+
+/// Inserts the caller's name. Returns `None` if the text needs one and there is none.
+fn expand<'t>(text: &'t str, who: &Identity) -> Option<Cow<'t, str>> {
+    match text.contains(USER_VARIABLE) {
+        true => (!who.is_anonymous).then(|| text.replace(USER_VARIABLE, &who.user).into()),
+        false => Some(text.into()),
+    }
+}
+
+/// `*` matches any text, but not within the caller's name. Takes linear time.
+fn matches(pattern: &str, text: &str, who: &Identity) -> bool {
+    let parts: Option<Vec<_>> = pattern.split('*').map(|part| expand(part, who)).collect();
+    match parts.as_deref() {
+        Some([only]) => *only == text,
+        Some([first, middle @ .., last]) => {
+            let inner = text
+                .strip_prefix(&**first)
+                .and_then(|rest| rest.strip_suffix(&**last));
+            let skip = |rest: &'_ str, at: usize, part: &str| {
+                Some(at + rest[at..].find(part)? + part.len())
+            };
+            inner.is_some_and(|inner| {
+                middle
+                    .iter()
+                    .try_fold(0, |at, part| skip(inner, at, part))
+                    .is_some()
+            })
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_star_matches_any_text_except_in_a_user_name() {
+        let who = |user: &str| Identity {
+            user: user.to_owned(),
+            ..Default::default()
+        };
+        for (pattern, text, expected) in [
+            ("*", "", true),
+            ("/*", "", false),
+            ("/a*b*b", "/abb", true),
+            ("/a*b*b", "/ab", false),
+            ("a*a", "a", false),
+            ("/home/${aws:username}/*", "/home/bilbo/x", true),
+            ("/home/${aws:username}/*", "/home/frodo/x", false),
+        ] {
+            assert_eq!(
+                matches(pattern, text, &who("bilbo")),
+                expected,
+                "{pattern} {text}"
+            );
+        }
+        assert!(!matches("/${aws:username}", "/bilbo", &who("*")));
+    }
+}

@@ -1,0 +1,126 @@
+//! The rows as a checked caller sees them.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+
+use ozone_proto::namespace::DirRef;
+
+use super::{Listing, Principal};
+use crate::error::Result;
+use crate::namespace;
+use crate::rows::{Row, Rows};
+use crate::tables::{self, Table};
+
+/// Hides the entries of the directories into which a listing must not descend.
+pub(crate) struct Visible<'a> {
+    rows: &'a dyn Rows,
+    /// `None` hides nothing.
+    filter: Option<(&'a Principal, Listing)>,
+    /// By directory id.
+    decided: RefCell<HashMap<u64, bool>>,
+}
+
+impl<'a> Visible<'a> {
+    pub(crate) fn new(rows: &'a dyn Rows, filter: Option<(&'a Principal, Listing)>) -> Self {
+        Self {
+            rows,
+            filter,
+            decided: RefCell::default(),
+        }
+    }
+
+    fn hides(&self, table: Table, prefix: &[u8]) -> Result<bool> {
+        let Some((who, listing)) = &self.filter else {
+            return Ok(false);
+        };
+        let entries = tables::parse_child_key(prefix)
+            .filter(|_| table == tables::FILE || table == tables::DIRECTORY);
+        let Some(entries) = entries.filter(|entries| !listing.start.contains(&entries.parent))
+        else {
+            return Ok(false);
+        };
+        if let Some(hidden) = self.decided.borrow().get(&entries.parent) {
+            return Ok(*hidden);
+        }
+        let dir = DirRef {
+            volume_id: listing.start.first().copied().unwrap_or_default(),
+            bucket_id: entries.bucket,
+            parent_id: entries.parent,
+            snapshot: 0,
+        };
+        let hidden = !who.may_descend(&namespace::directory(&self.rows, &dir)?.row);
+        self.decided.borrow_mut().insert(entries.parent, hidden);
+        Ok(hidden)
+    }
+}
+
+impl Rows for Visible<'_> {
+    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.rows.get_raw(table, key)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        match self.hides(table, prefix)? {
+            true => Ok(Vec::new()),
+            false => self.rows.scan(table, prefix, after, limit),
+        }
+    }
+
+    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
+        self.rows.scan_back(table, prefix, at, limit)
+    }
+
+    fn snapshot(&self) -> u64 {
+        self.rows.snapshot()
+    }
+}
+
+/// The rows that decide about a read from a snapshot: its own keys and directories, but today's volume, bucket and
+/// policy. Whoever loses access to a bucket thus loses its snapshots too.
+pub(crate) struct AsOf<'a> {
+    pub(crate) snapshot: &'a dyn Rows,
+    pub(crate) live: &'a dyn Rows,
+}
+
+impl AsOf<'_> {
+    fn source(&self, table: Table) -> &dyn Rows {
+        match table {
+            tables::META
+            | tables::VOLUME
+            | tables::VOLUME_ID
+            | tables::BUCKET
+            | tables::BUCKET_ID => self.live,
+            _ => self.snapshot,
+        }
+    }
+}
+
+impl Rows for AsOf<'_> {
+    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.source(table).get_raw(table, key)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.source(table).scan(table, prefix, after, limit)
+    }
+
+    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
+        self.source(table).scan_back(table, prefix, at, limit)
+    }
+
+    fn snapshot(&self) -> u64 {
+        self.snapshot.snapshot()
+    }
+}

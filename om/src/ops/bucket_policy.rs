@@ -1,0 +1,113 @@
+//! SetBucketPolicy and GetBucketPolicy.
+
+use ozone_proto::om::{
+    GetBucketPolicyRequest, GetBucketPolicyResponse, SetBucketPolicyRequest,
+    SetBucketPolicyResponse, Status,
+};
+
+use crate::access::{policy, policy_document, rules};
+use crate::admins::ACL_KEY;
+use crate::apply::Apply;
+use crate::error::{OmError, Result};
+use crate::layout::ACL_LAYOUT;
+use crate::namespace;
+use crate::operation::{
+    Access, LeaseEffects, Operation, Prepare, ReadOperation, Right, RowBound, Space, Target,
+    Visitor, WriteOperation,
+};
+use crate::rows::Rows;
+
+impl Operation for SetBucketPolicyRequest {
+    type Reply = SetBucketPolicyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        Some(if self.document.is_empty() {
+            "deletebucketpolicy"
+        } else {
+            "putbucketpolicy"
+        })
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Bucket(&self.volume_name, &self.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for SetBucketPolicyRequest {
+    fn space(&self) -> Space {
+        // Access must be revocable on a full disk.
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        ACL_LAYOUT
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let parse = || policy_document::parse(&self.document, Some(&self.bucket_name));
+        self.policy = (!self.document.is_empty()).then(parse).transpose()?;
+        let denies = self
+            .policy
+            .iter()
+            .flat_map(|it| &it.statements)
+            .any(|statement| statement.deny);
+        if denies && !ctx.leader.admins.enforces_acls {
+            let message = format!("a Deny would not be enforced: set {ACL_KEY} to true on the OMs");
+            return Err(OmError::refused(Status::MalformedPolicy, message));
+        }
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let bucket = namespace::bucket(apply, &self.volume_name, &self.bucket_name)?;
+        let mut rules = rules::of(apply, &bucket)?;
+        (rules.policy, rules.policy_text) = (self.policy.clone(), self.document.clone());
+        rules::store(apply, bucket, rules)?;
+        Ok(SetBucketPolicyResponse {})
+    }
+}
+
+impl Operation for GetBucketPolicyRequest {
+    type Reply = GetBucketPolicyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        Some("getbucketpolicy")
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(&self.volume_name, &self.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl ReadOperation for GetBucketPolicyRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        let rules = rules::of(
+            rows,
+            &namespace::bucket(rows, &self.volume_name, &self.bucket_name)?,
+        )?;
+        Ok(GetBucketPolicyResponse {
+            is_public: rules.policy.as_ref().map(policy::is_public),
+            document: rules.policy.map(|_| rules.policy_text),
+        })
+    }
+}

@@ -1,0 +1,91 @@
+//! The leader's part in the check of rights.
+
+use std::sync::Arc;
+
+use ozone_proto::native_acl::UNMAPPED;
+use ozone_proto::om::OmRequest;
+use ozone_proto::om::om_request::Body;
+
+use super::Runner;
+use crate::access::{Principal, new_objects};
+use crate::error::Result;
+use crate::operation::{Operation, WriteOperation};
+use crate::store::View;
+
+/// A request with more targets is checked on a blocking thread.
+const FEW_TARGETS: usize = 4;
+/// The most buckets that one list of a renewal is searched for.
+const MAX_WANTED: usize = 64;
+
+impl Runner {
+    /// Refuses a request before it has any effect on others. Returns true instead if its first copy has been applied
+    /// meanwhile, which may have changed the rights.
+    pub(super) async fn check_early(
+        &self,
+        who: &Arc<Principal>,
+        request: &OmRequest,
+        body: &Body,
+    ) -> Result<bool> {
+        let mut needs_any = false;
+        body.needs(&mut |_, _| needs_any = true);
+        if !needs_any {
+            return Ok(false);
+        }
+        crate::limits::check(body)?;
+        let (who, checked) = (who.clone(), body.clone());
+        let check = move |rows: &View<'_>| who.check(&checked, rows).map(drop);
+        let mut targets = 0;
+        body.targets(&mut |_| targets += 1);
+        let outcome = match targets <= FEW_TARGETS {
+            true => self.leader.read_cached(check).await,
+            false => self.leader.read(move |store| check(&store.view())).await,
+        };
+        match outcome {
+            Err(_) if matches!(self.leader.state.cached_reply(request), Ok(Some(_))) => Ok(true),
+            outcome => outcome.map(|()| false),
+        }
+    }
+
+    /// Drops the caller's requests for delegations of buckets in which the OM might refuse a buffered change.
+    pub(super) async fn limit_delegations(&self, request: &mut OmRequest) -> Result<()> {
+        let wants_any = |body: &mut Body| body.wanted_buckets().iter().any(|list| !list.is_empty());
+        if !request.body.as_mut().is_some_and(wants_any) {
+            return Ok(());
+        }
+        let Some(who) = Principal::of(request).map(Arc::new) else {
+            return Ok(());
+        };
+        for list in request.body.iter_mut().flat_map(Body::wanted_buckets) {
+            for bucket in std::mem::take(list).into_iter().take(MAX_WANTED) {
+                let who = who.clone();
+                let controls = self
+                    .leader
+                    .read_cached(move |rows| who.controls(rows, bucket));
+                list.extend(controls.await?.then_some(bucket));
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks up the ids of the users and groups that a write names.
+    pub(super) async fn resolve_names(&self, request: &mut OmRequest) -> Result<()> {
+        let (users, Some(body)) = (&self.leader.users, &mut request.body) else {
+            return Ok(());
+        };
+        new_objects::validate(body.acls_mut())?;
+        users.add_ids(body.acls_mut()).await?;
+        let caller = request.user_info.as_ref().map(|user| user.user_name());
+        let Some(owner) = body.new_owner() else {
+            return Ok(());
+        };
+        crate::limits::check_label(owner)?;
+        let uid = match Some(owner) == caller {
+            true => request.context.as_ref().and_then(|context| context.uid),
+            false => users.find(owner).await?.map(|owner| owner.uid),
+        };
+        // The previous owner must not stay one by its uid.
+        let uid = uid.or(self.leader.admins.enforces_acls.then_some(UNMAPPED));
+        request.leader_context.get_or_insert_default().owner_uid = uid;
+        Ok(())
+    }
+}

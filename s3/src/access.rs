@@ -1,0 +1,274 @@
+//! The ACLs of buckets and keys, and bucket policies. The OM stores and enforces them.
+
+use http::HeaderMap;
+use ozone_client::Objects;
+use ozone_client::native_acl::AclEdit;
+use ozone_client::objects::{AclTarget, KeyName};
+use ozone_client::proto::AclType;
+use ozone_client::wire::om::GetBucketPolicyResponse;
+use ozone_client::wire::om::ozone_obj::ObjectType;
+use s3s::dto::*;
+use s3s::{S3Request, S3Response, S3Result, s3_error};
+
+use crate::buckets::owner;
+use crate::error::to_s3_error;
+use crate::gateway::{Gateway, HandlerResult};
+use crate::grants::{self, Holder};
+use crate::objects::reject_versions;
+use crate::{body_digests, names};
+
+/// A bucket or a key, with the client of the request's user.
+struct Target<'a> {
+    objects: Objects,
+    holder: Holder,
+    acl: AclTarget<'a>,
+}
+
+impl Target<'_> {
+    async fn get(&self) -> S3Result<(Option<Grants>, Option<Owner>)> {
+        let (entries, name) = self.objects.acl(self.acl).await.map_err(to_s3_error)?;
+        Ok((
+            Some(self.holder.grants(&entries, &name)),
+            Some(owner(&name)),
+        ))
+    }
+
+    /// Replaces the entries that S3 shows. Those of addresses, and DEFAULT entries, stay. `private` closes to groups too.
+    async fn put(&self, headers: &HeaderMap, body: Option<&AccessControlPolicy>) -> S3Result<()> {
+        let mut entries = match (self.holder.requested(headers)?, body) {
+            (Some(requested), _) => requested,
+            (None, Some(body)) => self
+                .holder
+                .of_grants(body.grants.as_deref().unwrap_or_default())?,
+            (None, None) => {
+                return Err(s3_error!(
+                    MissingSecurityHeader,
+                    "Your request has neither an ACL nor grants"
+                ));
+            }
+        };
+        let is_canned = headers.contains_key("x-amz-acl");
+        // The caller may have the right to write the ACL, but not to read it.
+        let (old, _) = self
+            .objects
+            .as_process()
+            .acl(self.acl)
+            .await
+            .map_err(to_s3_error)?;
+        let is_closed = |kind| is_canned && kind == AclType::Group;
+        entries.extend(
+            old.into_iter()
+                .filter(|it| it.is_default || !(grants::is_shown(it) || is_closed(it.r#type()))),
+        );
+        let changed = self
+            .objects
+            .edit_acl(self.acl, AclEdit::Set(&entries))
+            .await;
+        changed.map(drop).map_err(to_s3_error)
+    }
+}
+
+impl Gateway {
+    /// A bucket link stands for its source.
+    async fn acl_target<'a, T>(
+        &self,
+        request: &S3Request<T>,
+        (names, key): (&'a mut (String, String), Option<&'a str>),
+        (bucket, expected_owner): (&str, Option<&String>),
+    ) -> S3Result<Target<'a>> {
+        let objects = self
+            .objects_for_bucket(request, bucket, expected_owner)
+            .await?;
+        *names = (self.volume.clone(), bucket.to_owned());
+        let (holder, kind) = match key {
+            Some(key) => {
+                names::key(&objects, &self.volume, bucket, key).await?;
+                (Holder::Key, ObjectType::Key)
+            }
+            None => {
+                *names = objects
+                    .as_process()
+                    .resolve_bucket(&self.volume, bucket)
+                    .await
+                    .map_err(to_s3_error)?;
+                (Holder::Bucket, ObjectType::Bucket)
+            }
+        };
+        let name = KeyName {
+            volume: &names.0,
+            bucket: &names.1,
+            key: key.unwrap_or_default(),
+        };
+        Ok(Target {
+            objects,
+            holder,
+            acl: AclTarget { kind, name },
+        })
+    }
+
+    pub(crate) async fn bucket_acl_get(
+        &self,
+        request: S3Request<GetBucketAclInput>,
+    ) -> HandlerResult<GetBucketAclOutput> {
+        let (input, names) = (&request.input, &mut Default::default());
+        let bucket = (&*input.bucket, input.expected_bucket_owner.as_ref());
+        let (grants, owner) = self
+            .acl_target(&request, (names, None), bucket)
+            .await?
+            .get()
+            .await?;
+        Ok(S3Response::new(GetBucketAclOutput { grants, owner }))
+    }
+
+    pub(crate) async fn bucket_acl_put(
+        &self,
+        request: S3Request<PutBucketAclInput>,
+    ) -> HandlerResult<PutBucketAclOutput> {
+        body_digests::verify(&request)?;
+        let (input, names) = (&request.input, &mut Default::default());
+        let bucket = (&*input.bucket, input.expected_bucket_owner.as_ref());
+        let target = self.acl_target(&request, (names, None), bucket).await?;
+        target
+            .put(&request.headers, input.access_control_policy.as_ref())
+            .await?;
+        Ok(S3Response::new(PutBucketAclOutput::default()))
+    }
+
+    pub(crate) async fn object_acl_get(
+        &self,
+        request: S3Request<GetObjectAclInput>,
+    ) -> HandlerResult<GetObjectAclOutput> {
+        let (input, names) = (&request.input, &mut Default::default());
+        reject_versions(input.version_id.as_ref())?;
+        let bucket = (&*input.bucket, input.expected_bucket_owner.as_ref());
+        let (grants, owner) = self
+            .acl_target(&request, (names, Some(&input.key)), bucket)
+            .await?
+            .get()
+            .await?;
+        Ok(S3Response::new(GetObjectAclOutput {
+            grants,
+            owner,
+            request_charged: None,
+        }))
+    }
+
+    pub(crate) async fn object_acl_put(
+        &self,
+        request: S3Request<PutObjectAclInput>,
+    ) -> HandlerResult<PutObjectAclOutput> {
+        body_digests::verify(&request)?;
+        let (input, names) = (&request.input, &mut Default::default());
+        reject_versions(input.version_id.as_ref())?;
+        let bucket = (&*input.bucket, input.expected_bucket_owner.as_ref());
+        let target = self
+            .acl_target(&request, (names, Some(&input.key)), bucket)
+            .await?;
+        target
+            .put(&request.headers, input.access_control_policy.as_ref())
+            .await?;
+        Ok(S3Response::new(PutObjectAclOutput::default()))
+    }
+
+    async fn policy<T>(
+        &self,
+        request: &S3Request<T>,
+        bucket: &str,
+        owner: Option<&String>,
+    ) -> S3Result<GetBucketPolicyResponse> {
+        let objects = self.objects_for_bucket(request, bucket, owner).await?;
+        let found = objects
+            .bucket_policy(&self.volume, bucket)
+            .await
+            .map_err(to_s3_error)?;
+        match found.document {
+            Some(_) => Ok(found),
+            None => Err(s3_error!(
+                NoSuchBucketPolicy,
+                "The bucket policy does not exist"
+            )),
+        }
+    }
+
+    pub(crate) async fn policy_get(
+        &self,
+        request: S3Request<GetBucketPolicyInput>,
+    ) -> HandlerResult<GetBucketPolicyOutput> {
+        let input = &request.input;
+        let found = self
+            .policy(
+                &request,
+                &input.bucket,
+                input.expected_bucket_owner.as_ref(),
+            )
+            .await?;
+        Ok(S3Response::new(GetBucketPolicyOutput {
+            policy: found.document,
+        }))
+    }
+
+    pub(crate) async fn policy_status(
+        &self,
+        request: S3Request<GetBucketPolicyStatusInput>,
+    ) -> HandlerResult<GetBucketPolicyStatusOutput> {
+        let input = &request.input;
+        let found = self
+            .policy(
+                &request,
+                &input.bucket,
+                input.expected_bucket_owner.as_ref(),
+            )
+            .await?;
+        let policy_status = Some(PolicyStatus {
+            is_public: found.is_public,
+        });
+        Ok(S3Response::new(GetBucketPolicyStatusOutput {
+            policy_status,
+        }))
+    }
+
+    pub(crate) async fn policy_put(
+        &self,
+        request: S3Request<PutBucketPolicyInput>,
+    ) -> HandlerResult<PutBucketPolicyOutput> {
+        body_digests::verify(&request)?;
+        let input = &request.input;
+        if input.policy.is_empty() {
+            return Err(s3_error!(
+                MalformedPolicy,
+                "the policy is empty: use DeleteBucketPolicy"
+            ));
+        }
+        let objects = self
+            .objects_for_bucket(
+                &request,
+                &input.bucket,
+                input.expected_bucket_owner.as_ref(),
+            )
+            .await?;
+        objects
+            .set_bucket_policy(&self.volume, &input.bucket, &input.policy)
+            .await
+            .map_err(to_s3_error)?;
+        Ok(S3Response::new(PutBucketPolicyOutput::default()))
+    }
+
+    pub(crate) async fn policy_delete(
+        &self,
+        request: S3Request<DeleteBucketPolicyInput>,
+    ) -> HandlerResult<DeleteBucketPolicyOutput> {
+        let input = &request.input;
+        let objects = self
+            .objects_for_bucket(
+                &request,
+                &input.bucket,
+                input.expected_bucket_owner.as_ref(),
+            )
+            .await?;
+        objects
+            .set_bucket_policy(&self.volume, &input.bucket, "")
+            .await
+            .map_err(to_s3_error)?;
+        Ok(S3Response::new(DeleteBucketPolicyOutput::default()))
+    }
+}

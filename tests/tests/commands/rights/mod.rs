@@ -1,0 +1,156 @@
+//! The rights of docs/rights.md, on a cluster with security on.
+
+mod acls;
+mod matrix;
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use nix::unistd::User;
+use ozone_tests::cluster::binary;
+use ozone_tests::s3::{S3, endpoint};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions};
+
+/// Accounts of every Debian system. The first two share their primary group.
+const OWNER: &str = "sync";
+const MEMBER: &str = "nobody";
+const OTHER: &str = "games";
+const ADMIN: &str = "root";
+
+struct Secure {
+    cluster: Cluster,
+    audit: tempfile::TempDir,
+}
+
+impl Secure {
+    fn start() -> Self {
+        let audit = tempfile::tempdir().unwrap();
+        let mut options = ClusterOptions::with_fso_buckets();
+        options.sets.push("ozone.security.enabled=true".into());
+        options
+            .sets
+            .push(format!("ozone.audit.dir={}", audit.path().display()));
+        let cluster = Cluster::start(options);
+        fs::set_permissions(cluster.scratch(), Permissions::from_mode(0o755)).unwrap();
+        fs::write(cluster.scratch().join("input"), "new").unwrap();
+        Self { cluster, audit }
+    }
+
+    /// Returns the user's client file, which is issued at its first use.
+    fn certificate(&self, user: &str) -> PathBuf {
+        let file = self.cluster.scratch().join(format!("{user}.pem"));
+        if !file.exists() {
+            let mut issue = Command::new(binary());
+            issue.args(["admin", "cert", "client", user]).arg(&file);
+            for (key, dir) in [
+                ("ozone.scm.db.dirs", "data"),
+                ("ozone.metadata.dirs", "ozone-metadata"),
+            ] {
+                issue.arg(format!(
+                    "--set={key}={}/scm/{dir}",
+                    self.cluster.dir().display()
+                ));
+            }
+            let output = issue
+                .arg("--set=ozone.security.enabled=true")
+                .output()
+                .unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+        file
+    }
+
+    /// Builds a command with the user's certificate. `input` is a local file.
+    fn command(&self, user: &str, line: &str) -> Command {
+        let mut command = Command::new(binary());
+        command
+            .args(line.split(' '))
+            .current_dir(self.cluster.scratch());
+        command.env("OZONE-SITE.XML_ozone.security.enabled", "true");
+        command.env("OZONE-SITE.XML_ozone.om.address", self.cluster.om_address());
+        command.env(
+            "OZONE-SITE.XML_ozone.security.client.certificate.file",
+            self.certificate(user),
+        );
+        command
+    }
+
+    fn ok(&self, user: &str, line: &str) -> String {
+        let output = self.command(user, line).output().unwrap();
+        assert!(output.status.success(), "{user}: {line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Returns whether the command succeeds. Any failure must be a refusal.
+    fn may(&self, user: &str, line: &str) -> bool {
+        allowed(&self.command(user, line).output().unwrap(), line)
+    }
+
+    /// Like `may`, for a shell command in the trusted mount.
+    fn may_in_mount(&self, user: &str, script: &str) -> bool {
+        let account = User::from_name(user).unwrap().expect("an account");
+        let mut command = Command::new("sh");
+        command.arg("-c").arg(format!(
+            "cd {} && {script}",
+            self.cluster.mountpoint().display()
+        ));
+        command
+            .current_dir("/")
+            .uid(account.uid.as_raw())
+            .gid(account.gid.as_raw());
+        allowed(&command.output().unwrap(), script)
+    }
+
+    fn s3(&self, user: &str) -> S3 {
+        let printed = self.ok(user, "s3 getsecret");
+        let secret = printed
+            .lines()
+            .find_map(|line| line.strip_prefix("awsSecret="));
+        S3 {
+            endpoint: endpoint(&self.cluster),
+            id: user.to_owned(),
+            secret: secret.expect("a secret").to_owned(),
+        }
+    }
+
+    /// Waits for a line of the audit log with all these words.
+    fn await_audit(&self, words: &[&str]) {
+        wait_for(Duration::from_secs(60), || {
+            let files = fs::read_dir(self.audit.path()).unwrap().flatten();
+            let text: String = files
+                .map(|file| fs::read_to_string(file.path()).unwrap())
+                .collect();
+            let found = text
+                .lines()
+                .any(|line| words.iter().all(|word| line.contains(word)));
+            found
+                .then_some(())
+                .ok_or(format!("no line with {words:?} in {text}"))
+        });
+    }
+}
+
+fn allowed(output: &Output, what: &str) -> bool {
+    let error = String::from_utf8_lossy(&output.stderr);
+    let refusals = ["PERMISSION_DENIED", "Permission denied", "not permitted"];
+    assert!(
+        output.status.success() || refusals.iter().any(|words| error.contains(words)),
+        "{what}: {error}"
+    );
+    output.status.success()
+}
+
+#[test]
+fn policies_grants_and_temporary_keys_work_with_boto3() {
+    let secure = Secure::start();
+    let other = secure.s3(OTHER);
+    secure
+        .s3(OWNER)
+        .script_with("access.py", &[OTHER, &other.secret]);
+    secure.await_audit(&[OTHER, "statement NoDrafts of the bucket policy denies it"]);
+}
