@@ -87,6 +87,7 @@ def grants_and_links():
 
 def copies_and_uploads():
     bucket = bucket_with("source", "secret")
+    denied(other.delete_bucket, **bucket)
     other.create_bucket(Bucket="own")
     denied(other.copy_object, Bucket="own", Key="stolen", CopySource="source/secret")
     mine = {"Bucket": "own", "Key": "stolen"}
@@ -97,7 +98,6 @@ def copies_and_uploads():
     theirs["UploadId"] = owner.create_multipart_upload(**theirs)["UploadId"]
     denied(other.upload_part, PartNumber=1, Body=b"forged", **theirs)
     denied(other.abort_multipart_upload, **theirs)
-    denied(other.delete_bucket, **bucket)
 
 
 def temporary_keys():

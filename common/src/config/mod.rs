@@ -108,6 +108,15 @@ impl Config {
         !matches!(self.source(key), Source::Default)
     }
 
+    /// Formats the keys that are set explicitly as a site file.
+    pub fn to_site_file(&self) -> String {
+        xml::format(
+            self.set
+                .iter()
+                .map(|(key, entry)| (key.as_str(), entry.value.as_str())),
+        )
+    }
+
     /// Iterates over all keys that have a value or a default, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let defaults = KEYS

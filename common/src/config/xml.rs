@@ -1,4 +1,4 @@
-//! Parses Hadoop configuration XML.
+//! Parses and formats Hadoop configuration XML.
 //!
 //! Anything else is rejected with its line number: an unrelated file or a misspelled element must not pass as an empty
 //! configuration.
@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use quick_xml::Reader;
+use quick_xml::escape::escape;
 use quick_xml::events::Event;
 
 use super::error::ConfigError;
@@ -14,6 +15,21 @@ use super::error::ConfigError;
 const MAX_INCLUDES: usize = 8;
 /// Number of characters of unexpected text to quote in an error.
 const MAX_QUOTED_CHARS: usize = 40;
+
+/// Formats keys and values.
+pub(super) fn format<'a>(properties: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let line = |(key, value)| {
+        format!(
+            "  <property><name>{}</name><value>{}</value></property>\n",
+            escape(key),
+            escape(value)
+        )
+    };
+    format!(
+        "<configuration>\n{}</configuration>\n",
+        properties.map(line).collect::<String>()
+    )
+}
 
 /// Reads the properties of `path` and its includes, in order.
 pub(super) fn read_file(path: &Path) -> Result<Vec<(String, String)>, ConfigError> {

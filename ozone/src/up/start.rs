@@ -97,6 +97,7 @@ pub(super) async fn start(
     let mut servers = Servers::default();
     let started = async {
         let config = servers.start(dir, config, nodes).await?;
+        write_site_file(dir, &config).await?;
         Ok((start_gateway(&config, &servers.oms).await?, config))
     };
     match started.await {
@@ -112,6 +113,24 @@ pub(super) async fn start(
             Err(error)
         }
     }
+}
+
+/// Writes the configuration with which commands reach this cluster. It names the first SCM's directories, which `ozone
+/// admin cert` needs.
+async fn write_site_file(dir: &Path, config: &Config) -> Result<(), String> {
+    let (file, text) = (
+        dir.join("conf/ozone-site.xml"),
+        scm_config(dir, config, 0)?.to_site_file(),
+    );
+    let write = move || {
+        file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        std::fs::write(&file, text)
+    };
+    // A cluster on a full disk must start all the same.
+    if let Err(error) = blocking(write).await? {
+        tracing::warn!(%error, "cannot write conf/ozone-site.xml: commands need --set for this cluster");
+    }
+    Ok(())
 }
 
 /// Connects the client of this process and starts the S3 gateway on it.

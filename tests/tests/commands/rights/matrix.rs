@@ -42,11 +42,12 @@ const OPERATIONS: [Operation; 9] = [
     row(("list keys", Some(["l", ""])), "key list s3v/@", Some(["GET", "/@", ""]), Some("ls s3v/@")),
     row(("read a key", Some(["", "r"])), "key cat s3v/@/key", Some(["GET", "/@/key", ""]), Some("cat s3v/@/key")),
     row(("create a key", Some(["c", ""])), "key put s3v/@/new input", Some(["PUT", "/@/new", ""]), Some("touch s3v/@/new")),
-    row(("replace a key", Some(["", "w"])), "key put s3v/@/key input", Some(["PUT", "/@/key", ""]), Some("echo > s3v/@/key")),
     row(("delete a key", Some(["", "d"])), "key delete s3v/@/doomed", Some(["DELETE", "/@/doomed", ""]), Some("rm -f s3v/@/doomed")),
     row(("rename a key", Some(["c", "d"])), "key rename s3v/@ old moved", None, Some("mv s3v/@/old s3v/@/moved")),
     row(("read an ACL", Some(["", "x"])), "key getacl s3v/@/key", Some(["GET", "/@/key", "acl"]), None),
     row(("change an ACL", Some(["", "y"])), "key addacl -a user:lp:r s3v/@/key", Some(["PUT", "/@/key", "acl"]), Some("chmod 600 s3v/@/key")),
+    // After those on the ACL, because the key may get another owner.
+    row(("replace a key", Some(["", "w"])), "key put s3v/@/key input", Some(["PUT", "/@/key", ""]), Some("echo > s3v/@/key")),
     row(("snapshots", None), "snapshot create s3v/@ monday", None, None),
 ];
 
@@ -130,7 +131,7 @@ fn every_interface_allows_and_refuses_the_same_users() {
     let mut cases = vec![(
         "anonymous",
         "unsigned",
-        Interface::Unsigned(secure.s3(ADMIN)),
+        Interface::Unsigned(secure.s3("lp")),
     )];
     for user in [OWNER, MEMBER, OTHER, ADMIN] {
         let dir = tempfile::tempdir().unwrap();

@@ -47,17 +47,8 @@ impl Secure {
         if !file.exists() {
             let mut issue = Command::new(binary());
             issue.args(["admin", "cert", "client", user]).arg(&file);
-            for (key, dir) in [
-                ("ozone.scm.db.dirs", "data"),
-                ("ozone.metadata.dirs", "ozone-metadata"),
-            ] {
-                issue.arg(format!(
-                    "--set={key}={}/scm/{dir}",
-                    self.cluster.dir().display()
-                ));
-            }
             let output = issue
-                .arg("--set=ozone.security.enabled=true")
+                .env("OZONE_CONF_DIR", self.cluster.dir().join("conf"))
                 .output()
                 .unwrap();
             assert!(output.status.success(), "{output:?}");
@@ -71,8 +62,7 @@ impl Secure {
         command
             .args(line.split(' '))
             .current_dir(self.cluster.scratch());
-        command.env("OZONE-SITE.XML_ozone.security.enabled", "true");
-        command.env("OZONE-SITE.XML_ozone.om.address", self.cluster.om_address());
+        command.env("OZONE_CONF_DIR", self.cluster.dir().join("conf"));
         command.env(
             "OZONE-SITE.XML_ozone.security.client.certificate.file",
             self.certificate(user),
