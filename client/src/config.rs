@@ -39,7 +39,7 @@ pub struct ClientConfig {
     pub follower_reads: bool,
     /// The default caller of requests.
     pub caller: Caller,
-    /// Whether the credentials are those of an ordinary user, who cannot act for others.
+    /// Whether the credentials are those of an ordinary user, and cannot act for others.
     pub is_single_user: bool,
     /// A flush of up to this many bytes is stored as inline data in the OM.
     pub inline_limit: usize,

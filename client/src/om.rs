@@ -37,7 +37,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 /// reply while the call is pending.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What a trusted client states about its caller, besides the name.
+/// The claims of a trusted client about its caller, besides the name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Claims {
     /// The kernel has checked the caller's permissions.

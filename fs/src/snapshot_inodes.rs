@@ -128,13 +128,14 @@ impl SnapshotInodes {
             name: Bytes::new(),
             object_id: bucket.bucket_id,
         };
-        let row = InodeRow {
-            mode: row.mode & 0o555,
+        let mut row = InodeRow {
             nlink: 2,
             size: 0,
-            xattrs: Vec::new(),
             ..row
         };
+        row.xattrs
+            .retain(|xattr| xattr.name == ozone_client::acl::ACCESS);
+        row.chmod(row.mode & 0o555);
         let node = Node {
             ino: SNAPSHOT_DIR_SLOT << SLOT_SHIFT | bucket.bucket_id,
             parent: bucket.bucket_id,

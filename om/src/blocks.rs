@@ -303,9 +303,9 @@ impl Blocks {
         &self,
         extents: &[Extent],
         fresh: bool,
-        who: Option<&Principal>,
+        principal: Option<&Principal>,
     ) -> Result<Vec<BlockLocation>> {
-        let is_confined = who.is_some_and(|who| who.is_confined);
+        let is_confined = principal.is_some_and(|principal| principal.is_confined);
         let mut blocks: BTreeMap<(u64, u64), Vec<Range<u64>>> = BTreeMap::new();
         for extent in extents {
             if let Some(Source::Block(block)) = &extent.source {

@@ -17,7 +17,7 @@ use crate::users::Users;
 
 /// The user whose certificate may act for others.
 pub(crate) const SUPERUSER: &str = "root";
-/// The name under which unsigned requests are logged, and own what they create. No user may have it.
+/// The user of unsigned requests, in the log and as the owner of their keys. No user may have it.
 const ANONYMOUS: &str = "(anonymous)";
 
 /// The other end of a connection.

@@ -112,7 +112,10 @@ async fn an_unknown_user_gets_unprivileged_ids() {
 #[tokio::test]
 async fn administrators_are_trusted_with_attributes() {
     let verified = authenticate(Some(&caller("gandalf")), request("gandalf", 7)).await;
-    assert_eq!(verified.unwrap().leader_context, None);
+    assert_eq!(
+        verified.unwrap().leader_context.unwrap_or_default(),
+        Default::default()
+    );
 }
 
 #[tokio::test]

@@ -69,10 +69,10 @@ impl Follower {
             () = replica.clock.sleep(LAG_LIMIT) => return Err(RaftError::Timeout(LAG_LIMIT).into()),
         }
         admins::authorize(request, body.access(), replica).await?;
-        let who = Principal::of(request).map(Arc::new);
+        let principal = Principal::of(request).map(Arc::new);
         let reply = match snapshots::reads::target_of(body, &RequestTargets::of(body)) {
-            Some(snapshot) => Box::pin(replica.read_snapshot(body, snapshot, who)).await,
-            None => replica.read_live(body, body.clone(), who).await,
+            Some(snapshot) => Box::pin(replica.read_snapshot(body, snapshot, principal)).await,
+            None => replica.read_live(body, body.clone(), principal).await,
         };
         if replica.now() > deadline || replica.group.is_diverged() {
             return Err(replica.not_leader());

@@ -74,18 +74,18 @@ impl Replica {
         }
     }
 
-    /// Serves a read from the live tables, if `who` may make it. The caller has passed a read barrier.
+    /// Serves a read from the live tables, if `principal` may make it. The caller has passed a read barrier.
     pub(crate) async fn read_live(
         &self,
         body: &Body,
         prepared: Body,
-        who: Option<Arc<Principal>>,
+        principal: Option<Arc<Principal>>,
     ) -> Result<Reply> {
-        let checked = who.clone();
+        let checked = principal.clone();
         let read = move |rows: &View<'_>| {
             let listing = checked
                 .as_ref()
-                .map(|who| who.check(&prepared, rows))
+                .map(|principal| principal.check(&prepared, rows))
                 .transpose()?;
             match checked.as_deref().zip(listing.flatten()) {
                 None => ops::read(&prepared, rows),
@@ -96,7 +96,8 @@ impl Replica {
             RowBound::Few => self.read_cached(read).await?,
             _ => self.read(move |store| read(&store.view())).await?,
         };
-        body.complete(&mut reply, self, who.as_deref()).await?;
+        body.complete(&mut reply, self, principal.as_deref())
+            .await?;
         Ok(reply)
     }
 
@@ -105,10 +106,11 @@ impl Replica {
         &self,
         body: &Body,
         snapshot: SnapshotTarget,
-        who: Option<Arc<Principal>>,
+        principal: Option<Arc<Principal>>,
     ) -> Result<Reply> {
-        let mut reply = snapshots::reads::serve(body, snapshot, self, who.clone()).await?;
-        body.complete(&mut reply, self, who.as_deref()).await?;
+        let mut reply = snapshots::reads::serve(body, snapshot, self, principal.clone()).await?;
+        body.complete(&mut reply, self, principal.as_deref())
+            .await?;
         Ok(reply)
     }
 

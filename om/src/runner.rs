@@ -94,7 +94,7 @@ impl Runner {
         let targets = RequestTargets::of(body);
         self.check_sessions(request, &targets)?;
         admins::authorize(request, access, &self.leader).await?;
-        let who = Principal::of(request).map(Arc::new);
+        let principal = Principal::of(request).map(Arc::new);
         if kind == Kind::Write && targets.snapshot.is_some() {
             return Err(snapshots::reads::read_only());
         }
@@ -102,7 +102,7 @@ impl Runner {
             && let Some(snapshot) = snapshots::reads::target_of(body, &targets)
         {
             self.leader.tenure.read_barrier().await?;
-            let reply = Box::pin(self.leader.read_snapshot(body, snapshot, who)).await?;
+            let reply = Box::pin(self.leader.read_snapshot(body, snapshot, principal)).await?;
             return Ok(build_response(request, Ok(reply)));
         }
         let guard = self.enter(body, targets, session_of(request)).await?;
@@ -110,10 +110,10 @@ impl Runner {
         let is_repeated =
             || kind == Kind::Write && !matches!(self.leader.state.cached_reply(request), Ok(None));
         let mut repeated = is_repeated();
-        if let Some(who) = who.as_ref().filter(|_| {
+        if let Some(principal) = principal.as_ref().filter(|_| {
             !repeated && (kind != Kind::Read || body.content_access().is_some_and(|it| it.writes()))
         }) {
-            repeated = Box::pin(self.check_early(who, request, body)).await?;
+            repeated = Box::pin(self.check_early(principal, request, body)).await?;
         }
         let file = match repeated {
             true => None,
@@ -137,7 +137,7 @@ impl Runner {
             let read_stamp = self.leader.leases.read_stamp();
             let mut reply = match kind {
                 Kind::Leader => self.serve(body).await?,
-                _ => self.read(body, who.clone()).await?,
+                _ => self.read(body, principal.clone()).await?,
             };
             self.grant_leases(&guard, read_stamp, body, &mut reply)
                 .await;
@@ -271,12 +271,12 @@ impl Runner {
         body.serve(self).await
     }
 
-    async fn read(&self, body: &Body, who: Option<Arc<Principal>>) -> Result<Reply> {
+    async fn read(&self, body: &Body, principal: Option<Arc<Principal>>) -> Result<Reply> {
         let leader = &self.leader;
         leader.tenure.read_barrier().await?;
         let mut prepared = body.clone();
         prepared.prepare_read(leader).await?;
-        leader.read_live(body, prepared, who).await
+        leader.read_live(body, prepared, principal).await
     }
 }
 

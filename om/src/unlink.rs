@@ -6,6 +6,7 @@ use crate::apply::Apply;
 use crate::block_refs::Referrer;
 use crate::error::Result;
 use crate::file_id::FileId;
+use crate::layout::ACL_LAYOUT;
 use crate::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, layout};
 use crate::rows::Rows;
 use crate::{links, retained_sessions, tables, usage};
@@ -67,7 +68,13 @@ pub fn drop_name(
         return Ok(row);
     }
     apply.inode_gone(row.object_id);
+    let (last_parent, last_name) = match apply.command.layout >= ACL_LAYOUT {
+        true => (dir.parent_id, name.to_vec().into()),
+        false => Default::default(),
+    };
     let orphan = OrphanRow {
+        last_parent,
+        last_name,
         version: ROW_VERSION,
         volume_id: volume,
         bucket_id: bucket,

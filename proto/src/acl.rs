@@ -20,7 +20,7 @@ const OWNING_GROUP: u16 = 0x04;
 const GROUP: u16 = 0x08;
 const MASK: u16 = 0x10;
 const OTHER: u16 = 0x20;
-/// The id in an entry that names nobody.
+/// The id in an entry that names no user or group.
 const NO_ID: u32 = u32::MAX;
 
 /// Whether the extended attribute holds an ACL.
@@ -35,7 +35,7 @@ struct Entry {
     id: u32,
 }
 
-/// Those other than the owner to whom an entry applies, in the order of an ACL.
+/// The grantee of an entry other than the owner, in the order of an ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Class {
     User(u32),
@@ -196,7 +196,7 @@ impl InodeRow {
         }
     }
 
-    /// Sets the mode and the entries of the access ACL that correspond to it. The native ACL loses what the mode loses.
+    /// Sets the mode and the entries of the access ACL that correspond to it. The native ACL loses the same rights as the mode.
     pub fn chmod(&mut self, mode: u32) {
         self.trim_native_acl(mode);
         self.mode = mode & 0o7777;

@@ -31,7 +31,7 @@ const PERMISSIONS: [(&str, &str, [u32; 2]); 5] = [
     ("WRITE_ACP", "x-amz-grant-write-acp", [WRITE_ACL, WRITE_ACL]),
 ];
 
-/// What an ACL belongs to.
+/// The holder of an ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Holder {
     Bucket = 0,
@@ -70,11 +70,18 @@ impl Holder {
                 .filter(|it| !it.trim().is_empty())
             {
                 let (kind, value) = grantee.trim().split_once('=').unwrap_or_default();
-                granted.push(self.entry(grantee_of(kind, value.trim_matches('"'))?, permission)?);
+                let value = value.trim_matches('"');
+                if (value, permission) != (OWNER_ID, Permission::FULL_CONTROL) {
+                    granted.push(self.entry(grantee_of(kind, value)?, permission)?);
+                }
             }
         }
         match headers.get("x-amz-acl").filter(|canned| !canned.is_empty()) {
-            None => Ok(Some(granted).filter(|granted| !granted.is_empty())),
+            None => Ok(Some(granted).filter(|_| {
+                PERMISSIONS
+                    .iter()
+                    .any(|(_, header, _)| headers.contains_key(*header))
+            })),
             Some(canned) if granted.is_empty() => self
                 .canned(&String::from_utf8_lossy(canned.as_bytes()))
                 .map(Some),
@@ -166,6 +173,9 @@ pub(crate) fn is_shown(entry: &AclEntry) -> bool {
 /// A user's id is its name.
 fn grantee_of<'v>(kind: &str, value: &'v str) -> S3Result<(AclType, &'v str)> {
     match (&*kind.to_ascii_lowercase(), value) {
+        ("id", OWNER_ID) => Err(invalid(
+            "all owners have this canonical id: use id=USER".to_owned(),
+        )),
         ("id", name) => Ok((AclType::User, name)),
         ("uri", ALL_USERS) => Ok((AclType::Anonymous, "")),
         ("uri", AUTHENTICATED_USERS) => Ok((AclType::World, "")),

@@ -74,6 +74,8 @@ def grants_and_links():
     bucket = bucket_with("grants", "private")
     owner.put_object(Key="public", Body=b"hello", ACL="public-read", **bucket)
     assert anonymous.get_object(Key="public", **bucket)["Body"].read() == b"hello"
+    owner.put_object(Key="public", Body=b"not for everyone", **bucket)
+    denied(anonymous.get_object, Key="public", **bucket)
     link = other.generate_presigned_url("get_object", {"Key": "private", **bucket})
     assert status_of(link) == 403
     owner.put_bucket_acl(GrantRead=f"id={OTHER}", **bucket)

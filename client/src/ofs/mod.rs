@@ -22,6 +22,7 @@ use ozone_proto::namespace::{
     CreateRequest, DirRef, Inode, InodeKind, InodeRef, InodeRow, RenameRequest, UnlinkRequest,
 };
 use ozone_proto::om::BucketLayoutProto;
+use ozone_proto::om::Status;
 use parking_lot::Mutex;
 
 use crate::namespace::{ROOT, dir_of, location_of, snapshots_of};
@@ -195,7 +196,16 @@ impl Ofs {
             Level::Key if recursive => {
                 let key = path.key();
                 let objects = self.client.objects();
-                return Ok(objects.delete_tree(key_name(path, &key)).await?);
+                match objects.delete_tree(key_name(path, &key)).await {
+                    // Only the bucket's owner deletes a whole tree at once.
+                    Err(error)
+                        if error.om_status() == Some(Status::PermissionDenied)
+                            && self.status(path).await?.is_directory() =>
+                    {
+                        Box::pin(self.delete_entries(path)).await?;
+                    }
+                    outcome => return Ok(outcome?),
+                }
             }
             _ => {}
         }
@@ -245,15 +255,18 @@ impl Ofs {
     async fn empty(&self, bucket: &OfsPath) -> Result<()> {
         let objects = self.client.objects();
         objects.check_no_snapshots(snapshots_in(bucket)?).await?;
-        let mut entries = self.list(bucket).await?;
+        Box::pin(self.delete_entries(bucket)).await
+    }
+
+    async fn delete_entries(&self, dir: &OfsPath) -> Result<()> {
+        let mut entries = self.list(dir).await?;
         loop {
             let page = entries.next_page().await?;
             if page.is_empty() {
                 return Ok(());
             }
             for entry in page {
-                let key = entry.name;
-                objects.delete_tree(key_name(bucket, &key)).await?;
+                self.delete(&dir.child(&entry.name), true).await?;
             }
         }
     }

@@ -19,14 +19,16 @@ use crate::wire::InodeKind;
 
 /// Maximum number of threads that are tracked.
 const MAX_THREADS: usize = 1024;
+/// A retry looks a name up twice if its cached entry turns out to be stale, and a rename has two names.
+const MAX_PINS: usize = 4;
 /// How long a retry is awaited, and its file stays pinned if no open follows. Longer than a failover.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// An expected retry. Dropping it releases its pin.
+/// An expected retry. Dropping it releases its pins.
 pub(super) struct Retry {
     thread: u32,
     since: Instant,
-    pin: Option<oneshot::Sender<()>>,
+    pins: Vec<oneshot::Sender<()>>,
 }
 
 /// The threads whose last call failed with ESTALE.
@@ -48,7 +50,7 @@ impl StaleRetries {
         retries.push(Retry {
             thread,
             since: Instant::now(),
-            pin: None,
+            pins: Vec::new(),
         });
         self.any.store(true, Ordering::Release);
     }
@@ -65,7 +67,7 @@ impl StaleRetries {
     }
 
     pub(super) fn needs_pin(&self, thread: u32) -> bool {
-        self.with(thread, |retries, at| retries[at].pin.is_none()) == Some(true)
+        self.with(thread, |retries, at| retries[at].pins.len() < MAX_PINS) == Some(true)
     }
 
     pub(super) fn take(&self, thread: u32) -> Option<Retry> {
@@ -103,9 +105,8 @@ impl Vfs {
                 Err(_) => return Ok(reply),
             }
             let (pin, dropped) = oneshot::channel();
-            self.stale_retries.expect(caller.pid);
             self.stale_retries
-                .with(caller.pid, |retries, at| retries[at].pin = Some(pin));
+                .with(caller.pid, |retries, at| retries[at].pins.push(pin));
             let vfs = self.clone();
             tokio::spawn(async move {
                 let _ = tokio::time::timeout(PATIENCE, dropped).await;

@@ -58,6 +58,11 @@ impl Right {
         })
     }
 
+    /// A statement about one key says nothing about those below it.
+    fn reaches_below(self, place: &Place) -> bool {
+        matches!(self, Self::DeleteTree | Self::Move) && place.is_directory()
+    }
+
     fn only_reads(self) -> bool {
         matches!(
             self,
@@ -121,11 +126,14 @@ impl Principal {
             false => String::new(),
         };
         let question = |resource| Question {
-            who: &self.identity,
+            caller: &self.identity,
             action,
             resource,
             prefix: (right == Right::List).then_some(&*place.key),
         };
+        if self.standing != Standing::Exempt || self.session_policy.is_some() {
+            self.check_escape(right, place, &question(&inside))?;
+        }
         let whole = format!("{}{inside}", place.bucket);
         match self
             .session_policy
@@ -148,11 +156,39 @@ impl Principal {
             Some(Effect::Deny(name)) => {
                 Err(format!("statement {name} of the bucket policy denies it"))
             }
-            // A statement about one key says nothing about those below it.
-            Some(Effect::Allow) => {
-                Ok(!(matches!(right, Right::DeleteTree | Right::Move) && place.is_directory()))
-            }
+            Some(Effect::Allow) => Ok(!(place.is_detached || right.reaches_below(place))),
         }
+    }
+
+    /// Refuses to delete or move keys in a way that no statement about their own names would see.
+    fn check_escape(
+        &self,
+        right: Right,
+        place: &Place,
+        question: &Question<'_>,
+    ) -> Result<(), String> {
+        if right.reaches_below(place) && self.session_policy.is_some() {
+            return Err("a session policy allows no change of a whole directory".to_owned());
+        }
+        let denial = place.rules.policy.as_ref().and_then(|policy| match right {
+            _ if right.reaches_below(place) => policy::denial_below(policy, question),
+            Right::Move => match policy::evaluate(
+                policy,
+                &Question {
+                    action: "getobject",
+                    ..*question
+                },
+            ) {
+                Effect::Deny(name) => Some(name),
+                _ => None,
+            },
+            _ => None,
+        });
+        denial.map_or(Ok(()), |name| {
+            Err(format!(
+                "statement {name} of the bucket policy protects the affected keys"
+            ))
+        })
     }
 
     fn by_acls(&self, right: Right, place: &Place) -> Result<Ground, Refusal> {
@@ -168,15 +204,15 @@ impl Principal {
                 "only ozone.administrators create volumes",
             ));
         }
-        let who = &self.identity;
+        let caller = &self.identity;
         let is_public = place.depth == Depth::Key
             && right == Right::Read
             && place.target.as_ref().is_some_and(is_public);
         for (at, row) in place.above.iter().chain(&place.target).enumerate() {
-            if at <= BUCKET && place.depth != Depth::Root && row.is_owned_by(who) {
+            if at <= BUCKET && place.depth != Depth::Root && row.is_owned_by(caller) {
                 return Ok(Ground::Authority);
             }
-            if at < place.above.len() && !(row.may_search(who) || (is_public && at <= BUCKET)) {
+            if at < place.above.len() && !(row.may_search(caller) || (is_public && at <= BUCKET)) {
                 let depth = [Depth::Volume, Depth::Bucket]
                     .get(at)
                     .copied()
@@ -203,53 +239,59 @@ impl Principal {
 
     /// The caller may search all directories above the target.
     fn is_granted(&self, right: Right, place: &Place) -> bool {
-        let who = &self.identity;
-        let by_prefix = who.granted_by(rules::prefix_acl(&place.rules, &place.key));
+        let caller = &self.identity;
+        let by_prefix = caller.granted_by(rules::prefix_acl(&place.rules, &place.key));
         let upwards = || place.above.iter().rev();
         let may_create = || {
             by_prefix & (WRITE | CREATE) != 0
-                || shared(upwards(), |dir| dir.rights_of(who) & CREATE != 0)
+                || shared(upwards(), |dir| dir.rights_of(caller) & CREATE != 0)
         };
         let Some(target) = &place.target else {
             return match right {
                 Right::Create | Right::Put | Right::Grant => may_create(),
-                _ => !who.is_anonymous || shared(upwards(), |dir| dir.rights_of(who) & LIST != 0),
+                _ => {
+                    !caller.is_anonymous
+                        || shared(upwards(), |dir| dir.rights_of(caller) & LIST != 0)
+                }
             };
         };
-        let has = |wanted: u32| (target.rights_of(who) | by_prefix) & wanted != 0;
-        let may_delete = || has(DELETE) || shared(upwards(), |dir| dir.may_remove_entries(who));
+        let has = |wanted: u32| (target.rights_of(caller) | by_prefix) & wanted != 0;
+        let may_delete = || has(DELETE) || shared(upwards(), |dir| dir.may_remove_entries(caller));
         match right {
+            _ if place.is_detached => target.is_owned_by(caller),
             Right::Stat => true,
-            Right::Enter => target.may_search(who) || place.rules.policy.is_some(),
+            Right::Enter => target.may_search(caller) || place.rules.policy.is_some(),
             Right::Read => has(READ),
             Right::Lock => has(READ | WRITE),
             Right::Write => has(WRITE),
             Right::List => {
                 has(LIST)
                     || (target.follows_parent
-                        && shared(upwards(), |dir| dir.rights_of(who) & LIST != 0))
+                        && shared(upwards(), |dir| dir.rights_of(caller) & LIST != 0))
             }
             Right::Create => may_create(),
             Right::Put => has(WRITE) || (may_create() && (may_delete() || target.follows_parent)),
-            Right::Delete => may_delete(),
-            Right::DeleteTree if place.is_directory() => {
-                has(DELETE) || (target.follows_parent && may_delete())
+            // The user that has made an implied directory may not be its owner.
+            Right::Delete => {
+                may_delete() || (target.implied && target.follows_parent && may_create())
             }
-            Right::DeleteTree => may_delete(),
+            // Others delete key by key.
+            Right::DeleteTree => !place.is_directory() && may_delete(),
             // Under another prefix, its mover might have more rights on it.
             Right::Move if place.rules.policy.is_some() || !place.rules.prefixes.is_empty() => {
                 may_delete()
-                    && (target.is_owned_by(who)
+                    && (target.is_owned_by(caller)
                         || (!place.is_directory() && has(READ) && has(WRITE)))
             }
             Right::Move => may_delete(),
             Right::ReadAcl => has(READ_ACL),
-            Right::WriteAcl => target.rights_of(who) & WRITE_ACL != 0,
+            Right::WriteAcl => target.rights_of(caller) & WRITE_ACL != 0,
             // The new key is the caller's, unless it may write the old one: that keeps its owner.
             Right::Grant => {
-                target.rights_of(who) & WRITE_ACL != 0 || (!self.may_write(target) && may_create())
+                target.rights_of(caller) & WRITE_ACL != 0
+                    || (!self.may_write(target) && may_create())
             }
-            Right::Own => target.is_owned_by(who),
+            Right::Own => target.is_owned_by(caller),
         }
     }
 

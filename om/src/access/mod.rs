@@ -89,7 +89,7 @@ impl Principal {
         })
     }
 
-    fn check_need(
+    pub(crate) fn check_need(
         &self,
         right: Right,
         target: Target<'_>,
@@ -104,7 +104,7 @@ impl Principal {
             ),
             target => target,
         };
-        let Some(place) = Place::find(&rows, right, target, self.session)? else {
+        let Some(place) = Place::find(&rows, right, target, self)? else {
             return Ok(None);
         };
         let ground = self.decide(right, action, &place)?;
@@ -119,7 +119,7 @@ impl Principal {
 
     /// Returns whether the caller may do anything in the bucket, now and after its mount has buffered the change.
     pub(crate) fn controls(&self, rows: &dyn Rows, bucket: u64) -> Result<bool> {
-        match Place::find(&rows, Right::Own, Target::ObjectId(bucket), 0) {
+        match Place::find(&rows, Right::Own, Target::ObjectId(bucket), self) {
             Ok(Some(place)) => {
                 Ok(place.rules.policy.is_none() && self.decide(Right::Own, None, &place).is_ok())
             }

@@ -1,6 +1,6 @@
 //! The first rights of the volumes, buckets, directories and keys that the object interface creates.
 
-use ozone_proto::namespace::{AclEntry, DirRef, InodeRow};
+use ozone_proto::namespace::{AclEntry, AclType, BucketRow, DirRef, InodeRow};
 use ozone_proto::native_acl::AclEdit;
 use ozone_proto::om::{KeyArgs, OzoneAclInfo};
 
@@ -80,7 +80,7 @@ pub(crate) fn init_container(
     add_requested(row, &entries(requested))
 }
 
-/// Opens a new directory of keys to those who may use its parent. Ozone checks no directory on the way to a key.
+/// Opens a new directory of keys to the users of its parent. Ozone checks no directory on the way to a key.
 pub(crate) fn follow_parent(apply: &Apply<'_>, row: &mut InodeRow) {
     if apply.command.private {
         row.chmod(row.mode | 0o001);
@@ -89,7 +89,7 @@ pub(crate) fn follow_parent(apply: &Apply<'_>, row: &mut InodeRow) {
 }
 
 /// Gives the new key `key` in `dir` the DEFAULT entries of its longest prefix, or else those of its directory. Its mode is
-/// complete, unless a POSIX default ACL changes it. `requested` limits what it inherits.
+/// complete, unless a POSIX default ACL changes it. `requested` limits the inherited rights.
 pub(crate) fn inherit(
     apply: &Apply<'_>,
     row: &mut InodeRow,
@@ -113,6 +113,39 @@ pub(crate) fn inherit(
         None => row.inherit_permissions(&parent, 0),
     }
     Ok(())
+}
+
+/// Keeps the first user that needs a shared directory from controlling the keys that others put there later.
+pub(crate) fn give_to_bucket_owner(row: &mut InodeRow, bucket: &BucketRow) {
+    row.owner.clone_from(&bucket.owner);
+    if let Some(root) = &bucket.inode {
+        (row.uid, row.gid) = (root.uid, root.gid);
+    }
+}
+
+/// Makes the new content of a public key as public as a new key, which `inherit` prepares. As in S3, publishing one
+/// object does not publish its successors.
+pub(crate) fn unpublish(
+    row: &mut InodeRow,
+    inherit: impl Fn(&mut InodeRow) -> Result<()>,
+) -> Result<()> {
+    let public = |row: &InodeRow| {
+        row.acls
+            .iter()
+            .find(|entry| entry.r#type() == AclType::Anonymous)
+            .cloned()
+    };
+    let Some(old) = public(row) else {
+        return Ok(());
+    };
+    row.edit_native_acl(AclEdit::Remove(&old));
+    let mut fresh = InodeRow {
+        kind: row.kind,
+        mode: 0o600,
+        ..Default::default()
+    };
+    inherit(&mut fresh)?;
+    add_requested(row, public(&fresh).as_slice())
 }
 
 /// Visits the rights that a new key needs.

@@ -1,11 +1,11 @@
 //! Resolves the target of a request to the inodes that decide about it: the target, and all directories above it.
 
 use ozone_proto::namespace::{
-    BucketRow, BucketRules, DirRef, InodeRef, InodeRow, LocateRequest, VolumeRow,
+    BucketRow, BucketRules, DirRef, InodeRef, InodeRow, LocateRequest, OrphanRow, VolumeRow,
 };
 use ozone_proto::om::Status;
 
-use super::rules;
+use super::{Principal, rules};
 use crate::error::{OmError, Result, refuse};
 use crate::file_id::FileId;
 use crate::namespace::{self, Level, Slot, StoredInode, locations};
@@ -13,7 +13,7 @@ use crate::operation::{Right, Target};
 use crate::rows::Rows;
 use crate::{key_path, limits, links, snapshots, tables, unlink};
 
-/// What a target is.
+/// The level of a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Depth {
     #[default]
@@ -35,6 +35,8 @@ pub(super) struct Place {
     /// The path in the bucket, or the prefix of a listing.
     pub(super) key: String,
     pub(super) rules: BucketRules,
+    /// The target is an unlinked file whose directory is unknown or gone.
+    pub(super) is_detached: bool,
 }
 
 fn text(name: &[u8]) -> String {
@@ -42,13 +44,14 @@ fn text(name: &[u8]) -> String {
 }
 
 impl Place {
-    /// Returns `None` for a target that needs no right. `session` is the caller's.
+    /// Returns `None` for a target that needs no right.
     pub(super) fn find(
         rows: &impl Rows,
         right: Right,
         target: Target<'_>,
-        session: u64,
+        principal: &Principal,
     ) -> Result<Option<Self>> {
+        let session = principal.session;
         let place = match target {
             Target::Session(_) | Target::Secret(_) => return Ok(None),
             Target::Volume(name) => Self::volume_named(rows, name)?,
@@ -64,7 +67,20 @@ impl Place {
                 }
             }
             Target::Key(volume, bucket, key) | Target::Upload(volume, bucket, key) => {
-                Self::of_key(rows, (volume, bucket), key, right == Right::List)?
+                let mut place = Self::of_key(rows, (volume, bucket), key, right == Right::List)?;
+                // Most operations ignore the slash. Only the gateway is trusted to create nothing but a directory with it.
+                let is_directory = place
+                    .target
+                    .as_ref()
+                    .map_or(!principal.is_confined, namespace::is_dir);
+                if key.ends_with('/')
+                    && !place.key.ends_with('/')
+                    && right != Right::List
+                    && is_directory
+                {
+                    place.key.push('/');
+                }
+                place
             }
             Target::Entry(dir, name) | Target::EntryInBucket(dir, name) => {
                 Self::of_entry(rows, namespace::dir_of(dir)?, name)?
@@ -199,7 +215,6 @@ impl Place {
         match (is_listing, dir.is_object_store()) {
             (true, true) => key.clone_into(&mut place.key),
             (true, false) => place.push_name(key.rsplit('/').next().unwrap_or_default().as_bytes()),
-            (false, false) if key.ends_with('/') => place.key.push('/'),
             (false, _) => {}
         }
         Ok(place)
@@ -306,7 +321,7 @@ impl Place {
             {
                 return Err(stale());
             }
-            Slot::Orphan(_) => (dir.bucket_id, Vec::new()),
+            Slot::Orphan(key) => return Self::of_orphan(rows, dir, key, row),
             Slot::Row {
                 table: tables::INODE,
                 ..
@@ -323,6 +338,24 @@ impl Place {
             }
         };
         Self::in_directory(rows, &DirRef { parent_id, ..*dir }, &name, Some(row))
+    }
+}
+
+impl Place {
+    /// An unlinked file is checked under its last name, because any session can claim to have it open.
+    fn of_orphan(rows: &impl Rows, dir: &DirRef, key: &[u8], row: InodeRow) -> Result<Self> {
+        let orphan: OrphanRow = rows.get(tables::ORPHAN, key)?.unwrap_or_default();
+        let parent = DirRef {
+            parent_id: orphan.last_parent,
+            ..*dir
+        };
+        match Self::in_directory(rows, &parent, &orphan.last_name, Some(row.clone())) {
+            Err(error) if error.is_refusal() => Ok(Self {
+                is_detached: true,
+                ..Self::in_directory(rows, &bucket_root(dir), b"", Some(row))?
+            }),
+            found => found,
+        }
     }
 }
 

@@ -10,9 +10,9 @@ pub(super) const USER_VARIABLE: &str = "${aws:username}";
 /// The principal that stands for everyone, including anonymous callers.
 pub(super) const EVERYONE: &str = "*";
 
-/// What a caller asks to do.
+/// A caller's request in the terms of a policy.
 pub(super) struct Question<'a> {
-    pub(super) who: &'a Identity,
+    pub(super) caller: &'a Identity,
     /// In lower case, without `s3:`.
     pub(super) action: &'a str,
     /// In the form of [`Statement::resources`].
@@ -40,6 +40,29 @@ pub(super) fn evaluate<'p>(policy: &'p Policy, question: &Question<'_>) -> Effec
     effect
 }
 
+/// Returns the name of a statement that may deny the caller something below the directory in `question`.
+pub(super) fn denial_below<'p>(policy: &'p Policy, question: &Question<'_>) -> Option<&'p str> {
+    let directory = format!("{}/", question.resource.trim_end_matches('/'));
+    let may_match = |pattern: &String| {
+        let fixed = pattern.split(['*', '?', '$']).next().unwrap_or_default();
+        fixed.starts_with(&directory)
+            || (fixed.len() < pattern.len() && directory.starts_with(fixed))
+    };
+    let mut denials = policy
+        .statements
+        .iter()
+        .filter(|it| it.deny && names_caller(it, question.caller));
+    let found = denials.find(|it| it.except_resources || it.resources.iter().any(may_match));
+    found.map(|statement| &*statement.name)
+}
+
+fn names_caller(statement: &Statement, caller: &Identity) -> bool {
+    statement
+        .users
+        .iter()
+        .any(|user| user == EVERYONE || (!caller.is_anonymous && *user == caller.user))
+}
+
 /// Returns whether the policy allows anything to everyone, from any address.
 pub(crate) fn is_public(policy: &Policy) -> bool {
     let limits_callers = |it: &Condition| it.key() != ConditionKey::Prefix && !it.negated;
@@ -51,11 +74,13 @@ pub(crate) fn is_public(policy: &Policy) -> bool {
 }
 
 fn applies(statement: &Statement, question: &Question<'_>) -> bool {
-    let who = question.who;
-    let is_caller = |user: &String| user == EVERYONE || (!who.is_anonymous && *user == who.user);
-    let any_matches =
-        |patterns: &[String], text| patterns.iter().any(|pattern| matches(pattern, text, who));
-    statement.users.iter().any(is_caller)
+    let caller = question.caller;
+    let any_matches = |patterns: &[String], text| {
+        patterns
+            .iter()
+            .any(|pattern| matches(pattern, text, caller))
+    };
+    names_caller(statement, caller)
         && any_matches(&statement.actions, question.action) != statement.except_actions
         && any_matches(&statement.resources, question.resource) != statement.except_resources
         && statement
@@ -65,30 +90,33 @@ fn applies(statement: &Statement, question: &Question<'_>) -> bool {
 }
 
 fn holds(condition: &Condition, question: &Question<'_>) -> bool {
-    let who = question.who;
+    let caller = question.caller;
     let equals = |value: &str, text: &str| match condition.like {
-        true => matches(value, text, who),
-        false => expand(value, who).is_some_and(|value| value == text),
+        true => matches(value, text, caller),
+        false => expand(value, caller).is_some_and(|value| value == text),
     };
     let any = condition.values.iter().any(|value| match condition.key() {
-        ConditionKey::SourceIp => is_in_network(who.address, value),
+        ConditionKey::SourceIp => is_in_network(caller.address, value),
         ConditionKey::Prefix => question.prefix.is_some_and(|prefix| equals(value, prefix)),
-        ConditionKey::User => !who.is_anonymous && equals(value, &who.user),
+        ConditionKey::User => !caller.is_anonymous && equals(value, &caller.user),
     });
     any != condition.negated
 }
 
 /// Inserts the caller's name. Returns `None` if the text needs one and there is none.
-fn expand<'t>(text: &'t str, who: &Identity) -> Option<Cow<'t, str>> {
+fn expand<'t>(text: &'t str, caller: &Identity) -> Option<Cow<'t, str>> {
     match text.contains(USER_VARIABLE) {
-        true => (!who.is_anonymous).then(|| text.replace(USER_VARIABLE, &who.user).into()),
+        true => (!caller.is_anonymous).then(|| text.replace(USER_VARIABLE, &caller.user).into()),
         false => Some(text.into()),
     }
 }
 
 /// `*` matches any text, but not within the caller's name. Takes linear time.
-fn matches(pattern: &str, text: &str, who: &Identity) -> bool {
-    let parts: Option<Vec<_>> = pattern.split('*').map(|part| expand(part, who)).collect();
+fn matches(pattern: &str, text: &str, caller: &Identity) -> bool {
+    let parts: Option<Vec<_>> = pattern
+        .split('*')
+        .map(|part| expand(part, caller))
+        .collect();
     match parts.as_deref() {
         Some([only]) => *only == text,
         Some([first, middle @ .., last]) => {
@@ -115,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_star_matches_any_text_except_in_a_user_name() {
-        let who = |user: &str| Identity {
+        let caller = |user: &str| Identity {
             user: user.to_owned(),
             ..Default::default()
         };
@@ -129,11 +157,11 @@ mod tests {
             ("/home/${aws:username}/*", "/home/frodo/x", false),
         ] {
             assert_eq!(
-                matches(pattern, text, &who("bilbo")),
+                matches(pattern, text, &caller("bilbo")),
                 expected,
                 "{pattern} {text}"
             );
         }
-        assert!(!matches("/${aws:username}", "/bilbo", &who("*")));
+        assert!(!matches("/${aws:username}", "/bilbo", &caller("*")));
     }
 }

@@ -30,7 +30,7 @@ impl<'a> Visible<'a> {
     }
 
     fn hides(&self, table: Table, prefix: &[u8]) -> Result<bool> {
-        let Some((who, listing)) = &self.filter else {
+        let Some((principal, listing)) = &self.filter else {
             return Ok(false);
         };
         let entries = tables::parse_child_key(prefix)
@@ -48,7 +48,7 @@ impl<'a> Visible<'a> {
             parent_id: entries.parent,
             snapshot: 0,
         };
-        let hidden = !who.may_descend(&namespace::directory(&self.rows, &dir)?.row);
+        let hidden = !principal.may_descend(&namespace::directory(&self.rows, &dir)?.row);
         self.decided.borrow_mut().insert(entries.parent, hidden);
         Ok(hidden)
     }
@@ -82,7 +82,7 @@ impl Rows for Visible<'_> {
 }
 
 /// The rows that decide about a read from a snapshot: its own keys and directories, but today's volume, bucket and
-/// policy. Whoever loses access to a bucket thus loses its snapshots too.
+/// policy. A user that loses access to a bucket thus loses its snapshots too.
 pub(crate) struct AsOf<'a> {
     pub(crate) snapshot: &'a dyn Rows,
     pub(crate) live: &'a dyn Rows,

@@ -16,7 +16,7 @@ pub(crate) enum Kind {
     Leader,
 }
 
-/// A right on a volume, a bucket or a key. [`crate::access`] checks it, and docs/rights.md says who has it.
+/// A right on a volume, a bucket or a key. [`crate::access`] checks it by the rules of docs/rights.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Right {
     /// To see the attributes.
@@ -46,12 +46,12 @@ pub(crate) enum Right {
 /// Receives each right that a request needs, with its target.
 pub(crate) type NeedVisitor<'v> = &'v mut dyn FnMut(Right, Target<'_>);
 
-/// Who may make a request. [`crate::admins::authorize`] enforces all but [`Access::Right`].
+/// The callers that may make a request. [`crate::admins::authorize`] enforces all but [`Access::Right`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access<'a> {
     /// Any authenticated user. As for every request, a target session must belong to the calling client.
     Authenticated,
-    /// Whoever has this right on the targets.
+    /// Those with this right on the targets.
     Right(Right),
     /// The bucket's owner or an administrator. `action` completes the error text "Only bucket owners ... can".
     BucketOwner {

@@ -283,9 +283,9 @@ macro_rules! registry {
                 }
             }
 
-            async fn complete(&self, reply: &mut Reply, replica: &Replica, who: Option<&Principal>) -> Result<()> {
+            async fn complete(&self, reply: &mut Reply, replica: &Replica, principal: Option<&Principal>) -> Result<()> {
                 match (self, reply) {
-                    $((Body::$verb(op), Reply::$reply(reply)) => op.complete(reply, replica, who).await,)*
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.complete(reply, replica, principal).await,)*
                     _ => Ok(()),
                 }
             }

@@ -196,7 +196,7 @@ pub(crate) trait ReadOperation: Operation {
         &self,
         _reply: &mut Self::Reply,
         _replica: &Replica,
-        _who: Option<&Principal>,
+        _principal: Option<&Principal>,
     ) -> Result<()> {
         Ok(())
     }

@@ -33,7 +33,7 @@ use crate::runner::Runner;
 const MAX_REPLY: usize = 1 << 20;
 /// Extents and ancestor directories read, after which a batch ends. A small part can rewrite a large row of extents.
 const MAX_ITEMS_READ: usize = 100_000;
-/// What the check of a part's rights counts towards that limit.
+/// The weight of a part's check of rights towards that limit.
 const CHECK_COST: usize = 500;
 /// Maximum number of parts. Each reads, writes and returns a whole inode, however small the part is.
 const MAX_PARTS: usize = 1000;
@@ -257,14 +257,14 @@ fn apply_part(part: &BatchPart, apply: &mut Apply<'_>) -> Result<Option<Inode>> 
     let Some(change) = &part.change else {
         return Err(refuse::invalid("a batch part must have a change"));
     };
-    if let Some(who) = &apply.command.principal {
+    if let Some(principal) = &apply.command.principal {
         match change {
-            Part::Create(r) => who.check(r, apply),
-            Part::SetAttr(r) => who.check(r, apply),
-            Part::Commit(r) => who.check(r, apply),
-            Part::Link(r) => who.check(r, apply),
-            Part::Unlink(r) => who.check(r, apply),
-            Part::Rename(r) => who.check(r, apply),
+            Part::Create(r) => principal.check(r, apply),
+            Part::SetAttr(r) => principal.check(r, apply),
+            Part::Commit(r) => principal.check(r, apply),
+            Part::Link(r) => principal.check(r, apply),
+            Part::Unlink(r) => principal.check(r, apply),
+            Part::Rename(r) => principal.check(r, apply),
         }?;
         // Each check walks up to the bucket's root.
         apply.command.count_items_read(CHECK_COST);

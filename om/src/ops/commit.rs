@@ -226,7 +226,7 @@ fn store_with_limit(
                         .command
                         .principal
                         .as_ref()
-                        .is_some_and(|who| who.is_confined)
+                        .is_some_and(|principal| principal.is_confined)
                 }) {
                     // Any other block may hold the data of other users.
                     Some(session) => {

@@ -255,6 +255,9 @@ pub(super) fn new_row(
     }
     if inherit(request, &mut row, parent, apply) {
         new_objects::follow_parent(apply, &mut row);
+        if dir.parent_id == dir.bucket_id && request.name == ozone_common::trash::TRASH {
+            new_objects::give_to_bucket_owner(&mut row, &bucket);
+        }
     }
     Ok(row)
 }

@@ -40,10 +40,13 @@ impl ReadOperation for GetExtentsRequest {
         &self,
         reply: &mut Self::Reply,
         replica: &Replica,
-        who: Option<&Principal>,
+        principal: Option<&Principal>,
     ) -> Result<()> {
         let fresh = self.fresh_locations;
-        reply.locations = replica.blocks.locate(&reply.extents, fresh, who).await?;
+        reply.locations = replica
+            .blocks
+            .locate(&reply.extents, fresh, principal)
+            .await?;
         Ok(())
     }
 }

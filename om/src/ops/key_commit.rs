@@ -19,8 +19,8 @@ use crate::key_path;
 use crate::layout::{FIRST_LAYOUT, QUOTA_LAYOUT};
 use crate::namespace;
 use crate::operation::{
-    Access, ContentAccess, Operation, Prepare, Right, RowBound, Space, Visitor, WriteOperation,
-    visit_key,
+    Access, ContentAccess, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
+    WriteOperation, visit_key,
 };
 use crate::rights::{Owner, PRIVILEGED};
 use crate::rows::Rows;
@@ -91,8 +91,8 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
             format!("Failed to commit key, as {} was not opened", args.key_name),
         )
     })?;
-    if let (Some(who), Some(inode)) = (&apply.command.principal, &opened.inode) {
-        who.check_uploader(apply, &bucket, &inode.owner)?;
+    if let (Some(principal), Some(inode)) = (&apply.command.principal, &opened.inode) {
+        principal.check_uploader(apply, &bucket, &inode.owner)?;
     }
     let root = namespace::bucket_root(&bucket);
     if let Some(expected) =
@@ -142,26 +142,30 @@ pub fn put(
     let old = namespace::child(apply, &dir, name)?;
     etag::check_conditions(args, old.as_ref().map(|old| &old.row))?;
     let requested = std::mem::take(&mut row.acls);
-    let who = apply
+    let principal = apply
         .command
         .principal
         .as_ref()
-        .filter(|who| who.is_bound_by_acls());
+        .filter(|principal| principal.is_bound_by_acls());
+    if let Some(principal) = principal.filter(|_| !requested.is_empty()) {
+        // The key may have appeared since the upload began.
+        principal.check_need(Right::Grant, Target::key(args), None, apply)?;
+    }
+    let key = String::from_utf8_lossy(&path.join(&b'/')).into_owned();
+    let inherit = |row: &mut InodeRow| {
+        new_objects::inherit(apply, row, (&dir, &key), args.mode.unwrap_or(0o777))
+    };
     match old
         .as_ref()
-        .filter(|old| who.is_none_or(|who| who.may_write(&old.row)))
+        .filter(|old| principal.is_none_or(|principal| principal.may_write(&old.row)))
     {
         Some(old) => {
             let keeps_owner =
-                who.is_some() || old.row.owner == row.owner || apply.command.caller.is_root();
+                principal.is_some() || old.row.owner == row.owner || apply.command.caller.is_root();
             keep_rights(&mut row, &old.row, keeps_owner);
+            new_objects::unpublish(&mut row, inherit)?;
         }
-        None => new_objects::inherit(
-            apply,
-            &mut row,
-            (&dir, &args.key_name),
-            args.mode.unwrap_or(0o777),
-        )?,
+        None => inherit(&mut row)?,
     }
     new_objects::add_requested(&mut row, &requested)?;
     if let Some(old) = old {
@@ -310,6 +314,9 @@ fn create_directory(
         implied: true,
         ..initial_row(apply, attributes, &parent)?
     };
+    if apply.command.private && parent.owner != row.owner {
+        new_objects::give_to_bucket_owner(&mut row, &bucket);
+    }
     row.inherit_permissions(&parent, apply.command.umask());
     new_objects::follow_parent(apply, &mut row);
     insert_entry(apply, dir, name, &row)?;

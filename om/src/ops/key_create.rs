@@ -26,6 +26,10 @@ impl Operation for CreateKeyRequest {
         visit_key(&self.key_args, visit);
     }
 
+    fn needs(&self, visit: crate::operation::NeedVisitor<'_>) {
+        new_objects::key_needs(&self.key_args, visit);
+    }
+
     fn row_bound(&self) -> RowBound {
         RowBound::PerItem(limits::key_pieces(&self.key_args))
     }

@@ -149,10 +149,13 @@ impl ReadOperation for ReadKeyRequest {
         &self,
         reply: &mut Self::Reply,
         replica: &Replica,
-        who: Option<&Principal>,
+        principal: Option<&Principal>,
     ) -> Result<()> {
         if let Some(map) = &mut reply.map {
-            map.locations = replica.blocks.locate(&map.extents, false, who).await?;
+            map.locations = replica
+                .blocks
+                .locate(&map.extents, false, principal)
+                .await?;
         }
         Ok(())
     }

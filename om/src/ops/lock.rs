@@ -238,8 +238,8 @@ pub fn delegate(request: &DelegateLocksRequest, apply: &mut Apply<'_>) -> Result
     if hold && (request.contended || bucket.sessions.iter().any(|s| s.session != session)) {
         return Ok(reply(LockOutcome::Conflict));
     }
-    if let Some(who) = apply.command.principal.as_ref().filter(|_| hold)
-        && !who.controls(apply, request.bucket_id)?
+    if let Some(principal) = apply.command.principal.as_ref().filter(|_| hold)
+        && !principal.controls(apply, request.bucket_id)?
     {
         return Ok(reply(LockOutcome::Conflict));
     }

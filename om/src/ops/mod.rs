@@ -175,8 +175,8 @@ registry! {
 pub fn apply(request: &OmRequest, ctx: &mut Apply<'_>) -> Result<Reply> {
     match &request.body {
         Some(body) => {
-            if let Some(who) = &ctx.command.principal {
-                who.check(body, ctx)?;
+            if let Some(principal) = &ctx.command.principal {
+                principal.check(body, ctx)?;
             }
             body.apply(ctx)
         }

@@ -86,8 +86,8 @@ pub fn find(args: &KeyArgs, bucket: &BucketRow, rows: &impl Rows) -> Result<Mult
 fn upload(args: &KeyArgs, apply: &Apply<'_>) -> Result<Upload> {
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let row = find(args, &bucket, apply)?;
-    if let (Some(who), Some(inode)) = (&apply.command.principal, &row.inode) {
-        who.check_uploader(apply, &bucket, &inode.owner)?;
+    if let (Some(principal), Some(inode)) = (&apply.command.principal, &row.inode) {
+        principal.check_uploader(apply, &bucket, &inode.owner)?;
     }
     let (volume, name) = (&bucket.volume, &bucket.name);
     Ok(Upload {

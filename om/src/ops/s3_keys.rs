@@ -108,6 +108,9 @@ impl WriteOperation for CreateS3KeyRequest {
             expires_ms: key.expires_ms(),
             session_token: key.session_token().to_owned(),
             parent: self.parent().to_owned(),
+            parent_secret: super::s3_secret::find(apply, self.parent())?
+                .unwrap_or_default()
+                .secret,
             policy: self.policy.clone(),
         };
         apply.put(tables::S3_SECRET, key.access_id.as_bytes(), &row);

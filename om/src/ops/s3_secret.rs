@@ -207,7 +207,13 @@ pub fn revoke(
 /// The secret of an access id, if it has one.
 pub fn lookup(request: &LookupS3SecretRequest, rows: &impl Rows) -> Result<LookupS3SecretResponse> {
     let row = match find(rows, &request.access_id)? {
-        Some(row) if row.parent.is_empty() || find(rows, &row.parent)?.is_some() => row,
+        Some(row)
+            if row.parent.is_empty()
+                || find(rows, &row.parent)?
+                    .is_some_and(|parent| parent.secret == row.parent_secret) =>
+        {
+            row
+        }
         _ => return Ok(LookupS3SecretResponse::default()),
     };
     Ok(LookupS3SecretResponse {

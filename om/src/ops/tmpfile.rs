@@ -37,6 +37,7 @@ pub(super) fn create(
         sessions: vec![request.session],
         death: NEVER_LINKED,
         linkable: true,
+        ..Default::default()
     };
     let key = tables::id_key(dir.volume_id, dir.bucket_id, row.object_id);
     apply.put(tables::ORPHAN, &key, &orphan);

@@ -22,7 +22,7 @@ impl Runner {
     /// meanwhile, which may have changed the rights.
     pub(super) async fn check_early(
         &self,
-        who: &Arc<Principal>,
+        principal: &Arc<Principal>,
         request: &OmRequest,
         body: &Body,
     ) -> Result<bool> {
@@ -32,8 +32,8 @@ impl Runner {
             return Ok(false);
         }
         crate::limits::check(body)?;
-        let (who, checked) = (who.clone(), body.clone());
-        let check = move |rows: &View<'_>| who.check(&checked, rows).map(drop);
+        let (principal, checked) = (principal.clone(), body.clone());
+        let check = move |rows: &View<'_>| principal.check(&checked, rows).map(drop);
         let mut targets = 0;
         body.targets(&mut |_| targets += 1);
         let outcome = match targets <= FEW_TARGETS {
@@ -52,15 +52,15 @@ impl Runner {
         if !request.body.as_mut().is_some_and(wants_any) {
             return Ok(());
         }
-        let Some(who) = Principal::of(request).map(Arc::new) else {
+        let Some(principal) = Principal::of(request).map(Arc::new) else {
             return Ok(());
         };
         for list in request.body.iter_mut().flat_map(Body::wanted_buckets) {
             for bucket in std::mem::take(list).into_iter().take(MAX_WANTED) {
-                let who = who.clone();
+                let principal = principal.clone();
                 let controls = self
                     .leader
-                    .read_cached(move |rows| who.controls(rows, bucket));
+                    .read_cached(move |rows| principal.controls(rows, bucket));
                 list.extend(controls.await?.then_some(bucket));
             }
         }

@@ -76,15 +76,16 @@ pub(crate) async fn serve(
     body: &Body,
     snapshot: SnapshotTarget,
     replica: &Replica,
-    who: Option<Arc<Principal>>,
+    principal: Option<Arc<Principal>>,
 ) -> Result<Reply> {
     let (mut original, state) = (body.clone(), replica.state.clone());
     replica
         .read(move |store| {
             let live = store.view();
             let check = |rows: &dyn Rows| {
-                who.as_ref()
-                    .map(|who| who.check(&original, rows))
+                principal
+                    .as_ref()
+                    .map(|principal| principal.check(&original, rows))
                     .transpose()
             };
             let row = match snapshot {
@@ -106,7 +107,7 @@ pub(crate) async fn serve(
             .flatten();
             original.read_snapshot(
                 names,
-                &Visible::new(&checkpoint, who.as_deref().zip(listing)),
+                &Visible::new(&checkpoint, principal.as_deref().zip(listing)),
             )
         })
         .await

@@ -189,7 +189,7 @@ impl AclEntry {
         self.listed().map(|(_, name)| name).collect()
     }
 
-    /// Checks an entry from a client. The error says what is wrong.
+    /// Checks an entry from a client. The error names the fault.
     pub fn validate(&self) -> Result<(), String> {
         let is_name =
             (1..=MAX_NAME).contains(&self.name.len()) && !self.name.contains(char::is_control);

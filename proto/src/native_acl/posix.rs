@@ -90,20 +90,24 @@ impl InodeRow {
     }
 
     /// Returns the POSIX bits of a caller that is not the owner.
-    fn posix_bits(&self, who: &Identity) -> u32 {
+    fn posix_bits(&self, caller: &Identity) -> u32 {
         if self.xattrs.is_empty() {
-            let shift = if who.gids.contains(&self.gid) { 3 } else { 0 };
+            let shift = if caller.gids.contains(&self.gid) {
+                3
+            } else {
+                0
+            };
             return self.mode >> shift & 7;
         }
         let classes = self.class_bits();
         let groups = classes.iter().filter(|(class, _)| match class {
-            Class::OwningGroup => who.gids.contains(&self.gid),
-            Class::Group(gid) => who.gids.contains(gid),
+            Class::OwningGroup => caller.gids.contains(&self.gid),
+            Class::Group(gid) => caller.gids.contains(gid),
             _ => false,
         });
         let shared = groups.map(|(_, bits)| *bits).reduce(|a, b| a | b);
         let shared = shared.unwrap_or(self.mode & 7);
-        match who
+        match caller
             .uid
             .and_then(|uid| classes.get_key_value(&Class::User(uid)))
         {
@@ -115,34 +119,35 @@ impl InodeRow {
     }
 
     /// Returns whether the caller owns the inode, by name or by uid.
-    pub fn is_owned_by(&self, who: &Identity) -> bool {
-        !who.is_anonymous && (self.owner == who.user || Some(self.uid) == who.uid)
+    pub fn is_owned_by(&self, caller: &Identity) -> bool {
+        !caller.is_anonymous && (self.owner == caller.user || Some(self.uid) == caller.uid)
     }
 
     /// Returns the caller's rights on this inode alone. The owner has all.
-    pub fn rights_of(&self, who: &Identity) -> u32 {
-        if self.is_owned_by(who) {
+    pub fn rights_of(&self, caller: &Identity) -> u32 {
+        if self.is_owned_by(caller) {
             return EVERY;
         }
-        let native = who.granted_by(&self.acls);
-        let posix = if who.is_anonymous {
+        let native = caller.granted_by(&self.acls);
+        let posix = if caller.is_anonymous {
             0
         } else {
-            self.posix_bits(who)
+            self.posix_bits(caller)
         };
         native | self.rights_for(posix | self.bits_for(native))
     }
 
     /// Returns whether the caller may reach the entries of this directory.
-    pub fn may_search(&self, who: &Identity) -> bool {
-        self.rights_of(who) & READ != 0 || (who.is_anonymous && self.mode & X != 0)
+    pub fn may_search(&self, caller: &Identity) -> bool {
+        self.rights_of(caller) & READ != 0 || (caller.is_anonymous && self.mode & X != 0)
     }
 
     /// Returns whether the caller may remove the entries of all users from this directory.
-    pub fn may_remove_entries(&self, who: &Identity) -> bool {
-        let by_mode =
-            !who.is_anonymous && self.mode & STICKY == 0 && self.posix_bits(who) & (W | X) == W | X;
-        by_mode || self.rights_of(who) & DELETE != 0
+    pub fn may_remove_entries(&self, caller: &Identity) -> bool {
+        let by_mode = !caller.is_anonymous
+            && self.mode & STICKY == 0
+            && self.posix_bits(caller) & (W | X) == W | X;
+        by_mode || self.rights_of(caller) & DELETE != 0
     }
 
     fn entry_for(&self, class: Class, rights: u32) -> AclEntry {
@@ -221,8 +226,13 @@ impl InodeRow {
             AclEdit::Set(_) => kept = [(Class::OwningGroup, 0), (Class::Other, 0)].into(),
             _ if changes_defaults => self.acls.extend(self.posix_defaults()),
             AclEdit::Remove(entry) => self.remove_bits(&mut kept, entry),
-            AclEdit::Add(_) => {}
+            AclEdit::Add(entry) => self.keep_under(entry, &kept),
         }
+        self.follows_parent &= match edit {
+            AclEdit::Set(_) => false,
+            AclEdit::Remove(entry) => entry.is_default || entry.r#type() != AclType::World,
+            AclEdit::Add(_) => true,
+        };
         let was_sticky = self.needs_sticky_bit();
         edit.apply(&mut self.acls);
         let other = kept.get(&Class::Other).copied().unwrap_or_default();
@@ -238,6 +248,24 @@ impl InodeRow {
             self.project_defaults();
         }
         (&self.acls, self.mode, &self.xattrs) != (&before.0, before.1, &before.2)
+    }
+
+    /// Turns the bits that an entry for everyone is about to cover into native entries, so that they outlive it.
+    fn keep_under(&mut self, cover: &AclEntry, kept: &ClassBits) {
+        if self.class_of(cover) != Some(Class::Other) {
+            return;
+        }
+        let group = (self.gid != UNMAPPED).then_some(Class::OwningGroup);
+        let others = (cover.r#type() == AclType::Anonymous).then_some(Class::Other);
+        for class in group.into_iter().chain(others) {
+            let covered = kept
+                .get(&class)
+                .map_or(0, |bits| bits & self.bits_for(cover.grants()));
+            let entry = self.entry_for(class, self.rights_for(covered));
+            if entry.rights != 0 {
+                AclEdit::Add(&entry).apply(&mut self.acls);
+            }
+        }
     }
 
     fn remove_bits(&self, kept: &mut ClassBits, entry: &AclEntry) {
@@ -268,7 +296,7 @@ impl InodeRow {
                 .any(|entry| self.class_of(entry).is_some() && only_creates(entry))
     }
 
-    /// Sets the POSIX permissions to `classes` and what the native entries add.
+    /// Sets the POSIX permissions to `classes` and the bits of the native entries.
     fn project(&mut self, mut classes: ClassBits) {
         let other = classes.get(&Class::Other).copied().unwrap_or_default();
         for class in self
@@ -316,6 +344,7 @@ impl InodeRow {
                 is_default: false,
                 ..entry.clone()
             };
+            self.keep_under(&access, &kept);
             AclEdit::Add(&access).apply(&mut self.acls);
             if self.is_directory() {
                 AclEdit::Add(entry).apply(&mut self.acls);
@@ -362,6 +391,18 @@ impl InodeRow {
     /// Moves the rights of the owning group to `gid`. Native entries stay with the group that they name.
     pub fn change_group(&mut self, gid: u32) {
         let kept = self.residual_bits();
+        // An entry without a name stands for the mode's group bits.
+        let of_mode = |entry: &&mut AclEntry| {
+            entry.r#type() == AclType::Group && entry.name.is_empty() && !entry.is_default
+        };
+        for entry in self
+            .acls
+            .iter_mut()
+            .filter(of_mode)
+            .filter(|entry| entry.id == Some(self.gid))
+        {
+            entry.id = Some(gid);
+        }
         if std::mem::replace(&mut self.gid, gid) != gid && self.access_entries().next().is_some() {
             self.project(kept);
         }

@@ -81,7 +81,7 @@ fn a_mode_reads_as_ozones_default_acl_and_survives_an_edit_and_its_reversal() {
 }
 
 #[test]
-fn an_edit_keeps_what_a_posix_mode_denies() {
+fn an_edit_keeps_the_denials_of_a_posix_mode() {
     let mut row = inode(InodeKind::File, 0o604);
     row.edit_native_acl(AclEdit::Add(&entry("user:n2:w")));
     assert_eq!(row.rights_of(&user(3, &[1])), 0);
@@ -134,7 +134,7 @@ fn a_right_to_create_is_no_right_to_delete() {
 
 /// The model is Ozone's rule: the union of the matching entries. The kernel sees only the POSIX permissions.
 #[test]
-fn random_acls_grant_what_the_model_says_and_the_kernel_grants_no_more() {
+fn random_acls_match_the_model_and_the_kernel_grants_no_more() {
     const GRANTEES: [&str; 8] = [
         "user:n2",
         "user:n3",
@@ -179,10 +179,10 @@ fn random_acls_grant_what_the_model_says_and_the_kernel_grants_no_more() {
             model[at] = result;
             row.edit_native_acl(edit);
         }
-        for who in &callers {
+        for caller in &callers {
             let applies = |name: &str| match name.split_once(':').unwrap() {
-                ("user", name) => name == who.user,
-                ("group", name) => who.groups.iter().any(|group| group == name),
+                ("user", name) => name == caller.user,
+                ("group", name) => caller.groups.iter().any(|group| group == name),
                 _ => true,
             };
             let granted = GRANTEES.iter().zip(model).filter(|(name, _)| applies(name));
@@ -192,10 +192,15 @@ fn random_acls_grant_what_the_model_says_and_the_kernel_grants_no_more() {
                 InodeKind::File if expected & READ != 0 => LIST,
                 _ => 0,
             };
-            assert_eq!(row.rights_of(who), expected, "{who:?} on {}", shown(&row));
+            assert_eq!(
+                row.rights_of(caller),
+                expected,
+                "{caller:?} on {}",
+                shown(&row)
+            );
             let is_directory = kind == InodeKind::Directory;
             assert!(
-                !is_directory || row.may_remove_entries(who) == (expected & DELETE != 0),
+                !is_directory || row.may_remove_entries(caller) == (expected & DELETE != 0),
                 "{}",
                 shown(&row)
             );
@@ -204,16 +209,21 @@ fn random_acls_grant_what_the_model_says_and_the_kernel_grants_no_more() {
             } else {
                 [(4, READ), (2, WRITE), (1, 0)]
             } {
-                let shift = if who.gids.contains(&row.gid) { 3 } else { 0 };
+                let shift = if caller.gids.contains(&row.gid) { 3 } else { 0 };
                 let by_acl = |acl: acl::Acl| {
-                    acl.allows(&row, who.uid.unwrap(), |gid| who.gids.contains(&gid), bit)
+                    acl.allows(
+                        &row,
+                        caller.uid.unwrap(),
+                        |gid| caller.gids.contains(&gid),
+                        bit,
+                    )
                 };
                 let kernel = row
                     .acl(acl::ACCESS)
                     .map_or(row.mode >> shift & bit != 0, by_acl);
                 assert!(
                     !kernel || expected & right != 0,
-                    "bit {bit} for {who:?} on {}",
+                    "bit {bit} for {caller:?} on {}",
                     shown(&row)
                 );
             }

@@ -98,6 +98,7 @@ fn a_private_directory_hides_its_keys_from_listings_and_snapshots() {
         assert!(secure.may(OTHER, &format!("sh key cat {root}/visible")));
         assert!(!secure.may(OTHER, &format!("sh key cat {root}/private/diary")));
     }
+    assert!(secure.may_in_mount(OTHER, "cat vol/bucket/.snapshot/monday/visible"));
     assert!(!secure.may(OTHER, "sh key cp vol/bucket private/diary copy"));
 
     // A link gives no rights on its source.
@@ -105,4 +106,67 @@ fn a_private_directory_hides_its_keys_from_listings_and_snapshots() {
     secure.ok(OTHER, "sh bucket link vol/bucket own/link");
     assert!(!secure.may(OTHER, "sh key cat own/link/private/diary"));
     assert!(!secure.may(OTHER, "sh key delete own/link/visible"));
+}
+
+#[test]
+fn neither_a_shared_path_nor_a_parent_directory_gives_rights_on_the_keys_of_others() {
+    let secure = shared_bucket();
+    secure.ok(
+        OWNER,
+        &format!("sh bucket addacl -a user:{OTHER}:c vol/bucket"),
+    );
+    secure.ok(OTHER, "sh key put vol/bucket/home/other/first input");
+    secure.ok(OWNER, "sh key put vol/bucket/home/owner/key input");
+    assert!(!secure.may(OTHER, "sh key delete vol/bucket/home/owner/key"));
+    assert!(!secure.may(OTHER, "fs -rm -r -skipTrash /vol/bucket/home/owner"));
+    assert!(secure.may(OTHER, "fs -rm -r -skipTrash /vol/bucket/home/other"));
+
+    assert!(secure.may_in_mount(OTHER, "mkdir -m 777 vol/bucket/trap"));
+    assert!(secure.may_in_mount(
+        OWNER,
+        "mkdir -m 700 vol/bucket/trap/private && echo > vol/bucket/trap/private/key"
+    ));
+    assert!(!secure.may(OTHER, "fs -rm -r -skipTrash /vol/bucket/trap"));
+    secure.ok(OWNER, "sh key cat vol/bucket/trap/private/key");
+}
+
+#[test]
+fn a_deny_holds_under_other_spellings_and_names_of_a_key() {
+    let secure = shared_bucket();
+    secure.ok(
+        OWNER,
+        &format!("sh bucket addacl -a user:{OTHER}:c vol/bucket"),
+    );
+    assert!(secure.may_in_mount(
+        OTHER,
+        "mkdir vol/bucket/dir vol/bucket/free && echo > vol/bucket/dir/kept"
+    ));
+    let policy = r#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::bucket/dir/kept"}}"#;
+    fs::write(secure.cluster.scratch().join("policy"), policy).unwrap();
+    secure.ok(OWNER, "s3 setpolicy vol/bucket policy");
+    for line in [
+        "cat vol/bucket/dir/kept",
+        "cp vol/bucket dir/kept/ copy",
+        "rename vol/bucket dir moved",
+        "rename vol/bucket dir/kept moved",
+    ] {
+        assert!(!secure.may(OTHER, &format!("sh key {line}")), "{line}");
+    }
+    secure.ok(OTHER, "sh key rename vol/bucket free moved");
+}
+
+#[test]
+fn publishing_and_unpublishing_leaves_the_other_entries() {
+    let secure = shared_bucket();
+    secure.ok(OWNER, "sh key put vol/bucket/key input");
+    let acl = || secure.ok(OWNER, "sh key getacl vol/bucket/key");
+    let before = acl();
+    for entry in ["world::r", "anonymous::r"] {
+        secure.ok(OWNER, &format!("sh key addacl -a {entry} vol/bucket/key"));
+        secure.ok(
+            OWNER,
+            &format!("sh key removeacl -a {entry} vol/bucket/key"),
+        );
+        assert_eq!(acl(), before, "{entry}");
+    }
 }

@@ -190,7 +190,7 @@ fn each_right_allows_its_operations_and_no_others() {
             for operation in &OPERATIONS {
                 let has =
                     |[bucket, key]: [&str; 2]| on_bucket.contains(bucket) && on_keys.contains(key);
-                // Whoever may delete a key and create it again may replace it.
+                // A user that may delete a key and create it again may replace it.
                 let expected = operation.rights.is_some_and(has)
                     || (operation.name == "replace a key" && has(["c", "d"]));
                 if interface.attempt(&secure, OTHER, operation, &bucket) == Some(!expected) {

@@ -30,12 +30,19 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts SCM, the OM and `datanodes` datanodes. Commands of the cluster run as root. The bucket `vol/tree` exists.
+/// ACLs are off, so that the user reaches every operation.
 pub(crate) fn start(datanodes: usize) -> Daemons {
+    start_with(datanodes, false)
+}
+
+/// Like [`start`]. Under ACLs, the unprivileged user may read and create in the volume and the bucket.
+pub(crate) fn start_with(datanodes: usize, acls: bool) -> Daemons {
     let mut cluster = Daemons::new(DaemonOptions {
         datanodes,
         replication: if datanodes < 3 { "ONE" } else { "THREE" },
         properties: vec![
             ("ozone.security.enabled", "true"),
+            ("ozone.acl.enabled", if acls { "true" } else { "false" }),
             ("ozone.om.snapshot.rename.allowed", "true"),
             ("ozone.scm.stale.node.interval", "5m"),
             ("ozone.scm.dead.node.interval", "10m"),
@@ -54,6 +61,11 @@ pub(crate) fn start(datanodes: usize) -> Daemons {
     (1..=datanodes).for_each(|n| cluster.start_one(Daemon::Datanode(n)));
     cluster.succeed(&["sh", "volume", "create", "vol"]);
     cluster.succeed(&["sh", "bucket", "create", "vol/tree"]);
+    if acls {
+        let entry = format!("user:{UNPRIVILEGED_USER}:rwlc");
+        cluster.succeed(&["sh", "volume", "addacl", "-a", &entry, "vol"]);
+        cluster.succeed(&["sh", "bucket", "addacl", "-a", &entry, "vol/tree"]);
+    }
     cluster
 }
 

@@ -246,7 +246,7 @@ pub(super) fn follow_ups(reply: &OmResponse) -> Vec<Body> {
     }
 }
 
-fn changes_of(inode: Option<Inode>) -> Vec<Body> {
+pub(super) fn changes_of(inode: Option<Inode>) -> Vec<Body> {
     let location = inode.and_then(|inode| inode.r#ref);
     let InodeRef { dir, name, .. } = location.clone().unwrap_or_default();
     vec![

@@ -10,6 +10,7 @@ mod fixture;
 mod generate;
 mod protocol;
 mod rights;
+mod victim;
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -32,6 +33,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 use self::generate::Generator;
 use self::protocol::{DATANODE, OM, Verb};
 use self::rights::Rights;
+use self::victim::Victim;
 use crate::probe::Probes;
 use crate::secure::{self, TIMEOUT, UNPRIVILEGED_USER, User};
 
@@ -74,6 +76,8 @@ struct Fuzzer {
     verbs: Vec<Verb>,
     generator: Generator,
     rights: Rights,
+    /// Only under ACLs.
+    victim: Option<Victim>,
     /// The user's session in this round.
     session: u64,
     /// The blocks of this round: the user's, then those with read tokens.
@@ -84,13 +88,17 @@ struct Fuzzer {
 }
 
 impl Fuzzer {
-    async fn new() -> Self {
-        let cluster = secure::start(3);
+    async fn new(acls: bool) -> Self {
+        let cluster = secure::start_with(3, acls);
         let (root, user) = (
             User::new(&cluster, "root"),
             User::new(&cluster, UNPRIVILEGED_USER),
         );
         fixture::set_up(&cluster, &root).await;
+        let victim = match acls {
+            true => Some(Victim::set_up(&cluster, &root).await),
+            false => None,
+        };
         let roots = fixture::inodes(&root, usize::MAX).await.into_iter();
         let pool = protocol::descriptors();
         Self {
@@ -100,8 +108,13 @@ impl Fuzzer {
             rights: Rights {
                 uid: user.caller.uid,
                 roots: roots.map(|row| (row.object_id, row)).collect(),
+                forbidden_blocks: victim
+                    .iter()
+                    .flat_map(|victim| victim.blocks.clone())
+                    .collect(),
                 ..Rights::default()
             },
+            victim,
             session: 0,
             blocks: Vec::new(),
             corpus: HashMap::new(),
@@ -130,6 +143,9 @@ impl Fuzzer {
         self.rights.note_token(&block, true);
         let mut bodies = fixture::om_seeds(self.tree, session, &block);
         bodies.push(keep_alive(self.rights.root_session));
+        if let Some(victim) = &self.victim {
+            bodies.extend(victim.attacks(&self.root, &self.user, session).await);
+        }
         (self.session, self.blocks) = (session, vec![block]);
         for body in bodies {
             let Some(reply) = self
@@ -374,7 +390,15 @@ fn describe(verb: &Verb, request: &Bytes) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn random_requests_of_a_user_stop_no_server_and_gain_no_right() {
-    let mut fuzzer = Fuzzer::new().await;
+    fuzz(Fuzzer::new(false).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn random_requests_under_acls_neither_read_nor_change_private_files() {
+    fuzz(Fuzzer::new(true).await).await;
+}
+
+async fn fuzz(mut fuzzer: Fuzzer) {
     let probes = Probes::start(&fuzzer.cluster, &SERVERS, &fuzzer.root);
     let mut pace =
         tokio::time::interval(Duration::from_secs(1).div_f64(number("RATE", 1000) as f64));
@@ -401,6 +425,9 @@ async fn random_requests_of_a_user_stop_no_server_and_gain_no_right() {
         println!("{verb:>64}: {sent:6} sent, {succeeded:6} succeeded, slowest {slowest:.0?}");
     }
     fuzzer.audit(16).await;
+    if let Some(victim) = &fuzzer.victim {
+        victim.assert_intact(&fuzzer.cluster, &fuzzer.root).await;
+    }
     fixture::assert_intact(&fuzzer.cluster, &fuzzer.root).await;
     fuzzer.assert_servers_live();
     let reached = fuzzer

@@ -1,5 +1,5 @@
-//! The rights of an ordinary user (docs/security.md), checked against every reply. The OM does not enforce POSIX modes
-//! and ACLs yet, so reading, changing and removing the files of others is no violation.
+//! The rights of an ordinary user (docs/security.md), checked against every reply. They hold with and without ACLs;
+//! [`super::victim`] has what ACLs add.
 
 use std::collections::HashMap;
 
@@ -39,6 +39,8 @@ pub(super) struct Rights {
     pub(super) uid: u32,
     /// Root's inodes as root left them, by object id.
     pub(super) roots: HashMap<u64, InodeRow>,
+    /// Blocks for which the user must get no token: container and local id.
+    pub(super) forbidden_blocks: Vec<(u64, u64)>,
     /// A session of root.
     pub(super) root_session: u64,
     /// The tokens that the OM has issued, by signature: container, local id and whether they allow writes.
@@ -64,6 +66,10 @@ impl Rights {
         require(
             !String::from_utf8_lossy(reply).contains(SECRET),
             "read root's secret",
+        )?;
+        require(
+            !String::from_utf8_lossy(reply).contains(super::victim::MARKER),
+            "read a private file",
         )?;
         let (request, reply) = (request.clone(), reply.clone());
         match (verb.service().as_str(), verb.method.name()) {
@@ -137,7 +143,16 @@ impl Rights {
             };
             match message.descriptor().name() {
                 "InodeRow" => verdict = self.check_inode(&message.transcode_to().unwrap()),
-                "BlockLocation" => self.note_token(&message.transcode_to().unwrap(), writes),
+                "BlockLocation" => {
+                    let block: BlockLocation = message.transcode_to().unwrap();
+                    verdict = require(
+                        !self
+                            .forbidden_blocks
+                            .contains(&(block.container, block.local)),
+                        "located a private block",
+                    );
+                    self.note_token(&block, writes);
+                }
                 _ => {}
             }
         });
@@ -158,6 +173,7 @@ impl Rights {
             }
             // An open key has no attributes yet.
             (None, InodeKind::Unknown) => true,
+            (None, InodeKind::Directory) if row.follows_parent && row.uid == 0 => true,
             (None, InodeKind::BlockDevice) => false,
             // Linux lets every user create a whiteout, the character device 0:0.
             (None, InodeKind::CharDevice) if row.rdev != 0 => false,
