@@ -34,12 +34,12 @@ command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup,
   fail "/dev/fuse is missing: load the fuse module (modprobe fuse), or run the container with --device /dev/fuse"
 [[ $(uname -m) != x86_64 ]] || grep -qw avx2 /proc/cpuinfo ||
   fail "this processor lacks AVX2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v3'"
-install g++ libclang-dev mold fuse3
+install g++ libclang-dev libkrb5-dev mold fuse3
 [[ -n ${1:-} ]] || exit 0
 install dpkg-dev
 [[ $1 == test ]] || exit 0
 
-install attr e2fsprogs git iproute2 sqlite3
+install attr e2fsprogs git iproute2 sqlite3 krb5-kdc krb5-admin-server krb5-user
 # S3 clients: any installed version is sufficient.
 python3 -c 'import boto3' 2>/dev/null || install python3-boto3
 for client in aws:awscli s3cmd:s3cmd rclone:rclone; do

@@ -99,6 +99,22 @@ impl Listener {
         identity: ListenerIdentity,
     ) -> Result<Self, ListenError> {
         check_listener(address, matches!(identity, ListenerIdentity::Tls(_)))?;
+        Self::bind_unchecked(net, address, identity).await
+    }
+
+    /// Binds any address without TLS, for services that authenticate and encrypt their own messages.
+    pub async fn bind_for_sealed_messages(
+        net: &dyn Net,
+        address: SocketAddr,
+    ) -> Result<Self, ListenError> {
+        Self::bind_unchecked(net, address, ListenerIdentity::Plaintext).await
+    }
+
+    async fn bind_unchecked(
+        net: &dyn Net,
+        address: SocketAddr,
+        identity: ListenerIdentity,
+    ) -> Result<Self, ListenError> {
         let fail = |source| ListenError::Bind { address, source };
         let socket = net.bind(address).await.map_err(fail)?;
         let address = socket.local_addr().map_err(fail)?;

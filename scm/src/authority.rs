@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ozone_common::config::Config;
-use ozone_security::ca::{CertificateAuthority, Grant, KeyRequest, TrustLevel};
+use ozone_security::ca::{CertificateAuthority, Grant, TrustLevel};
 use ozone_security::chain::serial;
 use ozone_security::credentials::{CredentialError, Credentials, Owner, to_pem};
 use ozone_security::identity::{Role, Subject};
@@ -153,7 +153,6 @@ impl Authority {
     ) -> Result<Credentials, CredentialError> {
         let host = hosts.first().cloned().unwrap_or_default();
         let subject = subject(Role::Scm, host, identity.scm_id.to_string(), identity);
-        let request = KeyRequest::generate(&subject, hosts)?;
         let grant = Grant {
             subject,
             serial,
@@ -161,8 +160,7 @@ impl Authority {
             lifetime: self.policy.server,
             trust_level: TrustLevel::Authenticated,
         };
-        let issued = self.sub.sign_request(request.der(), &grant)?;
-        request.into_credentials(issued)
+        self.sub.issue(&grant, hosts)
     }
 
     /// Stores the sub-CA of a new SCM under `base`, and returns the id of the primary SCM. Blocking.

@@ -131,6 +131,9 @@ impl ScmError {
 /// SCM could not be formatted or started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    /// The keytab is unusable.
+    #[error("{0}: create the keytab with `ktadd` in kadmin")]
+    Keytab(String),
     /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),

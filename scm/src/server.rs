@@ -44,6 +44,7 @@ use crate::pipeline::reports::PipelineReports;
 use crate::replication::{self, Replicator};
 use crate::safemode::SafeMode;
 use crate::scm::{Scm, WorkQueue};
+use crate::service::login;
 use crate::settings::Settings;
 use crate::state_machine::Store;
 use crate::transport::{CertificateRenewal, OwnCertificate, transport};
@@ -216,6 +217,7 @@ impl ScmServer {
         let channels = Channels::new(options.net.clone(), context.transport.client.clone());
         let scm = Self::assemble(&options, opened, &host, ratis_address, channels).await?;
         let listeners = Listeners::bind(&context, &options.config, &members).await?;
+        let logins = login::bind(&*options.net, &options.config, &members).await?;
         let http = start_http(&options, &scm, &members).await?;
         let addresses = listeners.addresses(ratis_address, http.address());
         let audit = AuditLog::open(
@@ -224,7 +226,8 @@ impl ScmServer {
             addresses.client.port(),
         )
         .await?;
-        let serving = listeners.serve(&scm, audit);
+        let mut serving = listeners.serve(&scm, audit.clone());
+        serving.extend(logins.map(|listener| login::serve(listener, scm.clone(), audit)));
         let leadership = tokio::spawn(leadership::track(scm.clone()));
         start_workers(&scm);
         if let Some((own, live)) = renewal {

@@ -116,6 +116,13 @@ impl CertificateAuthority {
         Ok(self.issued(certificate))
     }
 
+    /// Generates a key, and issues its certificate for these host names.
+    pub fn issue(&self, grant: &Grant, hosts: &[String]) -> Result<Credentials, CredentialError> {
+        let request = KeyRequest::generate(&grant.subject, hosts)?;
+        let issued = self.sign_request(request.der(), grant)?;
+        request.into_credentials(issued)
+    }
+
     fn sign(
         &self,
         params: &CertificateParams,

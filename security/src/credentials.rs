@@ -178,24 +178,28 @@ impl Credentials {
 
     /// Reads a file in the format of [`Self::to_bundle`]. Blocking.
     pub fn load_bundle(path: &Path) -> Result<Self, CredentialError> {
-        let malformed = |reason: String| CredentialError::Malformed {
-            path: path.to_owned(),
-            reason,
-        };
         let text = fs::read_to_string(path).map_err(|source| CredentialError::Io {
             path: path.to_owned(),
             source,
         })?;
-        let key = KeyPair::from_pem(&text).map_err(|e| malformed(format!("private key: {e}")))?;
+        Self::from_bundle(&text).map_err(|reason| CredentialError::Malformed {
+            path: path.to_owned(),
+            reason,
+        })
+    }
+
+    /// Parses the format of [`Self::to_bundle`]. The error is the reason.
+    pub(crate) fn from_bundle(text: &str) -> Result<Self, String> {
+        let key = KeyPair::from_pem(text).map_err(|e| format!("private key: {e}"))?;
         let mut certificates = Vec::new();
         for found in CertificateDer::pem_slice_iter(text.as_bytes()) {
-            certificates.push(found.map_err(|e| malformed(format!("certificate: {e}")))?);
+            certificates.push(found.map_err(|e| format!("certificate: {e}"))?);
         }
         if certificates.is_empty() {
-            return Err(malformed("the bundle contains no certificate".to_owned()));
+            return Err("the bundle contains no certificate".to_owned());
         }
         let own = certificates.remove(0);
-        Self::new(key, own, certificates).map_err(|error| malformed(error.to_string()))
+        Self::new(key, own, certificates).map_err(|error| error.to_string())
     }
 
     /// Writes a bundle with mode 0600, atomically and durably. Blocking.

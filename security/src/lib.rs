@@ -7,6 +7,7 @@
 //! - [`identity`]: certificate subjects; [`guard`]: authorization of callers by role.
 //! - [`live`]: credentials that can be renewed at runtime; [`tls`]: TLS configuration.
 //! - [`enrol`]: certificate enrolment and renewal; [`signer`]: the client of SCM's CA.
+//! - [`kerberos`]: the GSS-API exchange; [`login`]: a client certificate for a Kerberos ticket.
 //! - [`settings`]: the security configuration.
 
 pub mod ca;
@@ -16,7 +17,9 @@ pub mod enrol;
 mod envelope;
 pub mod guard;
 pub mod identity;
+pub mod kerberos;
 pub mod live;
+pub mod login;
 pub mod secret_keys;
 pub mod settings;
 pub mod signer;

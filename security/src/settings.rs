@@ -10,6 +10,7 @@ use ozone_rpc::channel::ClientIdentity;
 use crate::credentials::{CredentialError, Credentials};
 use crate::identity::Subject;
 use crate::live::LiveCredentials;
+use crate::login::{self, Login, LoginError};
 use crate::tls::client_config;
 
 /// Configuration key of the bundle that authenticates a client.
@@ -59,22 +60,28 @@ pub enum ClientIdentityError {
          created for you by `ozone admin cert client` on an SCM host"
     )]
     Missing,
+    /// Kerberos has failed.
+    #[error(transparent)]
+    Login(#[from] LoginError),
     /// The bundle is unreadable or invalid.
     #[error("{CLIENT_FILE}: {0}")]
     Credentials(#[from] CredentialError),
 }
 
-/// Loads the configured client credentials and trust root. Also returns the user that they name. Blocking.
+/// Loads the configured client credentials and trust root, or gets them by Kerberos.
+/// Also returns the user that they name. Blocking.
 pub fn client_identity(
     config: &Config,
 ) -> Result<(ClientIdentity, Option<String>), ClientIdentityError> {
     if !tls_enabled(config)? {
         return Ok((ClientIdentity::Plaintext, None));
     }
-    let path = file(config, CLIENT_FILE).ok_or(ClientIdentityError::Missing)?;
-    let credentials = Credentials::load_bundle(&path)?;
-    let user = Subject::of_certificate(credentials.certificate()).map(|subject| subject.id);
-    let live = LiveCredentials::new(credentials)?;
+    let live = match file(config, CLIENT_FILE) {
+        Some(path) => LiveCredentials::new(Credentials::load_bundle(&path)?)?,
+        None if login::is_enabled(config) => Login::from_config(config)?.start()?,
+        None => return Err(ClientIdentityError::Missing),
+    };
+    let user = Subject::of_certificate(live.credentials().certificate()).map(|subject| subject.id);
     Ok((ClientIdentity::Tls(client_config(&live)?), user))
 }
 

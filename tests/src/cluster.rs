@@ -35,6 +35,8 @@ pub struct ClusterOptions {
     pub sets: Vec<String>,
     /// The data directory. `None` uses a temporary directory.
     pub dir: Option<PathBuf>,
+    /// Further environment variables.
+    pub environment: Vec<(&'static str, PathBuf)>,
 }
 
 impl Default for ClusterOptions {
@@ -44,6 +46,7 @@ impl Default for ClusterOptions {
             replication: None,
             sets: Vec::new(),
             dir: None,
+            environment: Vec::new(),
         }
     }
 }
@@ -168,7 +171,10 @@ impl Cluster {
     pub fn up(&self) -> Command {
         let mut command = Command::new(binary());
         command.arg("up").arg("--auto-ports").args(&self.args);
-        command.arg("--dir").arg(&self.dir);
+        command
+            .arg("--dir")
+            .arg(&self.dir)
+            .envs(self.options.environment.clone());
         command.arg("--mount").arg(self.mountpoint());
         command
             .arg("--datanodes")

@@ -14,6 +14,7 @@ pub mod credentials;
 pub mod daemons;
 pub mod freeze;
 pub mod http;
+pub mod kdc;
 pub mod memory;
 pub mod metrics;
 pub mod oms;

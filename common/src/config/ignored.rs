@@ -63,8 +63,6 @@ pub const IGNORED: &[&str] = &[
     "hdds.ratis.snapshot.threshold",
     "hdds.recon.heartbeat.interval",
     "hdds.scm.block.deletion.per-interval.max",
-    "hdds.scm.kerberos.keytab.file",
-    "hdds.scm.kerberos.principal",
     "hdds.scm.replication.container.sample.limit",
     "hdds.scm.replication.datanode.delete.container.limit",
     "hdds.scm.replication.datanode.reconstruction.weight",

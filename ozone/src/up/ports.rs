@@ -22,6 +22,7 @@ const SERVERS: &[(&str, u16)] = &[
     ("ozone.scm.datanode.address", 9861),
     ("ozone.scm.block.client.address", 9863),
     ("ozone.scm.security.service.address", 9961),
+    ("ozone.scm.kerberos.address", 9962),
     ("ozone.scm.ratis.port", 9894),
     ("ozone.scm.http-address", 9876),
     ("ozone.s3g.http-address", 9878),

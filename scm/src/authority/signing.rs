@@ -11,11 +11,17 @@ use ozone_security::ca::{CertificateAuthority, Grant};
 use ozone_security::credentials::to_pem;
 use ozone_security::identity::Role;
 
+use ozone_common::rng::{OsRng, Rng};
+use ozone_security::credentials::Credentials;
+use ozone_security::kerberos::LOGIN_HOST;
+
 use super::{Authority, FIRST_SUB_SERIAL, primary_of, subject};
 use crate::error::ScmError;
 use crate::ops::{Command, SequenceRange, StoreCertificate, sequence};
 use crate::scm::Scm;
 
+/// Maximum lifetime of the certificate for a Kerberos ticket.
+const MAX_LOGIN: Duration = Duration::from_secs(24 * 3600);
 /// How long the leader waits for the SCM that holds the root key.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -69,6 +75,32 @@ impl Scm {
         });
         self.log.propose(store).await?;
         Ok(response)
+    }
+
+    /// Issues a key and a certificate for a user whose ticket has this `lifetime`. The serial number is random, from a
+    /// range that the counter never reaches.
+    pub(crate) fn login_credentials(
+        &self,
+        user: &str,
+        lifetime: Duration,
+    ) -> Result<Credentials, ScmError> {
+        let authority = self.authority()?;
+        let grant = Grant {
+            subject: subject(
+                Role::Client,
+                LOGIN_HOST.to_owned(),
+                user.to_owned(),
+                &self.identity,
+            ),
+            serial: OsRng.u64() | 1 << 63,
+            now_ms: self.clock.wall_ms(),
+            lifetime: lifetime.min(MAX_LOGIN).min(authority.policy.server),
+            trust_level: authority.policy.trust_level,
+        };
+        authority
+            .sub
+            .issue(&grant, &[])
+            .map_err(|error| ScmError::Authority(error.to_string()))
     }
 
     /// Signs a sub-CA for the leader, if this SCM holds the root key.

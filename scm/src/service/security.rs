@@ -88,6 +88,8 @@ impl SecurityService {
         let requested = request.get_ref();
         let may = match caller.role {
             Role::Scm => true,
+            // It would outlive the ticket.
+            Role::Client if caller.host == ozone_security::kerberos::LOGIN_HOST => false,
             Role::Join => caller.id.split(',').any(|kind| kind == requested.node_type),
             role => role.node_type() == requested.node_type && requested.node_uuid == caller.id,
         };

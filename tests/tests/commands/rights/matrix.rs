@@ -127,7 +127,10 @@ fn fill(secure: &Secure, name: &str) {
 
 #[test]
 fn every_interface_allows_and_refuses_the_same_users() {
-    let secure = Secure::start();
+    check_all_interfaces(&Secure::start());
+}
+
+pub(super) fn check_all_interfaces(secure: &Secure) {
     let mut cases = vec![(
         "anonymous",
         "unsigned",
@@ -149,11 +152,11 @@ fn every_interface_allows_and_refuses_the_same_users() {
     let mut wrong = Vec::new();
     for (user, name, interface) in &cases {
         let bucket = format!("{user}-{name}");
-        fill(&secure, &bucket);
+        fill(secure, &bucket);
         for operation in &OPERATIONS {
             let is_for_group = ["list keys", "read a key"].contains(&operation.name);
             let expected = [OWNER, ADMIN].contains(user) || (*user == MEMBER && is_for_group);
-            if interface.attempt(&secure, user, operation, &bucket) == Some(!expected) {
+            if interface.attempt(secure, user, operation, &bucket) == Some(!expected) {
                 wrong.push(format!("{bucket}: {}: expected {expected}", operation.name));
             }
         }

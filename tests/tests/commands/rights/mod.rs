@@ -1,6 +1,7 @@
 //! The rights of docs/rights.md, on a cluster with security on.
 
 mod acls;
+mod kerberos;
 mod matrix;
 
 use std::fs::{self, Permissions};
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use nix::unistd::User;
 use ozone_tests::cluster::binary;
+use ozone_tests::kdc::Kdc;
 use ozone_tests::s3::{S3, endpoint};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
@@ -25,12 +27,17 @@ const ADMIN: &str = "root";
 struct Secure {
     cluster: Cluster,
     audit: tempfile::TempDir,
+    /// If present, users log in with tickets instead of client files.
+    kdc: Option<Kdc>,
 }
 
 impl Secure {
     fn start() -> Self {
+        Self::start_with(ClusterOptions::with_fso_buckets(), None)
+    }
+
+    fn start_with(mut options: ClusterOptions, kdc: Option<Kdc>) -> Self {
         let audit = tempfile::tempdir().unwrap();
-        let mut options = ClusterOptions::with_fso_buckets();
         options.sets.push("ozone.security.enabled=true".into());
         options
             .sets
@@ -38,7 +45,11 @@ impl Secure {
         let cluster = Cluster::start(options);
         fs::set_permissions(cluster.scratch(), Permissions::from_mode(0o755)).unwrap();
         fs::write(cluster.scratch().join("input"), "new").unwrap();
-        Self { cluster, audit }
+        Self {
+            cluster,
+            audit,
+            kdc,
+        }
     }
 
     /// Returns the user's client file, which is issued at its first use.
@@ -63,10 +74,11 @@ impl Secure {
             .args(line.split(' '))
             .current_dir(self.cluster.scratch());
         command.env("OZONE_CONF_DIR", self.cluster.dir().join("conf"));
-        command.env(
-            "OZONE-SITE.XML_ozone.security.client.certificate.file",
-            self.certificate(user),
-        );
+        const CLIENT_FILE: &str = "OZONE-SITE.XML_ozone.security.client.certificate.file";
+        match &self.kdc {
+            Some(kdc) => command.env(CLIENT_FILE, "").envs(kdc.environment(user)),
+            None => command.env(CLIENT_FILE, self.certificate(user)),
+        };
         command
     }
 
@@ -108,13 +120,17 @@ impl Secure {
         }
     }
 
+    fn audit_log(&self) -> String {
+        let files = fs::read_dir(self.audit.path()).unwrap().flatten();
+        files
+            .map(|file| fs::read_to_string(file.path()).unwrap())
+            .collect()
+    }
+
     /// Waits for a line of the audit log with all these words.
     fn await_audit(&self, words: &[&str]) {
         wait_for(Duration::from_secs(60), || {
-            let files = fs::read_dir(self.audit.path()).unwrap().flatten();
-            let text: String = files
-                .map(|file| fs::read_to_string(file.path()).unwrap())
-                .collect();
+            let text = self.audit_log();
             let found = text
                 .lines()
                 .any(|line| words.iter().all(|word| line.contains(word)));

@@ -58,7 +58,11 @@ pub(super) fn descriptors() -> DescriptorPool {
 
 pub(super) fn verbs(pool: &DescriptorPool) -> Vec<Verb> {
     let mut verbs = Vec::new();
-    for service in pool.services() {
+    // Logins have their own listener, which exists only with a keytab.
+    for service in pool
+        .services()
+        .filter(|service| service.name() != "ScmLoginService")
+    {
         for method in service.methods() {
             let bodies = match method.input().oneofs().find(|oneof| oneof.name() == "body") {
                 Some(oneof) => oneof.fields().map(Some).collect(),

@@ -1,0 +1,120 @@
+//! `ScmLoginService`: a short-lived client certificate for a Kerberos ticket. Every SCM serves it with its own sub-CA and
+//! stores nothing, so logins need no quorum.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ozone_common::audit::{AuditLog, Event};
+use ozone_common::config::Config;
+use ozone_common::net::Net;
+
+use ozone_proto::scm::scm_login_service_server::{ScmLoginService, ScmLoginServiceServer};
+use ozone_proto::scm::{LoginRequest, LoginResponse};
+use ozone_rpc::server::{Listener, PeerInfo, ServerHandle};
+use ozone_security::kerberos::{Accepted, use_keytab};
+use ozone_security::login::{self, ADDRESS};
+use ozone_security::settings::tls_enabled;
+use tokio::sync::Semaphore;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+use crate::error::StartError;
+use crate::members::Members;
+use crate::scm::Scm;
+use crate::server::{blocking, resolve};
+
+const KEYTAB: &str = "hdds.scm.kerberos.keytab.file";
+/// Maximum size of a request in bytes. Tickets of Active Directory reach 48 KB.
+const MAX_REQUEST: usize = 64 << 10;
+/// Callers without credentials must not occupy all blocking threads.
+const CONCURRENCY: usize = 4;
+
+struct LoginService {
+    scm: Arc<Scm>,
+    audit: Option<AuditLog>,
+    slots: Arc<Semaphore>,
+}
+
+/// Reads the keytab and binds the listener, if Kerberos is on.
+pub(crate) async fn bind(
+    net: &dyn Net,
+    config: &Config,
+    members: &Members,
+) -> Result<Option<Listener>, StartError> {
+    if !(login::is_enabled(config) && tls_enabled(config)?) {
+        return Ok(None);
+    }
+    let keytab = config
+        .get(KEYTAB)
+        .filter(|path| !path.is_empty())
+        .map(PathBuf::from);
+    let address = members.listener(config, ADDRESS)?;
+    let prepare = move || {
+        use_keytab(keytab.as_deref())
+            .map_err(|error| StartError::Keytab(format!("{KEYTAB}: {error}")))?;
+        resolve(ADDRESS, &address)
+    };
+    let bound = Listener::bind_for_sealed_messages(net, blocking(prepare).await?).await;
+    let failed = |error: ozone_rpc::server::ListenError| StartError::Bind {
+        what: "the listener for Kerberos logins",
+        reason: error.hint(ADDRESS),
+    };
+    bound.map(Some).map_err(failed)
+}
+
+pub(crate) fn serve(listener: Listener, scm: Arc<Scm>, audit: Option<AuditLog>) -> ServerHandle {
+    let slots = Arc::new(Semaphore::new(CONCURRENCY));
+    let service = ScmLoginServiceServer::new(LoginService { scm, audit, slots });
+    listener.serve(Routes::new(service.max_decoding_message_size(MAX_REQUEST)))
+}
+
+/// Returns the user and the reply, or the reason for a refusal. Blocks.
+fn exchange(scm: &Scm, request: &LoginRequest) -> Result<(String, LoginResponse), String> {
+    let ticket = Accepted::new(request).map_err(|error| error.to_string())?;
+    let issued = scm
+        .login_credentials(&ticket.user, ticket.lifetime)
+        .map_err(|error| error.to_string())?;
+    Ok((
+        ticket.user.clone(),
+        ticket
+            .reply(&issued.to_bundle())
+            .map_err(|error| error.to_string())?,
+    ))
+}
+
+#[tonic::async_trait]
+impl ScmLoginService for LoginService {
+    async fn login(
+        &self,
+        request: Request<LoginRequest>,
+    ) -> Result<Response<LoginResponse>, Status> {
+        let ip = request
+            .extensions()
+            .get::<PeerInfo>()
+            .map(|peer| peer.address.ip());
+        let (scm, slot) = (self.scm.clone(), self.slots.clone().acquire_owned().await);
+        let work = move || {
+            let _slot = slot;
+            exchange(&scm, request.get_ref())
+        };
+        let outcome = ozone_kv::blocking(work)
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        if let Some(log) = &self.audit {
+            let event = Event {
+                user: outcome
+                    .as_ref()
+                    .map(|(user, _)| user.clone())
+                    .unwrap_or_default(),
+                ip,
+                op: "LOGIN".to_owned(),
+                params: serde_json::json!({}),
+                failure: None,
+            };
+            log.begin(event).finish(outcome.as_ref().err().cloned());
+        }
+        outcome
+            .map(|(_, response)| Response::new(response))
+            .map_err(Status::permission_denied)
+    }
+}

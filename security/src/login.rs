@@ -1,0 +1,161 @@
+//! Exchanges a Kerberos ticket for a client certificate, and repeats that before the certificate expires (docs/security.md).
+
+use std::sync::{Arc, Weak, mpsc};
+use std::time::Duration;
+
+use ozone_common::clock::{Clock, SystemClock};
+use ozone_common::config::{Config, ConfigError, HostPort, scm_addresses};
+use ozone_common::net::TcpNet;
+use ozone_common::rng::OsRng;
+use ozone_proto::scm::scm_login_service_client::ScmLoginServiceClient;
+use ozone_rpc::channel::{Channels, ClientIdentity};
+use ozone_rpc::failover::{Failover, FailoverError, StatusError};
+use tonic::Status;
+
+use crate::credentials::{CredentialError, Credentials};
+use crate::enrol::renewal_due;
+use crate::identity::Subject;
+use crate::kerberos::Initiated;
+use crate::live::LiveCredentials;
+use crate::signer::scm_policy;
+
+/// Configuration key of the address at which SCM takes tickets.
+pub const ADDRESS: &str = "ozone.scm.kerberos.address";
+const PRINCIPAL: &str = "hdds.scm.kerberos.principal";
+const DEADLINE: Duration = Duration::from_secs(30);
+/// Minimum interval between logins. A ticket that nothing has renewed gives no later expiry.
+const MIN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A login has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum LoginError {
+    /// There is no ticket, or SCM has refused it.
+    #[error("Client cannot authenticate via:[KERBEROS]: {}", .0.0.message())]
+    Refused(StatusError),
+    /// No SCM has replied in time.
+    #[error("Kerberos login at SCM ({ADDRESS}) failed: {0}")]
+    Unavailable(FailoverError<StatusError>),
+    /// The reply is invalid.
+    #[error(transparent)]
+    Credentials(#[from] CredentialError),
+    /// The thread of the login could not run.
+    #[error("cannot start the Kerberos login: {0}")]
+    Thread(#[from] std::io::Error),
+}
+
+/// The SCMs that take tickets.
+#[derive(Debug, Clone)]
+pub(crate) struct Login {
+    scms: Vec<String>,
+    /// `_HOST` stands for the host of each SCM.
+    principal: String,
+}
+
+/// Returns whether users authenticate with Kerberos while security is on.
+pub fn is_enabled(config: &Config) -> bool {
+    config
+        .get("hadoop.security.authentication")
+        .is_some_and(|kind| kind.eq_ignore_ascii_case("kerberos"))
+}
+
+impl Login {
+    pub(crate) fn from_config(config: &Config) -> Result<Self, ConfigError> {
+        Ok(Self {
+            scms: scm_addresses(config, ADDRESS)?,
+            principal: config.get_str(PRINCIPAL)?.to_owned(),
+        })
+    }
+
+    /// Logs in, and keeps the result valid as long as the user's ticket is. Blocks. The work has its own thread, because
+    /// the library blocks too.
+    pub(crate) fn start(self) -> Result<Arc<LiveCredentials>, LoginError> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let (sender, first) = mpsc::channel();
+        let work = async move {
+            let live = self
+                .once()
+                .await
+                .and_then(|issued| Ok(LiveCredentials::new(issued)?));
+            let watched = live.as_ref().map(Arc::downgrade).unwrap_or_default();
+            let _ = sender.send(live);
+            self.renew(&watched).await;
+        };
+        std::thread::Builder::new()
+            .name("kerberos".into())
+            .spawn(move || runtime.block_on(work))?;
+        first.recv().map_err(std::io::Error::other)?
+    }
+
+    /// Ends when the credentials are dropped.
+    async fn renew(&self, watched: &Weak<LiveCredentials>) {
+        let user = |credentials: &Credentials| {
+            Subject::of_certificate(credentials.certificate()).map(|it| it.id)
+        };
+        while let Some(current) = watched.upgrade().map(|live| live.credentials()) {
+            // Short waits notice the end of a suspension.
+            tokio::time::sleep(MIN_INTERVAL).await;
+            if renewal_due(&current, Duration::MAX, SystemClock::new().wall_ms())
+                .is_ok_and(|due| !due.is_zero())
+            {
+                continue;
+            }
+            let outcome = match (self.once().await, watched.upgrade()) {
+                (Ok(issued), _) if user(&issued) != user(&current) => {
+                    Err("the ticket is that of another user".to_owned())
+                }
+                (Ok(issued), live) => live
+                    .map_or(Ok(()), |live| live.replace(issued))
+                    .map_err(|e| e.to_string()),
+                (Err(error), _) => Err(error.to_string()),
+            };
+            if let Err(error) = outcome {
+                tracing::warn!(
+                    error,
+                    "cannot renew the Kerberos login: run kinit before it expires"
+                );
+            }
+        }
+    }
+
+    async fn once(&self) -> Result<Credentials, LoginError> {
+        let channels = Arc::new(Channels::new(TcpNet::shared(), ClientIdentity::Plaintext));
+        let (clock, rng) = (Arc::new(SystemClock::new()), Arc::new(OsRng));
+        let failover = Failover::new(self.scms.clone(), clock, rng, scm_policy(DEADLINE))
+            .with_liveness(channels.clone());
+        match failover
+            .call(|server: String| self.exchange(&channels, server))
+            .await
+        {
+            Ok(bundle) => Ok(Credentials::from_bundle(&bundle)
+                .map_err(|reason| CredentialError::crypto("use SCM's reply", reason))?),
+            Err(FailoverError::Refused(refusal)) => Err(LoginError::Refused(refusal)),
+            Err(error) => Err(LoginError::Unavailable(error)),
+        }
+    }
+
+    async fn exchange(&self, channels: &Channels, server: String) -> Result<String, StatusError> {
+        let refused = |reason: String| StatusError(Status::permission_denied(reason));
+        let address =
+            HostPort::parse_with(&server, 0).map_err(|error| refused(error.to_string()))?;
+        let principal = self
+            .principal
+            .replace("_HOST", &address.host.to_ascii_lowercase());
+        let (context, request) = Initiated::new(&principal).map_err(|error| {
+            refused(format!(
+                "no ticket for {principal} ({PRINCIPAL}): run kinit ({error})"
+            ))
+        })?;
+        let channel = channels
+            .get(&server)
+            .map_err(|error| refused(error.to_string()))?;
+        let response = ScmLoginServiceClient::new(channel)
+            .login(request)
+            .await
+            .map_err(StatusError)?;
+        context
+            .finish(response.get_ref())
+            .map_err(|error| refused(format!("{server} is not {principal}: {error}")))
+    }
+}

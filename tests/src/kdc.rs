@@ -1,0 +1,120 @@
+//! A real MIT Kerberos KDC on loopback, with its own realm in a temporary directory.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::ports::free_ports;
+use crate::wait::wait_for;
+
+const REALM: &str = "OZONE.TEST";
+const INSTALL_HINT: &str = "the Kerberos tests need MIT's KDC and tools: run scripts/setup.sh test";
+
+/// A running KDC. It stops when it is dropped.
+pub struct Kdc {
+    dir: TempDir,
+    server: Option<Child>,
+}
+
+impl Kdc {
+    /// Creates the realm and starts its KDC.
+    pub fn start() -> Self {
+        let mut kdc = Self {
+            dir: tempfile::tempdir().expect("a directory"),
+            server: None,
+        };
+        let (dir, port) = (kdc.dir.path().display(), free_ports(1)[0]);
+        let settings = format!(
+            "[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_kdc = false\nudp_preference_limit = 1\n\
+             [realms]\n{REALM} = {{\nkdc = 127.0.0.1:{port}\ndatabase_name = {dir}/principals\nkey_stash_file = {dir}/stash\n\
+             kdc_listen = \"\"\nkdc_tcp_listen = 127.0.0.1:{port}\n}}\n[logging]\ndefault = FILE:{dir}/log\n"
+        );
+        fs::write(kdc.dir.path().join("krb5.conf"), settings).expect("the configuration");
+        kdc.run("kdb5_util", &["create", "-s", "-r", REALM, "-P", "master"]);
+        let mut server = kdc.command("krb5kdc", "");
+        kdc.server = Some(
+            server
+                .arg("-n")
+                .stderr(Stdio::null())
+                .spawn()
+                .expect(INSTALL_HINT),
+        );
+        wait_for(Duration::from_secs(60), || {
+            std::net::TcpStream::connect(("127.0.0.1", port)).map_err(|e| e.to_string())
+        });
+        kdc
+    }
+
+    fn file(&self, principal: &str, extension: &str) -> PathBuf {
+        self.dir
+            .path()
+            .join(format!("{}.{extension}", principal.replace('/', "_")))
+    }
+
+    /// Returns the variables with which a process uses this realm, and the ticket cache of `principal`.
+    pub fn environment(&self, principal: &str) -> Vec<(&'static str, PathBuf)> {
+        let settings = self.dir.path().join("krb5.conf");
+        vec![
+            ("KRB5_CONFIG", settings.clone()),
+            ("KRB5_KDC_PROFILE", settings),
+            ("KRB5RCACHEDIR", self.dir.path().to_owned()),
+            ("KRB5CCNAME", self.file(principal, "cache")),
+        ]
+    }
+
+    fn command(&self, program: &str, principal: &str) -> Command {
+        let mut command = Command::new(program);
+        command
+            .envs(self.environment(principal))
+            .env("PATH", "/usr/sbin:/usr/bin")
+            .stdin(Stdio::null());
+        command
+    }
+
+    fn run(&self, program: &str, arguments: &[&str]) {
+        succeed(self.command(program, "").args(arguments));
+    }
+
+    /// Creates a principal, and returns its keytab.
+    pub fn add(&self, principal: &str) -> PathBuf {
+        let keytab = self.file(principal, "keytab");
+        self.run("kadmin.local", &["addprinc", "-randkey", principal]);
+        self.run(
+            "kadmin.local",
+            &["ktadd", "-k", &keytab.to_string_lossy(), principal],
+        );
+        keytab
+    }
+
+    /// Puts a ticket into the principal's cache.
+    pub fn kinit(&self, principal: &str) {
+        succeed(
+            self.command("kinit", principal)
+                .arg("-kt")
+                .arg(self.file(principal, "keytab"))
+                .arg(principal),
+        );
+    }
+
+    /// Empties the principal's cache.
+    pub fn kdestroy(&self, principal: &str) {
+        succeed(&mut self.command("kdestroy", principal));
+    }
+}
+
+fn succeed(command: &mut Command) {
+    let output = command.output().expect(INSTALL_HINT);
+    assert!(output.status.success(), "{command:?}: {output:?}");
+}
+
+impl Drop for Kdc {
+    fn drop(&mut self) {
+        if let Some(server) = &mut self.server {
+            let _ = server.kill();
+            let _ = server.wait();
+        }
+    }
+}
