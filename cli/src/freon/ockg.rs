@@ -99,10 +99,16 @@ impl Work {
 /// Creates the volume and bucket if they do not exist.
 pub(super) async fn ensure_bucket(objects: &Objects, target: &TargetBucket) -> Result<()> {
     let (volume, bucket) = (&target.volume, &target.bucket);
-    ignore_status(
-        Status::VolumeAlreadyExists,
-        objects.create_volume(volume, None).await,
-    )?;
+    // A user may lack the right to create them.
+    if objects.info_bucket(volume, bucket).await.is_ok() {
+        return Ok(());
+    }
+    if objects.info_volume(volume).await.is_err() {
+        ignore_status(
+            Status::VolumeAlreadyExists,
+            objects.create_volume(volume, None).await,
+        )?;
+    }
     let new = NewBucket::default();
     let created = objects.create_bucket(volume, bucket, new).await;
     ignore_status(Status::BucketAlreadyExists, created)

@@ -170,3 +170,17 @@ fn publishing_and_unpublishing_leaves_the_other_entries() {
         assert_eq!(acl(), before, "{entry}");
     }
 }
+
+#[test]
+fn tools_use_an_existing_bucket_without_the_right_to_create_it() {
+    let secure = shared_bucket();
+    secure.ok(
+        OWNER,
+        &format!("sh bucket addacl -a user:{OTHER}:c vol/bucket"),
+    );
+    secure.ok(OTHER, "freon ockg -v vol -b bucket -n 3 -s 100000 -p load");
+    secure.ok(OTHER, "freon ockv -v vol -b bucket -n 3 -p load");
+    secure.ok(OTHER, "fs -mkdir -p /vol/bucket/a/b");
+    secure.ok(OTHER, "fs -put input /vol/bucket/a/b/key");
+    secure.ok(OTHER, "fs -rm -r -skipTrash /vol/bucket/a");
+}
