@@ -227,7 +227,9 @@ impl ScmServer {
         )
         .await?;
         let mut serving = listeners.serve(&scm, audit.clone());
-        serving.extend(logins.map(|listener| login::serve(listener, scm.clone(), audit)));
+        serving.extend(
+            logins.map(|listener| login::serve(listener, &options.config, scm.clone(), audit)),
+        );
         let leadership = tokio::spawn(leadership::track(scm.clone()));
         start_workers(&scm);
         if let Some((own, live)) = renewal {

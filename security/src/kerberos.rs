@@ -12,7 +12,7 @@ use libgssapi::name::Name;
 use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL};
 use ozone_proto::scm::{LoginRequest, LoginResponse};
 
-/// The host in the subject of a certificate that a ticket has obtained. Such a certificate cannot renew itself.
+/// The host in the subject of a certificate that a ticket has obtained.
 pub const LOGIN_HOST: &str = "kerberos";
 
 #[allow(unsafe_code)]
@@ -30,6 +30,11 @@ pub enum KerberosError {
     /// The peer has not completed mutual authentication in one round trip.
     #[error("the peer has not completed Kerberos authentication")]
     Incomplete,
+    /// The keytab has the key of the ticket, but for another service.
+    #[error(
+        "the ticket is for {0}, which is not the principal of SCM (hdds.scm.kerberos.principal)"
+    )]
+    OtherServer(String),
     /// No rule maps the principal to a user.
     #[error(
         "the principal {0} maps to no user: add an auth_to_local rule to krb5.conf on the hosts of SCM"
@@ -59,8 +64,8 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// Verifies the ticket in a request.
-    pub fn new(request: &LoginRequest) -> Result<Self, KerberosError> {
+    /// Verifies the ticket in a request. It must be for `server`, in which `_HOST` stands for any host.
+    pub fn new(request: &LoginRequest, server: &str) -> Result<Self, KerberosError> {
         let mut context = ServerCtx::new(None);
         let token = context
             .step(&request.token, None)?
@@ -68,6 +73,10 @@ impl Accepted {
         let token = token
             .filter(|_| context.is_complete())
             .ok_or(KerberosError::Incomplete)?;
+        let target = context.target_name()?.to_string();
+        if !is_same_server(server, &target) {
+            return Err(KerberosError::OtherServer(target));
+        }
         let principal = context.source_name()?;
         let user = principal.local_name(Some(GSS_MECH_KRB5)).ok();
         let user = user.and_then(|name| String::from_utf8(name.to_vec()).ok());
@@ -86,6 +95,18 @@ impl Accepted {
             sealed_bundle: self.context.wrap(true, bundle.as_bytes())?.to_vec().into(),
             token: self.token.into(),
         })
+    }
+}
+
+/// Other services may share the keytab, and the holders of their keys can forge tickets for them.
+fn is_same_server(configured: &str, target: &str) -> bool {
+    let target = match configured.contains('@') {
+        true => target,
+        false => target.split('@').next().unwrap_or_default(),
+    };
+    match configured.split_once("_HOST") {
+        Some((before, after)) => target.starts_with(before) && target.ends_with(after),
+        None => target == configured,
     }
 }
 

@@ -21,7 +21,8 @@ use crate::signer::scm_policy;
 
 /// Configuration key of the address at which SCM takes tickets.
 pub const ADDRESS: &str = "ozone.scm.kerberos.address";
-const PRINCIPAL: &str = "hdds.scm.kerberos.principal";
+/// Configuration key of the principal of SCM.
+pub const PRINCIPAL: &str = "hdds.scm.kerberos.principal";
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Minimum interval between logins. A ticket that nothing has renewed gives no later expiry.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
@@ -119,11 +120,23 @@ impl Login {
         }
     }
 
+    /// A refusal may stem from the keytab or the clock of one SCM, so each gets its turn to be asked first.
     async fn once(&self) -> Result<Credentials, LoginError> {
+        let mut scms = self.scms.clone();
+        for _ in 1..scms.len() {
+            match self.at_any(scms.clone()).await {
+                Err(LoginError::Refused(_)) => scms.rotate_left(1),
+                outcome => return outcome,
+            }
+        }
+        self.at_any(scms).await
+    }
+
+    async fn at_any(&self, scms: Vec<String>) -> Result<Credentials, LoginError> {
         let channels = Arc::new(Channels::new(TcpNet::shared(), ClientIdentity::Plaintext));
         let (clock, rng) = (Arc::new(SystemClock::new()), Arc::new(OsRng));
-        let failover = Failover::new(self.scms.clone(), clock, rng, scm_policy(DEADLINE))
-            .with_liveness(channels.clone());
+        let failover =
+            Failover::new(scms, clock, rng, scm_policy(DEADLINE)).with_liveness(channels.clone());
         match failover
             .call(|server: String| self.exchange(&channels, server))
             .await

@@ -42,6 +42,10 @@ pub(crate) struct StaleRetries {
 impl StaleRetries {
     /// Records that a call of `thread` fails with ESTALE.
     pub(crate) fn expect(&self, thread: u32) {
+        self.insert(thread, Vec::new());
+    }
+
+    fn insert(&self, thread: u32, pins: Vec<oneshot::Sender<()>>) {
         let mut retries = self.retries.lock();
         retries.retain(|retry| retry.thread != thread);
         if retries.len() == MAX_THREADS {
@@ -50,7 +54,7 @@ impl StaleRetries {
         retries.push(Retry {
             thread,
             since: Instant::now(),
-            pins: Vec::new(),
+            pins,
         });
         self.any.store(true, Ordering::Release);
     }
@@ -105,8 +109,13 @@ impl Vfs {
                 Err(_) => return Ok(reply),
             }
             let (pin, dropped) = oneshot::channel();
-            self.stale_retries
-                .with(caller.pid, |retries, at| retries[at].pins.push(pin));
+            let mut pins = self
+                .stale_retries
+                .take(caller.pid)
+                .map(|retry| retry.pins)
+                .unwrap_or_default();
+            pins.push(pin);
+            self.stale_retries.insert(caller.pid, pins);
             let vfs = self.clone();
             tokio::spawn(async move {
                 let _ = tokio::time::timeout(PATIENCE, dropped).await;

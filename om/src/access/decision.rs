@@ -156,6 +156,21 @@ impl Principal {
             Some(Effect::Deny(name)) => {
                 Err(format!("statement {name} of the bucket policy denies it"))
             }
+            // Under its new name, the mover may be able to read the key.
+            Some(Effect::Allow)
+                if right == Right::Move
+                    && policy.map(|it| {
+                        policy::evaluate(
+                            it,
+                            &Question {
+                                action: "getobject",
+                                ..question(&inside)
+                            },
+                        )
+                    }) != Some(Effect::Allow) =>
+            {
+                Ok(false)
+            }
             Some(Effect::Allow) => Ok(!(place.is_detached || right.reaches_below(place))),
         }
     }

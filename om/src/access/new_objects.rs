@@ -119,7 +119,11 @@ pub(crate) fn inherit(
 pub(crate) fn give_to_bucket_owner(row: &mut InodeRow, bucket: &BucketRow) {
     row.owner.clone_from(&bucket.owner);
     if let Some(root) = &bucket.inode {
-        (row.uid, row.gid) = (root.uid, root.gid);
+        row.uid = root.uid;
+        // A set-gid parent has chosen the group.
+        if row.mode & 0o2000 == 0 {
+            row.gid = root.gid;
+        }
     }
 }
 

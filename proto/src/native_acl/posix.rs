@@ -261,7 +261,12 @@ impl InodeRow {
             let covered = kept
                 .get(&class)
                 .map_or(0, |bits| bits & self.bits_for(cover.grants()));
-            let entry = self.entry_for(class, self.rights_for(covered));
+            let may_delete =
+                self.is_directory() && covered & (W | X) == W | X && self.mode & STICKY == 0;
+            let entry = self.entry_for(
+                class,
+                self.rights_for(covered) | if may_delete { DELETE } else { 0 },
+            );
             if entry.rights != 0 {
                 AclEdit::Add(&entry).apply(&mut self.acls);
             }

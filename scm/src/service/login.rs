@@ -32,6 +32,7 @@ const CONCURRENCY: usize = 4;
 struct LoginService {
     scm: Arc<Scm>,
     audit: Option<AuditLog>,
+    principal: Arc<str>,
     slots: Arc<Semaphore>,
 }
 
@@ -62,15 +63,30 @@ pub(crate) async fn bind(
     bound.map(Some).map_err(failed)
 }
 
-pub(crate) fn serve(listener: Listener, scm: Arc<Scm>, audit: Option<AuditLog>) -> ServerHandle {
+pub(crate) fn serve(
+    listener: Listener,
+    config: &Config,
+    scm: Arc<Scm>,
+    audit: Option<AuditLog>,
+) -> ServerHandle {
     let slots = Arc::new(Semaphore::new(CONCURRENCY));
-    let service = ScmLoginServiceServer::new(LoginService { scm, audit, slots });
+    let principal = config.get(login::PRINCIPAL).unwrap_or_default().into();
+    let service = ScmLoginServiceServer::new(LoginService {
+        scm,
+        audit,
+        principal,
+        slots,
+    });
     listener.serve(Routes::new(service.max_decoding_message_size(MAX_REQUEST)))
 }
 
 /// Returns the user and the reply, or the reason for a refusal. Blocks.
-fn exchange(scm: &Scm, request: &LoginRequest) -> Result<(String, LoginResponse), String> {
-    let ticket = Accepted::new(request).map_err(|error| error.to_string())?;
+fn exchange(
+    scm: &Scm,
+    principal: &str,
+    request: &LoginRequest,
+) -> Result<(String, LoginResponse), String> {
+    let ticket = Accepted::new(request, principal).map_err(|error| error.to_string())?;
     let issued = scm
         .login_credentials(&ticket.user, ticket.lifetime)
         .map_err(|error| error.to_string())?;
@@ -93,9 +109,10 @@ impl ScmLoginService for LoginService {
             .get::<PeerInfo>()
             .map(|peer| peer.address.ip());
         let (scm, slot) = (self.scm.clone(), self.slots.clone().acquire_owned().await);
+        let principal = self.principal.clone();
         let work = move || {
             let _slot = slot;
-            exchange(&scm, request.get_ref())
+            exchange(&scm, &principal, request.get_ref())
         };
         let outcome = ozone_kv::blocking(work)
             .await

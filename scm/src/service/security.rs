@@ -73,7 +73,7 @@ impl ScmPeerService for SecurityService {
 
 impl SecurityService {
     /// Authorizes a signing request. An SCM may request any certificate, a join bundle may request the node types that
-    /// it lists, and other callers may only renew their own.
+    /// it lists, and servers may only renew their own.
     fn may_sign(&self, request: &Request<SignCertificateRequest>) -> Result<(), Status> {
         const ROLES: &[Role] = &[
             Role::Om,
@@ -88,8 +88,8 @@ impl SecurityService {
         let requested = request.get_ref();
         let may = match caller.role {
             Role::Scm => true,
-            // It would outlive the ticket.
-            Role::Client if caller.host == ozone_security::kerberos::LOGIN_HOST => false,
+            // A certificate for a ticket or a job must not outlive its period.
+            Role::Client => false,
             Role::Join => caller.id.split(',').any(|kind| kind == requested.node_type),
             role => role.node_type() == requested.node_type && requested.node_uuid == caller.id,
         };
