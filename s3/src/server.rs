@@ -272,8 +272,23 @@ async fn handle(
             (None, Ok(())) => {
                 let body = chunks::bounded(&parts.headers, body);
                 let body = body_digests::watch(&mut parts, body);
-                let request = Request::from_parts(parts, body);
-                service.call(request).await.map_err(text)
+                let is_unsigned =
+                    matches!(signature::find(&parts), Ok(signature::Signed::Anonymous));
+                match service.call(Request::from_parts(parts, body)).await {
+                    // Such replies come before the check of rights.
+                    Ok(response)
+                        if is_unsigned && matches!(response.status().as_u16(), 400 | 405 | 501) =>
+                    {
+                        let refusal = s3s::s3_error!(
+                            AccessDenied,
+                            "Access Denied: the request is not signed"
+                        );
+                        refusal
+                            .to_http_response()
+                            .map_err(|error| error.to_string())
+                    }
+                    response => response.map_err(text),
+                }
             }
             (None, Err(refusal)) => refusal
                 .to_http_response()
