@@ -34,7 +34,7 @@ command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup,
   fail "/dev/fuse is missing: load the fuse module (modprobe fuse), or run the container with --device /dev/fuse"
 [[ $(uname -m) != x86_64 ]] || grep -qw avx2 /proc/cpuinfo ||
   fail "this processor lacks AVX2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v3'"
-install g++ libclang-dev libkrb5-dev mold fuse3
+install g++ libclang-dev libkrb5-dev pkgconf mold fuse3
 [[ -n ${1:-} ]] || exit 0
 install dpkg-dev
 [[ $1 == test ]] || exit 0
