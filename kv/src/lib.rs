@@ -16,6 +16,7 @@ mod options;
 mod overlay;
 mod range;
 mod read_cache;
+mod row_cache;
 mod swap;
 mod table;
 #[cfg(test)]
@@ -31,6 +32,7 @@ pub use options::{BlockCache, DbOptions, TableKind, TableSpec};
 pub use overlay::Overlay;
 pub use range::{KeyRange, key_after, prefix_end};
 pub use read_cache::ReadCache;
+pub use row_cache::{Generation, RowCache};
 pub use swap::{finish_swap, swap_in};
 pub use table::Table;
 pub use view::{ReadView, Row};

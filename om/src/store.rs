@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ozone_common::disk::RealDisk;
 use ozone_kv::{
-    BlockCache, Db, DbOptions, KeyRange, KvError, Overlay, ReadView, Snapshot, TableSpec,
-    finish_swap, key_after,
+    BlockCache, Db, DbOptions, Generation, KeyRange, KvError, Overlay, ReadView, RowCache,
+    Snapshot, TableSpec, finish_swap, key_after,
 };
 
 use crate::apply::BatchOverlay;
@@ -30,6 +30,14 @@ const QUEUES: &[Table] = &[
     tables::CHANGE_LOG,
 ];
 
+/// Tables of which nearly every request reads a row.
+const CACHED: [Table; 4] = [
+    tables::VOLUME,
+    tables::VOLUME_ID,
+    tables::BUCKET,
+    tables::BUCKET_ID,
+];
+
 /// Unflushed bytes above which the write time dominates the fixed cost of a flush.
 const FLUSH_THRESHOLD: u64 = 8 << 20;
 
@@ -38,7 +46,9 @@ const CLOSE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The open database.
 pub struct Store {
+    /// Only [`Store::write`] may change it.
     pub db: Arc<Db>,
+    cache: RowCache,
 }
 
 /// Returns each table with its access pattern.
@@ -67,7 +77,10 @@ impl Store {
             ..DbOptions::without_wal()
         };
         let db = Db::open(&path, &specs(), options).map_err(fault)?;
-        Ok(Self { db: Arc::new(db) })
+        Ok(Self {
+            db: Arc::new(db),
+            cache: RowCache::new(CACHED.map(|table| table.0)),
+        })
     }
 
     /// Blocks until all other references are dropped, then closes the database.
@@ -95,17 +108,29 @@ impl Store {
 
     /// Writes the changes atomically. They are durable only after a flush.
     pub fn write(&self, changes: BatchOverlay) -> Result<()> {
-        self.db.write(&changes.into_batch(), false).map_err(fault)
+        let batch = changes.into_batch();
+        self.cache
+            .write(&batch, || self.db.write(&batch, false))
+            .map_err(fault)
     }
 
     /// Returns a view that later writes do not affect.
     pub fn view(&self) -> View<'_> {
-        View(self.db.snapshot())
+        self.view_by(Db::snapshot)
     }
 
     /// Like [`view`](Self::view), but reads that need the disk fail with [`OmError::NotInMemory`].
     pub fn view_in_memory(&self) -> View<'_> {
-        View(self.db.snapshot_in_memory())
+        self.view_by(Db::snapshot_in_memory)
+    }
+
+    fn view_by(&self, snapshot: impl FnOnce(&Db) -> Snapshot<'_>) -> View<'_> {
+        let generation = self.cache.generation();
+        View {
+            snapshot: snapshot(&self.db),
+            cache: &self.cache,
+            generation,
+        }
     }
 
     /// Everything written so far is on disk when this returns.
@@ -128,18 +153,24 @@ impl Store {
 }
 
 /// A consistent point-in-time view of the database.
-pub struct View<'a>(Snapshot<'a>);
+pub struct View<'a> {
+    snapshot: Snapshot<'a>,
+    cache: &'a RowCache,
+    generation: Generation,
+}
 
 impl View<'_> {
     /// Calls `visit` with every key and value of `table`, in key order, without filling the block cache.
     pub fn for_each(&self, table: Table, visit: impl FnMut(&[u8], &[u8])) -> Result<()> {
-        self.0.for_each(table.0, visit).map_err(fault)
+        self.snapshot.for_each(table.0, visit).map_err(fault)
     }
 }
 
 impl Rows for View<'_> {
     fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        get(&self.0, table, key)
+        self.cache
+            .get((&self.snapshot, self.generation), table.0, key)
+            .map_err(fault)
     }
 
     fn scan(
@@ -149,11 +180,11 @@ impl Rows for View<'_> {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
-        scan(&self.0, table, prefix, after, limit)
+        scan(&self.snapshot, table, prefix, after, limit)
     }
 
     fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
-        scan_back(&self.0, table, prefix, at, limit)
+        scan_back(&self.snapshot, table, prefix, at, limit)
     }
 }
 
