@@ -29,9 +29,6 @@ pub enum AdminOmCommand {
     Roles {
         #[command(flatten)]
         service: OmService,
-        /// Prints JSON
-        #[arg(long)]
-        json: bool,
         /// Prints a table
         #[arg(long, conflicts_with = "json")]
         table: bool,
@@ -74,15 +71,25 @@ pub enum AdminOmCommand {
     },
 }
 
-/// Selects one of the configured OM services.
+/// The options of every subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct OmService {
     /// The OM service, if ozone.om.service.ids names several (also -id)
     #[arg(long, alias = "om-service-id")]
     service_id: Option<String>,
+    /// Prints JSON
+    #[arg(long)]
+    json: bool,
 }
 
 impl OmService {
+    async fn report(&self, json: serde_json::Value, text: &str) -> Result<()> {
+        match self.json {
+            true => print_json(&json).await,
+            false => print_line(text).await,
+        }
+    }
+
     async fn connect(&self, config: &Config) -> Result<Client> {
         let chosen = self
             .service_id
@@ -99,11 +106,9 @@ pub fn run_admin_om(command: AdminOmCommand, config: &Config) -> LocalBoxFuture<
 
 async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
     match command {
-        AdminOmCommand::Roles {
-            service,
-            json,
-            table,
-        } => print_roles(&service.connect(config).await?, json, table).await,
+        AdminOmCommand::Roles { service, table } => {
+            print_roles(&service.connect(config).await?, service.json, table).await
+        }
         AdminOmCommand::Transfer {
             service, node_id, ..
         } => {
@@ -113,7 +118,12 @@ async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
                 None => transfer_to_any(&client).await?,
             }
             let node = node_id.as_deref().unwrap_or("random node");
-            print_line(&format!("Transfer leadership successfully to {node}.")).await
+            service
+                .report(
+                    json!({ "leader": node_id }),
+                    &format!("Transfer leadership successfully to {node}."),
+                )
+                .await
         }
         AdminOmCommand::Decommission {
             service,
@@ -122,7 +132,12 @@ async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
             ..
         } => {
             decommission(&service.connect(config).await?, &nodeid, node_host_address).await?;
-            print_line(&format!("Successfully decommissioned OM {nodeid}")).await
+            service
+                .report(
+                    json!({ "decommissioned": nodeid }),
+                    &format!("Successfully decommissioned OM {nodeid}"),
+                )
+                .await
         }
         AdminOmCommand::Checksum { service } => compare(&service.connect(config).await?).await,
     }

@@ -43,6 +43,8 @@ pub(crate) enum CliError {
     Local { path: PathBuf, source: io::Error },
     #[error("{} exists. Download would overwrite an existing file. Aborting.", .0.display())]
     Exists(PathBuf),
+    #[error("Error: token operation failed as token file: {} containing encoded token doesn't exist.", .0.display())]
+    NoTokenFile(PathBuf),
     /// The key to read is a directory.
     #[error("NOT_A_FILE {key} is not a file")]
     NotAFile { key: String },

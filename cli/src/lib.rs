@@ -30,6 +30,7 @@ mod sh;
 mod shell;
 mod snapshot;
 mod table;
+mod token;
 mod usage;
 mod volume;
 

@@ -1,9 +1,11 @@
-//! The commands of `ozone s3` for further keys, temporary keys and bucket policies.
+//! The commands of `ozone s3` for further keys, temporary keys, canned ACLs and bucket policies.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use ozone_client::Client;
+use ozone_client::objects::{AclTarget, KeyName, canned_acl};
+use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{CreateS3KeyRequest, S3Key};
 use ozone_common::units::parse_duration;
 use serde::Serialize;
@@ -41,6 +43,17 @@ pub(crate) enum AccessCommand {
         #[command(flatten)]
         user: User,
         access_id: String,
+    },
+    /// Make a bucket or a key public or private; `ozone sh bucket addacl` grants rights to single users
+    #[command(name = "setacl", visible_alias = "set-acl")]
+    SetAcl {
+        #[command(flatten)]
+        bucket: Bucket,
+        /// A canned ACL: private, public-read, public-read-write or authenticated-read
+        acl: String,
+        /// Change this key instead of the bucket
+        #[arg(long)]
+        key: Option<String>,
     },
     /// Replace the policy of a bucket
     #[command(name = "setpolicy", visible_alias = "set-policy")]
@@ -95,6 +108,29 @@ async fn read_policy(file: PathBuf) -> Result<String> {
     }
 }
 
+async fn set_acl(
+    client: &Client,
+    (volume, bucket): (&str, &str),
+    key: Option<&str>,
+    acl: &str,
+) -> Result<()> {
+    let unknown = || {
+        CliError::Argument(format!(
+            "the canned ACL {acl:?} is unknown: see `ozone s3 setacl --help`"
+        ))
+    };
+    let entries = canned_acl(acl, key.is_some()).ok_or_else(unknown)?;
+    let target = AclTarget {
+        kind: key.map_or(ObjectType::Bucket, |_| ObjectType::Key),
+        name: KeyName {
+            volume,
+            bucket,
+            key: key.unwrap_or_default(),
+        },
+    };
+    Ok(client.objects().set_grants(target, entries, true).await?)
+}
+
 impl AccessCommand {
     /// Returns the OM service that the command names.
     pub(crate) fn service(&self) -> Option<&str> {
@@ -102,7 +138,8 @@ impl AccessCommand {
             Self::CreateKey { user, .. }
             | Self::ListKeys { user }
             | Self::DeleteKey { user, .. } => user.service.as_deref(),
-            Self::SetPolicy { bucket, .. }
+            Self::SetAcl { bucket, .. }
+            | Self::SetPolicy { bucket, .. }
             | Self::GetPolicy(bucket)
             | Self::DeletePolicy(bucket) => bucket.service.as_deref(),
         }
@@ -142,6 +179,9 @@ impl AccessCommand {
             Self::DeleteKey { user, access_id } => Ok(objects
                 .delete_s3_key(&user.name(client), &access_id)
                 .await?),
+            Self::SetAcl { bucket, acl, key } => {
+                set_acl(client, bucket.names(s3_volume), key.as_deref(), &acl).await
+            }
             Self::SetPolicy { bucket, file } => {
                 let (volume, name) = bucket.names(s3_volume);
                 Ok(objects

@@ -16,6 +16,7 @@ use crate::key::KeyCommand;
 use crate::script;
 use crate::shell::Shell;
 use crate::snapshot::SnapshotCommand;
+use crate::token::TokenCommand;
 use crate::volume::VolumeCommand;
 
 /// The arguments of `ozone sh`.
@@ -70,6 +71,12 @@ enum Noun {
     Snapshot {
         #[command(subcommand)]
         command: Option<SnapshotCommand>,
+    },
+    /// Get, show, renew and cancel delegation tokens
+    #[command(disable_help_subcommand = true)]
+    Token {
+        #[command(subcommand)]
+        command: Option<TokenCommand>,
     },
 }
 
@@ -134,6 +141,10 @@ async fn run(args: ShArgs, shell: &Shell<'_>) -> Result<()> {
         Some(Noun::Prefix {
             command: Some(command),
         }) => command.run(shell, ObjectType::Prefix).await,
+        Some(Noun::Token {
+            command: Some(command),
+        }) => command.run(shell).await,
+        Some(Noun::Token { command: None }) => Err(missing::<ShArgs>(Some("token"))),
         Some(Noun::Prefix { command: None }) => Err(missing::<ShArgs>(Some("prefix"))),
         Some(Noun::Snapshot { command: None }) => Err(missing::<ShArgs>(Some("snapshot"))),
         Some(Noun::Volume { command: None }) => Err(missing::<ShArgs>(Some("volume"))),

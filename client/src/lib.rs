@@ -12,6 +12,7 @@ pub mod objects;
 pub mod ofs;
 mod om;
 pub mod session;
+pub mod tokens;
 
 use std::sync::Arc;
 

@@ -164,6 +164,14 @@ impl Namespace {
         complete_inode(call!(self.om, GetAttr, request)?.inode)
     }
 
+    /// Fails with `PERMISSION_DENIED` unless the caller has the right, and with `INVALID_REQUEST` if ACLs are off.
+    pub async fn check_access(
+        &self,
+        request: ozone_proto::namespace::CheckAccessRequest,
+    ) -> Result<()> {
+        call!(self.om, CheckAccess, request).map(drop)
+    }
+
     /// Returns the current location of an inode. Fails with `STALE` if it has no name.
     pub async fn locate(&self, object_id: u64) -> Result<InodeRef> {
         let request = ozone_proto::namespace::LocateRequest { object_id };

@@ -333,7 +333,7 @@ fn wake_repairer(node: &Arc<Node>, workers: &Arc<Workers>) {
 
 /// Roles that may send container commands: clients, datanodes that forward chunks, and OMs that pack inline data into
 /// blocks.
-const BLOCK_CALLERS: &[Role] = &[Role::Client, Role::Datanode, Role::Om];
+const BLOCK_CALLERS: &[Role] = &[Role::Client, Role::Token, Role::Datanode, Role::Om];
 
 fn serve(
     node: &Arc<Node>,

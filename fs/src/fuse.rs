@@ -430,7 +430,8 @@ impl Filesystem for Fuse {
     }
 
     fn opendir(&self, req: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let opened = std::future::ready(self.vfs.open_dir(ino.0));
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let opened = async move { vfs.open_dir_for(&caller, ino.0).await };
         self.run(req, "opendir", reply, opened, |reply, handle| {
             reply.opened(FileHandle(handle), FopenFlags::empty())
         });
@@ -474,6 +475,12 @@ impl Filesystem for Fuse {
         let vfs = self.vfs.clone();
         let work = async move { vfs.fsync_dir(fh.0).await };
         self.run(req, "fsyncdir", reply, work, done);
+    }
+
+    fn access(&self, req: &Request, ino: INodeNo, mask: fuser::AccessFlags, reply: ReplyEmpty) {
+        let (vfs, caller) = (self.vfs.clone(), caller_of(req));
+        let work = async move { vfs.access(&caller, vfs.ino(ino.0), mask.bits()).await };
+        self.run(req, "access", reply, work, done);
     }
 
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {

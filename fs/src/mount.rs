@@ -198,9 +198,14 @@ fn vfs_options(path: &Path, options: &MountOptions) -> VfsOptions {
         description,
         dirty_limit: options.dirty_limit,
         cached_inodes: options.cached_inodes,
-        ttl: options.ttl,
+        ttl: if options.asks_om {
+            Default::default()
+        } else {
+            options.ttl
+        },
         soft: options.soft,
-        sync: options.sync,
+        sync: options.sync || options.asks_om,
+        asks_om: options.asks_om,
         relatime: options.relatime && !options.read_only,
         passthrough: !options.verify_always,
     }
@@ -254,14 +259,20 @@ fn config(options: &MountOptions) -> Config {
         MountOption::FSName(options.source.clone()),
         // The type shows as fuse.ozone. (`Subtype` of fuser does not reach the kernel.)
         MountOption::CUSTOM("subtype=ozone".to_owned()),
-        MountOption::DefaultPermissions,
         pick(options.relatime, MountOption::Atime, MountOption::NoAtime),
         pick(options.read_only, MountOption::RO, MountOption::RW),
         pick(options.sync, MountOption::Sync, MountOption::Async),
         pick(options.noexec, MountOption::NoExec, MountOption::Exec),
         pick(options.nosuid, MountOption::NoSuid, MountOption::Suid),
-        pick(options.nodev, MountOption::NoDev, MountOption::Dev),
+        pick(
+            options.nodev || options.asks_om,
+            MountOption::NoDev,
+            MountOption::Dev,
+        ),
     ];
+    config
+        .mount_options
+        .extend((!options.asks_om).then_some(MountOption::DefaultPermissions));
     config.acl = if options.allow_other {
         SessionACL::All
     } else {

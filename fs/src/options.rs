@@ -52,6 +52,9 @@ pub struct MountOptions {
     /// `read=follower`: lookups and listings go to all OMs in turn, and only the leader's replies are cached. With
     /// `read=leader`, they go to the leader. `None` leaves the choice to `ozone.client.follower.read.enabled`.
     pub follower_reads: Option<bool>,
+    /// `rights=om`: the OM checks and audits each call, by the rules of all other interfaces. With `rights=kernel`
+    /// (default), the kernel checks modes and POSIX ACLs.
+    pub asks_om: bool,
     /// The executable that runs the [guard](crate::guard). Without a guard, killing this process can leave a hung
     /// mount.
     pub guard: Option<PathBuf>,
@@ -79,6 +82,7 @@ impl Default for MountOptions {
             read_ahead: 4 << 20,
             verify_always: false,
             follower_reads: None,
+            asks_om: false,
             guard: None,
         }
     }
@@ -134,6 +138,8 @@ impl MountOptions {
             ("verify", Some("once")) => self.verify_always = false,
             ("read", Some("follower")) => self.follower_reads = Some(true),
             ("read", Some("leader")) => self.follower_reads = Some(false),
+            ("rights", Some("om")) => self.asks_om = true,
+            ("rights", Some("kernel")) => self.asks_om = false,
             (name, _) if is_ignored(name) => {}
             _ => {
                 return Err(MountError::Option {
@@ -152,7 +158,7 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// The mount options, as listed in errors and help texts.
 pub const SUPPORTED_OPTIONS: &str = "ro, rw, sync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
                      hard, soft=SECONDS, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
-                     cached_inodes=N, read=leader, read=follower, verify=always or verify=once";
+                     cached_inodes=N, read=leader, read=follower, rights=kernel, rights=om, verify=always or verify=once";
 
 /// Whether the option is meant for another tool, or is always in effect.
 fn is_ignored(name: &str) -> bool {

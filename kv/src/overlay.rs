@@ -44,6 +44,12 @@ impl<V: ReadView> Overlay<V> {
         self.tables.is_empty()
     }
 
+    /// Returns the keys that were put or deleted one by one, in order, with their new values.
+    pub fn changed_rows(&self, table: &str) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let rows = self.tables.get(table).into_iter().flat_map(|it| &it.rows);
+        rows.map(|(key, value)| (key.as_slice(), value.as_deref()))
+    }
+
     /// Adds all changes of `batch`.
     pub fn apply(&mut self, batch: Batch) {
         batch.into_iter().for_each(|op| self.change(op));

@@ -105,6 +105,7 @@ impl CommandContext {
         };
         let response = operation(&mut apply)?;
         usage::settle(&mut apply)?;
+        usage::owners::settle(&mut apply)?;
         change_log::write(&mut apply)?;
         let changes = apply.changes;
         rows.apply(apply.rows.into_batch());

@@ -12,7 +12,9 @@ use uuid::Uuid;
 use crate::error::{OmError, Result};
 
 /// Layout of the data that this software reads and writes. Layout 2 added bucket ids to keys (docs/adr/0009).
-pub const LAYOUT_VERSION: u32 = ACL_LAYOUT;
+pub const LAYOUT_VERSION: u32 = OWNER_LAYOUT;
+/// The layout that counts the usage of users and groups, and has delegation tokens.
+pub const OWNER_LAYOUT: u32 = 5;
 /// The layout that has native ACLs, policies and several S3 keys, and that checks rights when it applies a command.
 pub const ACL_LAYOUT: u32 = 4;
 /// The layout that counts the usage of directories, enforces quotas, and checks the generation of a key.

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use crate::comparisons::Comparisons;
 use crate::delegations::Delegations;
 use crate::error::{OmError, Result};
-use crate::layout::QUOTA_LAYOUT;
+use crate::layout::OWNER_LAYOUT;
 use crate::leases::{Leases, Notice};
 use crate::locks::Locks;
 use crate::members::check_layout;
@@ -124,7 +124,7 @@ impl Leader {
             check_layout(layout, body.since_layout())?;
         }
         let reply = self.tenure.propose(request.encode_to_vec().into()).await?;
-        if layout < QUOTA_LAYOUT {
+        if layout < OWNER_LAYOUT {
             // The command may have created a bucket without counters.
             self.recount_due.notify_one();
         }

@@ -10,7 +10,7 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_raft::Group;
 
-use crate::access::{Principal, Visible};
+use crate::access::{Principal, Remembered, Visible};
 use crate::admins::Admins;
 use crate::blocks::Blocks;
 use crate::disk_space::DiskSpace;
@@ -39,6 +39,7 @@ pub struct Replica {
     pub rng: Arc<dyn Rng>,
     pub admins: Admins,
     pub users: Users,
+    pub(crate) token_periods: crate::ops::delegation_tokens::Periods,
 }
 
 impl Replica {
@@ -83,14 +84,15 @@ impl Replica {
     ) -> Result<Reply> {
         let checked = principal.clone();
         let read = move |rows: &View<'_>| {
-            let listing = checked
-                .as_ref()
-                .map(|principal| principal.check(&prepared, rows))
-                .transpose()?;
-            match checked.as_deref().zip(listing.flatten()) {
-                None => ops::read(&prepared, rows),
-                filter => ops::read(&prepared, &Visible::new(rows, filter)),
-            }
+            let Some(principal) = checked.as_deref() else {
+                return ops::read(&prepared, rows);
+            };
+            let rows = Remembered::new(rows);
+            let listing = principal.check(&prepared, &rows)?;
+            ops::read(
+                &prepared,
+                &Visible::new(&rows, Some(principal).zip(listing)),
+            )
         };
         let mut reply = match body.row_bound() {
             RowBound::Few => self.read_cached(read).await?,

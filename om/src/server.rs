@@ -290,7 +290,7 @@ impl OmServer {
             serving,
             audit,
             members: Default::default(),
-            guard: guard(&[Role::Client]),
+            guard: guard(&[Role::Client, Role::Token]),
             cluster_id: version.cluster_id.parse().map_err(start)?,
         });
         let client = serve_clients(listener, &service);
@@ -389,6 +389,8 @@ fn replica(
         rng: options.rng.clone(),
         admins: Admins::from_config(&options.config),
         users: Users::new(options.clock.clone()),
+        token_periods: crate::ops::delegation_tokens::Periods::from_config(&options.config)
+            .map_err(start)?,
     })
 }
 

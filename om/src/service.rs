@@ -10,6 +10,7 @@ use ozone_proto::om::{OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse
 use ozone_rpc::server::PeerInfo;
 use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER};
 use ozone_security::guard::Guard;
+use ozone_security::identity::Role;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 
@@ -18,6 +19,7 @@ use crate::callers::{Peer, SUPERUSER, authenticate};
 use crate::follower::Follower;
 use crate::members::ClientAddresses;
 use crate::operation::Operation;
+use crate::ops::delegation_tokens;
 use crate::replica::Replica;
 use crate::runner::observed;
 use crate::state_machine::build_response;
@@ -45,7 +47,7 @@ impl OzoneManagerService for OmService {
         if expected.is_some_and(|expected| *expected != self.cluster_id) {
             return Err(self.other_cluster());
         }
-        let mut response = self.serve(request).await?;
+        let mut response = Response::new(self.serve(request).await?);
         let metadata = response.metadata_mut();
         metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
         if let Some(members) = self.members.get(&self.replica) {
@@ -66,7 +68,7 @@ impl OmService {
         status
     }
 
-    async fn serve(&self, request: Request<OmRequest>) -> Result<Response<OmResponse>, Status> {
+    async fn serve(&self, request: Request<OmRequest>) -> Result<OmResponse, Status> {
         let caller = self.guard.admit(&request)?;
         let ip = request
             .extensions()
@@ -93,24 +95,30 @@ impl OmService {
             &mut request,
         );
         if let Err(error) = checked.await {
-            return Ok(Response::new(
-                entry.finish(build_response(&request, Err(error))),
-            ));
+            return Ok(entry.finish(build_response(&request, Err(error))));
         }
-        let Some(runner) = self.serving.runner_soon(&self.replica).await else {
+        let runner = self.serving.runner_soon(&self.replica).await;
+        if let Some(holder) = caller.as_ref().filter(|it| it.role == Role::Token) {
+            let admitted = match &runner {
+                Some(runner) => {
+                    Box::pin(delegation_tokens::admit(&runner.leader, holder, &request)).await
+                }
+                None => Err(self.replica.not_leader()),
+            };
+            if let Err(error) = admitted {
+                return Ok(entry.finish(build_response(&request, Err(error))));
+            }
+        }
+        let Some(runner) = runner else {
             let response = Box::pin(observed(&request, self.follower.execute(&request)));
-            return Ok(Response::new(entry.finish(response.await)));
+            return Ok(entry.finish(response.await));
         };
         if request.body.as_ref().is_some_and(Body::is_cancellable) {
-            return Ok(Response::new(
-                entry.finish(Box::pin(runner.run(request)).await),
-            ));
+            return Ok(entry.finish(Box::pin(runner.run(request)).await));
         }
         // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
         let response = tokio::spawn(async move { entry.finish(runner.run(request).await) }).await;
-        response
-            .map(Response::new)
-            .map_err(|e| Status::internal(format!("the request handler failed: {e}")))
+        response.map_err(|e| Status::internal(format!("the request handler failed: {e}")))
     }
 }
 

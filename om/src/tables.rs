@@ -16,8 +16,8 @@ macro_rules! tables {
 }
 
 tables! {
-    /// `#<name>` -> singleton values: counters, the root directory, the last snapshot. Also the rules of buckets, and
-    /// the indexes of S3 keys.
+    /// `#<name>` -> singleton values: counters, the root directory, the last snapshot. Also the rules of buckets, the
+    /// usage of owners, delegation tokens, and the indexes of S3 keys.
     META = "metaTable";
     /// `#TRANSACTIONINFO` -> the Raft position of everything in the database.
     TRANSACTION_INFO = "transactionInfoTable";
@@ -116,6 +116,29 @@ pub const SNAPSHOTS_KEY: &[u8] = b"#SNAPSHOTS";
 /// Prefix in [`META`] of the index of temporary S3 keys.
 pub const S3_EXPIRY_PREFIX: &[u8] = b"#S3EXPIRY/";
 
+/// Prefix in [`META`] of the delegation tokens, of which the oldest comes first.
+pub const TOKEN_PREFIX: &[u8] = b"#TOKEN/";
+
+/// Key in [`META`] of a DelegationToken.
+pub fn token_key(id: u64) -> Vec<u8> {
+    [TOKEN_PREFIX, &id.to_be_bytes()].concat()
+}
+
+/// Prefix in [`META`] of the OwnerUsage rows of a bucket.
+pub fn owners_prefix(bucket: u64) -> Vec<u8> {
+    [b"#OWNER/", &bucket.to_be_bytes()[..]].concat()
+}
+
+/// Prefix of the rows of one user among them. No UTF-8 text has the byte that ends the name.
+pub fn owner_prefix(bucket: u64, user: &str) -> Vec<u8> {
+    [&owners_prefix(bucket), user.as_bytes(), &[0xff]].concat()
+}
+
+/// Key in [`META`] of an OwnerUsage.
+pub fn owner_key(bucket: u64, user: &str, gid: u32) -> Vec<u8> {
+    [&owner_prefix(bucket, user)[..], &gid.to_be_bytes()].concat()
+}
+
 /// Key in [`META`] of the BucketRules of a bucket.
 pub fn rules_key(bucket: u64) -> Vec<u8> {
     [b"#RULES", &*decimal_key(&[bucket], 0)].concat()
@@ -159,6 +182,13 @@ pub fn id_key(volume: u64, bucket: u64, object: u64) -> Vec<u8> {
 /// Key of a bucket, by ids.
 pub fn bucket_id_key(volume: u64, bucket: u64) -> Vec<u8> {
     decimal_key(&[volume, bucket], 0)
+}
+
+/// Prefix of the rows of a bucket in all tables whose keys begin with the ids of volume and bucket.
+pub fn inodes_prefix(volume: u64, bucket: u64) -> Vec<u8> {
+    let mut prefix = decimal_key(&[volume, bucket], 1);
+    prefix.push(b'/');
+    prefix
 }
 
 /// Prefix of a directory's entries, in [`DIRECTORY`] and [`FILE`].

@@ -4,6 +4,7 @@
 //! checks their quotas, so only the net effect counts: replacing a key in a full bucket is allowed.
 
 pub(crate) mod limits;
+pub mod owners;
 pub mod recount;
 
 use std::collections::BTreeMap;

@@ -8,6 +8,18 @@ pub(crate) fn line(text: impl Display) -> Result<(), String> {
     write_line(&mut std::io::stdout().lock(), text)
 }
 
+/// Prints `text`, or else `json` if `as_json`.
+pub(crate) fn either(
+    as_json: bool,
+    json: serde_json::Value,
+    text: impl Display,
+) -> Result<(), String> {
+    match as_json {
+        true => line(format_args!("{json:#}")),
+        false => line(text),
+    }
+}
+
 fn write_line(out: &mut impl Write, text: impl Display) -> Result<(), String> {
     let written = writeln!(out, "{text}").and_then(|()| out.flush());
     written.map_err(|error| format!("standard output: {error}"))

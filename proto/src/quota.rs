@@ -3,7 +3,9 @@
 use std::iter::Sum;
 use std::ops::{Add, AddAssign, Neg, Sub};
 
-use crate::namespace::{Amount, BucketRow, InodeKind, InodeRow, Quota, QuotaMode, Usage};
+use crate::namespace::{
+    Amount, BucketRow, InodeKind, InodeRow, InodeShare, Quota, QuotaMode, Usage,
+};
 
 impl Add for Usage {
     type Output = Self;
@@ -123,6 +125,20 @@ impl Quota {
 }
 
 impl InodeRow {
+    /// See [`InodeShare::content_usage`].
+    pub fn content_usage(&self) -> Usage {
+        let share = InodeShare {
+            kind: self.kind,
+            size: self.size,
+            allocated: self.allocated,
+            replication: self.replication,
+            ..InodeShare::default()
+        };
+        share.content_usage()
+    }
+}
+
+impl InodeShare {
     /// Returns the usage of a file's content. Holes take no space.
     pub fn content_usage(&self) -> Usage {
         if self.kind() != InodeKind::File {
@@ -158,7 +174,7 @@ impl BucketRow {
 
     pub fn is_recount_due(&self) -> bool {
         let state = self.accounting.as_ref();
-        state.is_none_or(|state| state.recount_due || !state.counted)
+        state.is_none_or(|state| state.recount_due || !state.counted || !state.owners_counted)
     }
 
     /// Returns the sum of all reservations.

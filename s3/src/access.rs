@@ -2,9 +2,7 @@
 
 use http::HeaderMap;
 use ozone_client::Objects;
-use ozone_client::native_acl::AclEdit;
 use ozone_client::objects::{AclTarget, KeyName};
-use ozone_client::proto::AclType;
 use ozone_client::wire::om::GetBucketPolicyResponse;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use s3s::dto::*;
@@ -13,7 +11,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 use crate::buckets::owner;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::grants::{self, Holder};
+use crate::grants::Holder;
 use crate::objects::reject_versions;
 use crate::{body_digests, names};
 
@@ -35,7 +33,7 @@ impl Target<'_> {
 
     /// Replaces the entries that S3 shows. Those of addresses, and DEFAULT entries, stay. `private` closes to groups too.
     async fn put(&self, headers: &HeaderMap, body: Option<&AccessControlPolicy>) -> S3Result<()> {
-        let mut entries = match (self.holder.requested(headers)?, body) {
+        let entries = match (self.holder.requested(headers)?, body) {
             (Some(requested), _) => requested,
             (None, Some(body)) => self
                 .holder
@@ -48,23 +46,8 @@ impl Target<'_> {
             }
         };
         let is_canned = headers.contains_key("x-amz-acl");
-        // The caller may have the right to write the ACL, but not to read it.
-        let (old, _) = self
-            .objects
-            .as_process()
-            .acl(self.acl)
-            .await
-            .map_err(to_s3_error)?;
-        let is_closed = |kind| is_canned && kind == AclType::Group;
-        entries.extend(
-            old.into_iter()
-                .filter(|it| it.is_default || !(grants::is_shown(it) || is_closed(it.r#type()))),
-        );
-        let changed = self
-            .objects
-            .edit_acl(self.acl, AclEdit::Set(&entries))
-            .await;
-        changed.map(drop).map_err(to_s3_error)
+        let changed = self.objects.set_grants(self.acl, entries, is_canned).await;
+        changed.map_err(to_s3_error)
     }
 }
 

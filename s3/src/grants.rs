@@ -4,6 +4,7 @@ use http::HeaderMap;
 use ozone_client::native_acl::{
     ALL, CREATE, DELETE, EVERY, LIST, READ, READ_ACL, WRITE, WRITE_ACL,
 };
+use ozone_client::objects::canned_acl;
 use ozone_client::proto::{AclEntry, AclType};
 use s3s::dto::{Grant, Grantee, Permission, Type};
 use s3s::{S3Error, S3ErrorCode, S3Result};
@@ -98,26 +99,11 @@ impl Holder {
     }
 
     fn canned(self, name: &str) -> S3Result<Vec<AclEntry>> {
-        let (kind, permissions): (_, &[&str]) = match (&*name.trim().to_ascii_lowercase(), self) {
-            // The owner of a bucket has all rights on its keys.
-            ("private" | "bucket-owner-read" | "bucket-owner-full-control", _) => {
-                return Ok(Vec::new());
-            }
-            ("public-read", _) | ("public-read-write", Self::Key) => {
-                (AclType::Anonymous, &["READ"])
-            }
-            ("public-read-write", _) => (AclType::Anonymous, &["READ", "WRITE"]),
-            ("authenticated-read", _) => (AclType::World, &["READ"]),
-            _ => {
-                return Err(invalid(format!(
-                    "the canned ACL {name:?} is unknown: use private, public-read or grants"
-                )));
-            }
-        };
-        permissions
-            .iter()
-            .map(|permission| self.entry((kind, ""), permission))
-            .collect()
+        canned_acl(name, self == Self::Key).ok_or_else(|| {
+            invalid(format!(
+                "the canned ACL {name:?} is unknown: use private, public-read or grants"
+            ))
+        })
     }
 
     /// Converts the grants in a request's body. Those to the owner change nothing.
@@ -163,11 +149,6 @@ impl Holder {
         }
         grants
     }
-}
-
-/// Returns whether S3 shows the entry, so that a new set of grants replaces it.
-pub(crate) fn is_shown(entry: &AclEntry) -> bool {
-    !entry.is_default && grantee(entry, "").is_some()
 }
 
 /// A user's id is its name.

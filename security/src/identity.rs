@@ -21,6 +21,8 @@ pub enum Role {
     Datanode,
     /// A gateway, mount or command-line client. The subject's id is a user name.
     Client,
+    /// A job with a delegation token. The subject's id is a user name, and its host the number of the token.
+    Token,
     /// A join bundle, which may request server certificates. The subject's id lists the allowed node types.
     Join,
 }
@@ -33,6 +35,7 @@ impl Role {
             Self::Datanode => "DATANODE",
             Self::Scm | Self::ScmSub => "SCM",
             Self::Client => "CLIENT",
+            Self::Token => "TOKEN",
             Self::Join => "JOIN",
         }
     }
@@ -44,6 +47,7 @@ impl Role {
             Self::Datanode,
             Self::ScmSub,
             Self::Client,
+            Self::Token,
             Self::Join,
         ];
         all.into_iter().find(|role| role.node_type() == node_type)
@@ -51,7 +55,7 @@ impl Role {
 
     /// Whether the role may accept connections.
     pub fn is_server(self) -> bool {
-        !matches!(self, Self::Client | Self::Join)
+        !matches!(self, Self::Client | Self::Token | Self::Join)
     }
 }
 
@@ -63,6 +67,7 @@ impl fmt::Display for Role {
             Self::Om => "om",
             Self::Datanode => "dn",
             Self::Client => "client",
+            Self::Token => "token",
             Self::Join => "join",
         })
     }
@@ -78,6 +83,7 @@ impl FromStr for Role {
             "om" => Ok(Self::Om),
             "dn" => Ok(Self::Datanode),
             "client" => Ok(Self::Client),
+            "token" => Ok(Self::Token),
             "join" => Ok(Self::Join),
             _ => Err(()),
         }
@@ -101,6 +107,11 @@ impl Subject {
     /// Returns `<role>@<host>`.
     pub fn common_name(&self) -> String {
         format!("{}@{}", self.role, self.host)
+    }
+
+    /// Returns the number of the delegation token that the certificate stands for.
+    pub fn token_id(&self) -> Option<u64> {
+        self.host.parse().ok().filter(|_| self.role == Role::Token)
     }
 
     /// Parses the subject of a DER certificate. Returns `None` if it does not have the expected form.

@@ -18,6 +18,9 @@ pub const CLIENT_FILE: &str = "ozone.security.client.certificate.file";
 /// Configuration key of the join bundle, which authenticates a server's first certificate request.
 pub const JOIN_FILE: &str = "ozone.security.join.certificate.file";
 
+/// The environment variable that names the file of a delegation token, as in Hadoop.
+const TOKEN_VARIABLE: &str = "HADOOP_TOKEN_FILE_LOCATION";
+
 /// Settings of a server.
 #[derive(Debug, Clone)]
 pub struct SecuritySettings {
@@ -63,12 +66,15 @@ pub enum ClientIdentityError {
     /// Kerberos has failed.
     #[error(transparent)]
     Login(#[from] LoginError),
+    /// The token file is unreadable or invalid.
+    #[error("{TOKEN_VARIABLE}: {0}")]
+    Token(CredentialError),
     /// The bundle is unreadable or invalid.
     #[error("{CLIENT_FILE}: {0}")]
     Credentials(#[from] CredentialError),
 }
 
-/// Loads the configured client credentials and trust root, or gets them by Kerberos.
+/// Loads the credentials and trust root from a token file, or else from the client file, or else gets them by Kerberos.
 /// Also returns the user that they name. Blocking.
 pub fn client_identity(
     config: &Config,
@@ -76,10 +82,13 @@ pub fn client_identity(
     if !tls_enabled(config)? {
         return Ok((ClientIdentity::Plaintext, None));
     }
-    let live = match file(config, CLIENT_FILE) {
-        Some(path) => LiveCredentials::new(Credentials::load_bundle(&path)?)?,
-        None if login::is_enabled(config) => Login::from_config(config)?.start()?,
-        None => return Err(ClientIdentityError::Missing),
+    let load = |path: PathBuf| Credentials::load_bundle(&path).and_then(LiveCredentials::new);
+    let token = std::env::var_os(TOKEN_VARIABLE).filter(|path| !path.is_empty());
+    let live = match (token, file(config, CLIENT_FILE)) {
+        (Some(path), _) => load(path.into()).map_err(ClientIdentityError::Token)?,
+        (None, Some(path)) => load(path)?,
+        (None, None) if login::is_enabled(config) => Login::from_config(config)?.start()?,
+        (None, None) => return Err(ClientIdentityError::Missing),
     };
     let user = Subject::of_certificate(live.credentials().certificate()).map(|subject| subject.id);
     Ok((ClientIdentity::Tls(client_config(&live)?), user))

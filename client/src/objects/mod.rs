@@ -24,7 +24,7 @@ pub use buckets::NewBucket;
 pub use keys::{KeyName, NewKey};
 pub use multipart::{CopyFrom, UploadsPage};
 pub use quotas::QuotaChange;
-pub use rights::AclTarget;
+pub use rights::{AclTarget, canned_acl};
 pub use s3::{ListRequest, ListedPage, S3Key};
 pub use snapshots::{BucketName, DiffPage, NewSnapshot, SnapshotPair};
 pub use upload::Upload;
@@ -120,7 +120,7 @@ impl Objects {
         }
     }
 
-    async fn call(&self, body: Request) -> Result<Option<Response>> {
+    pub(crate) async fn call(&self, body: Request) -> Result<Option<Response>> {
         self.namespace.om().call(body).await
     }
 

@@ -1,7 +1,8 @@
 //! Quotas, usage, and the other properties of volumes and buckets.
 
 use ozone_proto::namespace::{
-    GetUsageRequest, GetUsageResponse, RepairQuotaRequest, SetDirectoryQuotaRequest,
+    GetUsageRequest, GetUsageResponse, ListOwnerUsageRequest, ListOwnerUsageResponse,
+    RepairQuotaRequest, SetDirectoryQuotaRequest,
 };
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -94,6 +95,30 @@ impl Objects {
             key: name.key.to_owned(),
         };
         call!(self, GetUsage, GetUsage, request)
+    }
+
+    /// Returns the usage in a bucket for each pair of user and group, or for the pairs of one `user`. The cost depends only
+    /// on their number.
+    pub async fn owner_usage(
+        &self,
+        volume: &str,
+        bucket: &str,
+        user: Option<&str>,
+    ) -> Result<ListOwnerUsageResponse> {
+        let mut owners = Vec::new();
+        loop {
+            let request = ListOwnerUsageRequest {
+                volume: volume.to_owned(),
+                bucket: bucket.to_owned(),
+                user: user.map(str::to_owned),
+                after: owners.last().cloned(),
+            };
+            let mut page = call!(self, ListOwnerUsage, ListOwnerUsage, request)?;
+            owners.append(&mut page.owners);
+            if !page.more {
+                return Ok(ListOwnerUsageResponse { owners, ..page });
+            }
+        }
     }
 
     /// Starts a recount of a bucket. [`usage`](Self::usage) reports its end.

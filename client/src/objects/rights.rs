@@ -1,7 +1,7 @@
 //! Native ACLs, bucket policies, and the further S3 keys of a user.
 
-use ozone_proto::namespace::AclEntry;
-use ozone_proto::native_acl::AclEdit;
+use ozone_proto::namespace::{AclEntry, AclType};
+use ozone_proto::native_acl::{AclEdit, CREATE, DELETE, LIST, READ, WRITE};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::ozone_obj::{ObjectType, StoreType};
@@ -52,7 +52,46 @@ impl AclTarget<'_> {
     }
 }
 
+/// Returns the entries that a canned ACL of S3 stands for on a key or a bucket, or `None` for an unknown name.
+pub fn canned_acl(name: &str, is_key: bool) -> Option<Vec<AclEntry>> {
+    let (read, write) = if is_key {
+        (READ, 0)
+    } else {
+        (READ | LIST, WRITE | CREATE | DELETE)
+    };
+    let (kind, rights) = match &*name.trim().to_ascii_lowercase() {
+        // The owner of a bucket has all rights on its keys.
+        "private" | "bucket-owner-read" | "bucket-owner-full-control" => return Some(Vec::new()),
+        "public-read" => (AclType::Anonymous, read),
+        "public-read-write" => (AclType::Anonymous, read | write),
+        "authenticated-read" => (AclType::World, read),
+        _ => return None,
+    };
+    Some(vec![AclEntry::new(kind, "", rights)])
+}
+
 impl Objects {
+    /// Replaces the entries that S3 shows as grants. A canned ACL also removes those of groups.
+    pub async fn set_grants(
+        &self,
+        target: AclTarget<'_>,
+        mut entries: Vec<AclEntry>,
+        is_canned: bool,
+    ) -> Result<()> {
+        let stays = |entry: &AclEntry| match entry.r#type() {
+            _ if entry.is_default => true,
+            AclType::User | AclType::World | AclType::Anonymous => false,
+            AclType::Group => !is_canned,
+            AclType::ClientIp | AclType::Unknown => true,
+        };
+        // The caller of a gateway may have the right to write the ACL, but not to read it.
+        let (old, _) = self.as_process().acl(target).await?;
+        entries.extend(old.into_iter().filter(stays));
+        self.edit_acl(target, AclEdit::Set(&entries))
+            .await
+            .map(drop)
+    }
+
     /// Returns the ACL and the owner's name. A bucket link has an ACL of its own, and a prefix no owner.
     pub async fn acl(&self, target: AclTarget<'_>) -> Result<(Vec<AclEntry>, String)> {
         let request = GetAclRequest {

@@ -135,8 +135,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.lifecycle.service.move.to.trash.enabled",
     "ozone.lifecycle.service.timeout",
     "ozone.lifecycle.service.workers",
-    "ozone.manager.delegation.token.max-lifetime",
-    "ozone.manager.delegation.token.renew-interval",
     "ozone.metastore.rocksdb.cf.write.buffer.size",
     "ozone.network.topology.aware.read",
     "ozone.om.allow.leader.skip.linearizable.read",

@@ -272,6 +272,8 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.security.join.certificate.file", "", Kind::Text, "With security on: the file of `ozone admin cert join` with which a server requests its first certificate."),
     KeySpec::new("ozone.security.client.certificate.file", "", Kind::Text, "With security on: the file of `ozone admin cert client` with a client's identity and trusted root certificate."),
     KeySpec::new("hadoop.security.authentication", "simple", Kind::Choice(&["simple", "kerberos"]), "With security on: whether a user without a client file logs in with a Kerberos ticket."),
+    KeySpec::new("ozone.manager.delegation.token.renew-interval", "1d", Kind::Duration, "How long a delegation token lasts after its creation or renewal.").above_zero(),
+    KeySpec::new("ozone.manager.delegation.token.max-lifetime", "7d", Kind::Duration, "How long a delegation token lasts at most, through all renewals.").above_zero(),
     KeySpec::new("hdds.scm.kerberos.principal", "scm/_HOST", Kind::Text, "The principal of SCM. _HOST stands for the host in its address."),
     KeySpec::new("hdds.scm.kerberos.keytab.file", "", Kind::Text, "The keytab with that principal's key, instead of the default keytab."),
     KeySpec::new("ozone.acl.enabled", "false", Kind::Bool, "Whether ACLs and bucket policies are enforced. Unless it is set, they are whenever security is on."),

@@ -26,7 +26,14 @@ pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> 
         InitFlags::FUSE_READDIRPLUS_AUTO,
         InitFlags::FUSE_CACHE_SYMLINKS,
     ];
-    for flag in wanted {
+    // With the first, the kernel would check permissions. With the others, it would cache the names of a listing.
+    let by_kernel = InitFlags::FUSE_POSIX_ACL
+        | InitFlags::FUSE_DO_READDIRPLUS
+        | InitFlags::FUSE_READDIRPLUS_AUTO;
+    for flag in wanted
+        .into_iter()
+        .filter(|flag| !(vfs.asks_om() && by_kernel.contains(*flag)))
+    {
         if config.add_capabilities(flag).is_err() {
             tracing::info!(?flag, "the kernel lacks an optional FUSE capability");
         }

@@ -177,7 +177,8 @@ impl Vfs {
         flags: i32,
     ) -> Result<Opened> {
         let (wanted, row) = (wanted_access(flags), inode.with_row(Clone::clone));
-        if !may_access(&row, caller, &caller.groups().await, wanted) {
+        self.authorize_open(caller, ino, flags).await?;
+        if !self.asks_om && !may_access(&row, caller, &caller.groups().await, wanted) {
             return Err(Errno::EACCES.into());
         }
         let opened = self.live_open(caller, ino, flags, None).await?;

@@ -12,6 +12,7 @@ use crate::attr::AttrReply;
 use crate::errno::Result;
 use crate::inode::Inode;
 use crate::passthrough::backing_file::BackingRegistry;
+use crate::vfs::access::Resource;
 use crate::vfs::attr::Changes;
 use crate::vfs::create::NewNode;
 use crate::vfs::dir::Sink;
@@ -52,6 +53,14 @@ impl Tree for LiveTree<'_> {
 
     async fn xattrs(&self, ino: u64) -> Result<Vec<XAttr>> {
         self.vfs.live_xattrs(ino).await
+    }
+
+    fn resource(&self, ino: u64) -> Result<Resource> {
+        let inode = self.vfs.inodes.get(ino)?;
+        Ok(match inode.is_directory() {
+            true => Resource::Directory(inode.children()),
+            false => Resource::File(inode.reference()),
+        })
     }
 
     fn statfs_dir(&self, ino: u64) -> Result<DirRef> {

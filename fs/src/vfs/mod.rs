@@ -10,8 +10,9 @@
 //! - Under a bucket delegation, changes of names and attributes, and small closed files, may stay in memory for about a
 //!   second, or until another client accesses the bucket ([`crate::write_back_queue`]).
 //!
-//! The kernel checks permission bits (`default_permissions`).
+//! The kernel checks permission bits (`default_permissions`), unless the OM does ([`access`]).
 
+mod access;
 mod atime;
 pub mod attr;
 mod batches;
@@ -120,6 +121,8 @@ pub struct VfsOptions {
     pub soft: Option<Duration>,
     /// Whether every change is durable before its call returns.
     pub sync: bool,
+    /// Whether the OM checks the rights of callers instead of the kernel. Requires `sync`, and a `ttl` of zero.
+    pub asks_om: bool,
     /// Whether reading updates access times.
     pub relatime: bool,
     /// Whether verified files may be read by passthrough.
@@ -176,6 +179,7 @@ pub struct Vfs {
     ttl: Duration,
     /// Whether every change is sent at once.
     sync: bool,
+    asks_om: bool,
     relatime: bool,
     /// Limit of the inode table.
     cached_inodes: usize,
@@ -190,11 +194,18 @@ pub struct Vfs {
 impl Vfs {
     /// Opens a session with the OM and starts the background work of a mount.
     pub async fn start(client: Client, options: VfsOptions) -> Result<Arc<Self>> {
-        let claims = Claims {
-            kernel_checked: true,
-            ..Claims::default()
+        debug_assert!(!options.asks_om || (options.sync && options.ttl.is_zero()));
+        let checked_by_kernel = |kernel_checked| {
+            let claims = Claims {
+                kernel_checked,
+                ..Claims::default()
+            };
+            client.with_claims(client.caller(), claims)
         };
-        let client = client.with_claims(client.caller(), claims);
+        let (client, for_users) = (checked_by_kernel(true), checked_by_kernel(!options.asks_om));
+        if options.asks_om {
+            client.namespace().check_access(Default::default()).await?;
+        }
         let sessions = Sessions::open(&client, options.description).await?;
         let namespace = client.namespace().for_session(sessions.number());
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
@@ -207,7 +218,10 @@ impl Vfs {
         let root = namespace.get_attr(location).await?;
         let (releases, queue) = mpsc::unbounded_channel();
         let vfs = Arc::new(Self {
-            callers: Callers::new(client.clone(), namespace.clone()),
+            callers: Callers::new(
+                for_users.clone(),
+                for_users.namespace().for_session(sessions.number()),
+            ),
             namespace,
             client,
             sessions,
@@ -243,6 +257,7 @@ impl Vfs {
             own_changes: parking_lot::Mutex::default(),
             ttl: options.ttl,
             sync: options.sync,
+            asks_om: options.asks_om,
             relatime: options.relatime,
             cached_inodes: options.cached_inodes,
             positions: dir::Positions::default(),

@@ -32,6 +32,29 @@ impl Vfs {
         parent: u64,
         name: &[u8],
     ) -> Result<LookupReply> {
+        if !self.asks_om {
+            return self.find_node(caller, parent, name).await;
+        }
+        if name != b"." && name != b".." {
+            self.authorize(caller, self.ino(parent), nix::libc::X_OK, name)
+                .await?;
+        }
+        let LookupReply::Inode(attrs) = Box::pin(self.find_node(caller, parent, name)).await?
+        else {
+            return Ok(LookupReply::Absent(Duration::ZERO));
+        };
+        Ok(LookupReply::Inode(AttrReply {
+            entry_valid: Duration::ZERO,
+            ..attrs
+        }))
+    }
+
+    async fn find_node(
+        self: &Arc<Self>,
+        caller: &Caller,
+        parent: u64,
+        name: &[u8],
+    ) -> Result<LookupReply> {
         let issued = self.leases.request_epoch();
         let result = match self.stale_retries.needs_pin(caller.pid) {
             true => Box::pin(self.lookup_and_pin(caller, self.ino(parent), name)).await?,

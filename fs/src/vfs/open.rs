@@ -49,9 +49,7 @@ impl Vfs {
     ) -> Result<Opened> {
         let inode = self.inodes.get(ino)?;
         let _opening = inode.opening.lock().await;
-        if !self.begin_local_open(&inode, is_writable(flags)) {
-            self.register_open(caller, &inode, flags).await?;
-        }
+        self.register_open(caller, &inode, flags).await?;
         let io_path = self.choose_io_path(&inode, flags, kernel).await;
         let io_path = io_path.inspect_err(|_| {
             // The OM may have registered the open, so it needs a release.
@@ -67,14 +65,15 @@ impl Vfs {
     /// Keeps a file alive as an open handle would, without touching the kernel's pages. [`Vfs::drop_reference`] ends that.
     pub(super) async fn pin(&self, caller: &Caller, inode: &Arc<Inode>) -> Result<()> {
         let _opening = inode.opening.lock().await;
-        if !self.begin_local_open(inode, false) {
-            self.register_open(caller, inode, libc::O_RDONLY).await?;
-        }
+        self.register_open(caller, inode, libc::O_RDONLY).await?;
         inode.add_handle(true);
         Ok(())
     }
 
-    async fn register_open(&self, caller: &Caller, inode: &Inode, flags: i32) -> Result<()> {
+    async fn register_open(&self, caller: &Caller, inode: &Arc<Inode>, flags: i32) -> Result<()> {
+        if self.begin_local_open(inode, is_writable(flags)) {
+            return Ok(());
+        }
         let session = self.session().await?;
         session.track_open(inode.id);
         let mut opened = Box::pin(self.open_at_om(caller, inode, flags)).await;

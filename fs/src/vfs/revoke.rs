@@ -56,7 +56,7 @@ impl Vfs {
     pub(super) fn entry_validity(&self, dir: &Inode, names: &mut NameCache) -> Duration {
         let now = self.now();
         let bucket = self.kernel_names.contended.get(&dir.children().bucket_id);
-        if now < names.contended_until || bucket.is_some_and(|until| now < *until) {
+        if self.asks_om || now < names.contended_until || bucket.is_some_and(|until| now < *until) {
             return self.ttl;
         }
         let left = self.leases.remaining();

@@ -15,6 +15,7 @@ use crate::inode::Inode;
 use crate::objects::{ObjectPath, Objects};
 use crate::passthrough::backing_file::BackingRegistry;
 use crate::snapshot_inodes::SnapshotInodes;
+use crate::vfs::access::Resource;
 use crate::vfs::attr::Changes;
 use crate::vfs::create::NewNode;
 use crate::vfs::dir::Sink;
@@ -255,6 +256,11 @@ impl Vfs {
         flags: i32,
     ) -> Result<(AttrReply, Opened)> {
         let dir = self.directory(parent)?;
+        if let Directory::Objects(_) = dir {
+            // The OM sees an object only when it is closed.
+            self.authorize(caller, parent, nix::libc::W_OK, name)
+                .await?;
+        }
         route!(self, dir, |tree, dir| {
             tree.create(caller, dir, name, node, flags).await
         })
@@ -370,6 +376,18 @@ impl Vfs {
         route!(self, kind, |tree| tree.statfs_dir(ino))
     }
 
+    /// Returns what the OM checks rights on. The root of an object store has keys, not entries.
+    pub(super) fn resource(self: &Arc<Self>, ino: u64) -> Result<Resource> {
+        let kind = TreeKind::of_inode(ino);
+        match (
+            route!(self, kind, |tree| tree.resource(ino))?,
+            self.directory(ino),
+        ) {
+            (Resource::Directory(_), Ok(Directory::Objects(root))) => Ok(Resource::Prefix(root)),
+            (resource, _) => Ok(resource),
+        }
+    }
+
     /// Updates the [alias](crate::alias) state of an inode. Returns `None` if it has none.
     pub(super) fn kernel_view<T>(
         self: &Arc<Self>,
@@ -388,6 +406,7 @@ impl Vfs {
         flags: i32,
         kernel: &dyn BackingRegistry,
     ) -> Result<Opened> {
+        self.authorize_open(caller, ino, flags).await?;
         let kind = TreeKind::of_inode(ino);
         route!(self, kind, |tree| tree
             .open(caller, ino, flags, kernel)

@@ -14,6 +14,7 @@ use crate::errno::{FsError, Result};
 use crate::inode::Inode;
 use crate::passthrough::backing_file::BackingRegistry;
 use crate::snapshot_inodes::{Node, SnapshotInodes};
+use crate::vfs::access::Resource;
 use crate::vfs::dir::{DirEntry, PAGE, Sink, emit_dots};
 use crate::vfs::lookup::LookupReply;
 use crate::vfs::open::Opened;
@@ -131,6 +132,14 @@ impl Tree for SnapshotTree<'_> {
 
     async fn xattrs(&self, ino: u64) -> Result<Vec<XAttr>> {
         Ok(self.snapshots.get(ino)?.row().xattrs.clone())
+    }
+
+    fn resource(&self, ino: u64) -> Result<Resource> {
+        let node = self.snapshots.get(ino)?;
+        Ok(match node.is_directory() {
+            true => Resource::Directory(node.children),
+            false => Resource::File(node.found.r#ref.clone().unwrap_or_default()),
+        })
     }
 
     fn statfs_dir(&self, ino: u64) -> Result<DirRef> {

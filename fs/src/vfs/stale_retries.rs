@@ -125,3 +125,18 @@ impl Vfs {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_thread_that_got_estale_has_a_retry_and_only_once() {
+        let retries = StaleRetries::default();
+        assert!(retries.take(1).is_none());
+        retries.expect(1);
+        assert!(retries.needs_pin(1) && !retries.needs_pin(2));
+        assert!(retries.take(2).is_none() && retries.take(1).is_some());
+        assert!(retries.take(1).is_none());
+    }
+}

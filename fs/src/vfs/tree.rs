@@ -7,6 +7,7 @@ use crate::alias::KernelView;
 use crate::attr::AttrReply;
 use crate::errno::Result;
 use crate::passthrough::backing_file::BackingRegistry;
+use crate::vfs::access::Resource;
 use crate::vfs::attr::Changes;
 use crate::vfs::create::NewNode;
 use crate::vfs::dir::Sink;
@@ -39,6 +40,8 @@ pub(super) trait Tree {
     async fn xattrs(&self, ino: u64) -> Result<Vec<XAttr>>;
 
     fn statfs_dir(&self, ino: u64) -> Result<DirRef>;
+
+    fn resource(&self, ino: u64) -> Result<Resource>;
 
     async fn open(
         &self,

@@ -19,7 +19,7 @@ use prost::Message;
 
 use self::decision::Ground;
 use self::place::Place;
-pub(crate) use self::views::{AsOf, Visible};
+pub(crate) use self::views::{AsOf, Remembered, Visible};
 use crate::error::{OmError, Result};
 use crate::leader::session_of;
 use crate::operation::{Operation, Right, Target};

@@ -11,6 +11,60 @@ use crate::namespace;
 use crate::rows::{Row, Rows};
 use crate::tables::{self, Table};
 
+/// Remembers the first few names that the check of a request resolves, because its read resolves them again.
+pub(crate) struct Remembered<'a> {
+    rows: &'a dyn Rows,
+    names: RefCell<Vec<(Table, Vec<u8>, Found)>>,
+}
+
+type Found = Option<Vec<u8>>;
+
+impl<'a> Remembered<'a> {
+    const MAX_NAMES: usize = 32;
+
+    pub(crate) fn new(rows: &'a dyn Rows) -> Self {
+        Self {
+            rows,
+            names: RefCell::default(),
+        }
+    }
+}
+
+impl Rows for Remembered<'_> {
+    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        if ![tables::FILE, tables::DIRECTORY, tables::KEY].contains(&table) {
+            return self.rows.get_raw(table, key);
+        }
+        let mut names = self.names.borrow_mut();
+        if let Some((.., value)) = names.iter().find(|it| it.1 == key && it.0 == table) {
+            return Ok(value.clone());
+        }
+        let value = self.rows.get_raw(table, key)?;
+        if names.len() < Self::MAX_NAMES {
+            names.push((table, key.to_vec(), value.clone()));
+        }
+        Ok(value)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.rows.scan(table, prefix, after, limit)
+    }
+
+    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
+        self.rows.scan_back(table, prefix, at, limit)
+    }
+
+    fn snapshot(&self) -> u64 {
+        self.rows.snapshot()
+    }
+}
+
 /// Hides the entries of the directories into which a listing must not descend.
 pub(crate) struct Visible<'a> {
     rows: &'a dyn Rows,

@@ -11,7 +11,7 @@ use super::volume_create::container_inode;
 use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
-use crate::layout::{ACL_LAYOUT, QUOTA_LAYOUT};
+use crate::layout::{ACL_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
 use crate::namespace::{self, ROW_VERSION, Slot};
 use crate::operation::{
     Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
@@ -161,6 +161,7 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
         replication: new.replication,
         accounting: (apply.command.layout >= QUOTA_LAYOUT).then(|| Accounting {
             counted: true,
+            owners_counted: apply.command.layout >= OWNER_LAYOUT,
             ..Default::default()
         }),
         ..Default::default()

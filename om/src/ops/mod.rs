@@ -10,9 +10,11 @@ pub mod bucket_create;
 pub mod bucket_delete;
 mod bucket_policy;
 mod bucket_read;
+mod check_access;
 mod checksum;
 pub mod commit;
 pub mod create;
+pub(crate) mod delegation_tokens;
 pub mod fence;
 mod get_attr;
 mod get_extents;
@@ -35,6 +37,7 @@ mod multipart_list;
 mod multipart_write;
 mod objects_delete;
 mod open;
+mod owner_usage;
 pub mod pack_inline;
 mod preallocate;
 pub mod purge;
@@ -76,6 +79,7 @@ registry! {
         AllocateBlockRequest => AllocateBlockResponse,
         AllocateBlocks => AllocateBlocks,
         Batch => Batch,
+        CancelDelegationToken => CancelDelegationToken,
         CloseSession => CloseSession,
         Commit => Commit,
         CommitKeyRequest => CommitKeyResponse,
@@ -99,6 +103,7 @@ registry! {
         DropOrphans => CloseSession,
         Fence => Fence,
         PackInline => PackInline,
+        GetDelegationToken => GetDelegationToken,
         GetS3SecretRequest => GetS3SecretResponse,
         InitiateMultiPartUploadRequest => InitiateMultiPartUploadResponse,
         LimitBucket => LimitBucket,
@@ -113,6 +118,7 @@ registry! {
         Rename => Rename,
         RenameKeyRequest => RenameKeyResponse,
         RenameSnapshotRequest => RenameSnapshotResponse,
+        RenewDelegationToken => RenewDelegationToken,
         RepairQuota => RepairQuota,
         ReserveIds => ReserveIds,
         ReserveQuota => ReserveQuota,
@@ -128,6 +134,7 @@ registry! {
         Unlink => Unlink,
     }
     read {
+        CheckAccess => CheckAccess,
         GetAclRequest => GetAclResponse,
         GetAttr => GetAttr,
         GetBucketPolicy => GetBucketPolicy,
@@ -141,6 +148,7 @@ registry! {
         ListMultiPartUploadPartsRequest => ListMultiPartUploadPartsResponse,
         ListMultipartUploadsRequest => ListMultipartUploadsResponse,
         ListObjects => ListObjects,
+        ListOwnerUsage => ListOwnerUsage,
         ListS3Keys => ListS3Keys,
         ListSnapshotRequest => ListSnapshotResponse,
         ListVolumeRequest => ListVolumeResponse,

@@ -8,7 +8,7 @@ use ozone_proto::namespace::{
 
 use crate::apply::Apply;
 use crate::error::{Result, refuse};
-use crate::layout::QUOTA_LAYOUT;
+use crate::layout::{OWNER_LAYOUT, QUOTA_LAYOUT};
 use crate::operation::{
     Access, LeaseEffects, NeedVisitor, Operation, ReadOperation, Right, RowBound, Space, Target,
     Visitor, WriteOperation,
@@ -218,7 +218,7 @@ impl Operation for CorrectUsageRequest {
     fn targets(&self, _visit: Visitor<'_>) {}
 
     fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(self.corrections.len())
+        RowBound::PerItem(self.corrections.len() + self.owners.len())
     }
 }
 
@@ -228,7 +228,7 @@ impl WriteOperation for CorrectUsageRequest {
     }
 
     fn since_layout(&self) -> u32 {
-        QUOTA_LAYOUT
+        OWNER_LAYOUT
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -241,10 +241,14 @@ impl WriteOperation for CorrectUsageRequest {
             };
             apply.account(&dir, correction.change.unwrap_or_default());
         }
+        for change in &self.owners {
+            usage::owners::add(apply, root.bucket_id, change.clone())?;
+        }
         let bucket = namespace::bucket_by_id(apply, root.volume_id, root.bucket_id)?;
         if let Some((mut bucket, corrected)) = bucket.zip(self.corrected) {
             let state = bucket.accounting.get_or_insert_default();
             (state.counted, state.recount_due, state.corrected) = (true, false, corrected);
+            state.owners_counted = apply.command.layout >= OWNER_LAYOUT;
             apply.put_bucket(&bucket);
         }
         Ok(CorrectUsageResponse {})

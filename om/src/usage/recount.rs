@@ -9,7 +9,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::namespace::{
-    BucketRow, CorrectUsageRequest, Correction, DirRef, LocationRow, MultipartRow, PartRow, Usage,
+    BucketRow, CorrectUsageRequest, Correction, DirRef, LocationRow, MultipartRow, OwnerUsage,
+    PartRow, Usage,
 };
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
@@ -18,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result};
 use crate::file_id::FileId;
-use crate::layout::QUOTA_LAYOUT;
+use crate::layout::OWNER_LAYOUT;
 use crate::leader::Leader;
 use crate::namespace::{self, Slot, StoredInode, layout};
 use crate::rows::{Rows, decode};
@@ -42,7 +43,7 @@ impl Worker for Recount {
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
         let leader = &self.0;
-        if leader.common_layout() < QUOTA_LAYOUT {
+        if leader.common_layout() < OWNER_LAYOUT {
             return Ok(Next::After(UPGRADE_POLL));
         }
         // Commands that were stamped with the older layout come first.
@@ -73,19 +74,19 @@ fn due_buckets(rows: &impl Rows) -> Result<Vec<DirRef>> {
 async fn recount(leader: &Leader, root: DirRef) -> Result<()> {
     let (sender, mut receiver) = mpsc::channel(PAGE);
     let comparing = leader.read(move |store| {
-        compare(&store.view(), &root, &mut |correction| {
-            let sent = match correction {
-                Some(correction) => sender.blocking_send(correction).is_ok(),
-                None => !sender.is_closed(),
-            };
-            sent.then_some(())
-                .ok_or(OmError::NotLeader { leader: None })
-        })
+        let abandoned = || OmError::NotLeader { leader: None };
+        let go_on = || (!sender.is_closed()).then_some(()).ok_or_else(abandoned);
+        compare(&store.view(), &root, &mut |correction| match correction {
+            Some(correction) => sender.blocking_send(correction).map_err(|_| abandoned()),
+            None => go_on(),
+        })?;
+        usage::owners::compare(&store.view(), &root, &go_on)
     });
-    let correct = async |corrections, corrected| {
+    let correct = async |corrections, owners: &[OwnerUsage], corrected| {
         let request = CorrectUsageRequest {
             root: Some(root),
             corrections,
+            owners: owners.to_vec(),
             corrected,
         };
         let request = internal_request(Type::CorrectUsage, Body::CorrectUsage(request));
@@ -95,13 +96,16 @@ async fn recount(leader: &Leader, root: DirRef) -> Result<()> {
         let (mut count, mut page) = (0, Vec::new());
         while receiver.recv_many(&mut page, PAGE).await > 0 {
             count += page.len() as u64;
-            correct(std::mem::take(&mut page), None).await?;
+            correct(std::mem::take(&mut page), &[], None).await?;
         }
         Ok(count)
     };
-    let ((), corrected) = tokio::try_join!(comparing, correcting)?;
+    let (owners, corrected) = tokio::try_join!(comparing, correcting)?;
+    for page in owners.chunks(PAGE) {
+        correct(Vec::new(), page, None).await?;
+    }
     tracing::info!(bucket = root.bucket_id, corrected, "recounted a bucket");
-    correct(Vec::new(), Some(corrected)).await
+    correct(Vec::new(), &[], Some(corrected)).await
 }
 
 /// Receives each correction, and `None` after each page of entries. An error ends the comparison.
@@ -123,11 +127,7 @@ pub fn compare(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<()
             change: Some(change),
         }))
     };
-    let prefix = [
-        tables::bucket_id_key(root.volume_id, root.bucket_id),
-        b"/".to_vec(),
-    ]
-    .concat();
+    let prefix = tables::inodes_prefix(root.volume_id, root.bucket_id);
     for_each(
         rows,
         tables::DIRECTORY_ID,
@@ -201,7 +201,7 @@ fn sum_of_parts(rows: &impl Rows, bucket: &BucketRow) -> Result<Usage> {
 }
 
 /// Visits the rows under `prefix`, one page in memory at a time.
-fn for_each<M: prost::Message + Default>(
+pub(super) fn for_each<M: prost::Message + Default>(
     rows: &impl Rows,
     table: Table,
     prefix: &[u8],

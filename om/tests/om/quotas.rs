@@ -193,6 +193,10 @@ fn corrections(om: &Om, root: DirRef) -> Vec<Correction> {
     found
 }
 
+fn owner_corrections(om: &Om, root: DirRef) -> Vec<OwnerUsage> {
+    ozone_om::usage::owners::compare(&*om.state.store().unwrap(), &root, &|| Ok(())).unwrap()
+}
+
 fn purge_all(om: &mut Om) {
     while om.rows(ozone_om::tables::DELETED_DIRECTORY) > 0 {
         om.purge();
@@ -212,6 +216,7 @@ fn the_counters_of_all_directories_follow_random_changes() {
         purge_all(&mut om);
         assert_counted(&om, root);
         assert_eq!(corrections(&om, root), []);
+        assert_eq!(owner_corrections(&om, root), []);
     }
 }
 
@@ -226,17 +231,20 @@ fn a_bucket_of_the_older_layout_is_recounted_while_it_changes() {
             om.layout = om.layout.filter(|_| step < 150);
             om.call(random_change(&om, root, &mut rng));
         }
+        let mut owners = owner_corrections(&om, root);
         for correction in corrections(&om, root) {
             om.call(random_change(&om, root, &mut rng));
             let request = CorrectUsageRequest {
                 root: Some(root),
                 corrections: vec![correction],
+                owners: std::mem::take(&mut owners),
                 corrected: None,
             };
             assert_eq!(om.call(Body::CorrectUsage(request)).status(), Status::Ok);
         }
         purge_all(&mut om);
         assert_counted(&om, root);
+        assert_eq!(owner_corrections(&om, root), []);
     }
 }
 

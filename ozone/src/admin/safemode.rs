@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use ozone_common::config::{Config, scm_addresses, scm_nodes};
 use ozone_proto::scm::GetSafeModeResponse;
 use ozone_scm::AdminError;
+use serde_json::{Value, json};
 
 use super::target::{DEADLINE, Target, connect};
 use crate::daemon::text;
@@ -24,6 +25,9 @@ const SHORT_DEADLINE: Duration = Duration::from_secs(3);
 pub(super) struct SafeModeArgs {
     #[command(flatten)]
     target: Target,
+    /// Prints JSON.
+    #[arg(long, global = true)]
+    json: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -56,68 +60,89 @@ pub(super) async fn run(args: SafeModeArgs, config: Config) -> Result<ExitCode, 
     let address = args.target.scm.as_deref();
     let client = || connect(&config, address, DEADLINE);
     match args.command {
-        Command::Status { verbose, all: true } => status_of_all(&config, verbose).await?,
-        Command::Status {
-            verbose,
-            all: false,
-        } => {
+        Command::Status { verbose, all: true } => {
+            status_of_all(&config, verbose, args.json).await?
+        }
+        Command::Status { verbose, .. } => {
             let status = client()
                 .await?
                 .safe_mode(address.is_some())
                 .await
                 .map_err(text)?;
-            output::line(if status.on { IN } else { OUT })?;
-            print_rules(&status, verbose)?;
+            let state = if status.on { IN } else { OUT };
+            output::either(
+                args.json,
+                view(&status),
+                with_rules(state, &status, verbose),
+            )?;
         }
         Command::Wait { timeout } => {
-            return wait(&config, address, Duration::from_secs(timeout.into())).await;
+            return wait(
+                &config,
+                address,
+                Duration::from_secs(timeout.into()),
+                args.json,
+            )
+            .await;
         }
-        Command::Exit => {
-            client().await?.set_safe_mode(false).await.map_err(text)?;
-            output::line("SCM exit safe mode successfully.")?;
-        }
-        Command::Enter => {
-            client().await?.set_safe_mode(true).await.map_err(text)?;
-            output::line(IN)?;
+        Command::Exit | Command::Enter => {
+            let on = matches!(args.command, Command::Enter);
+            client().await?.set_safe_mode(on).await.map_err(text)?;
+            let done = if on {
+                IN
+            } else {
+                "SCM exit safe mode successfully."
+            };
+            output::either(args.json, json!({ "inSafeMode": on }), done)?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_rules(status: &GetSafeModeResponse, verbose: bool) -> Result<(), String> {
-    let mut rules = status.rules.iter().filter(|_| verbose);
-    rules.try_for_each(|rule| {
-        output::line(format_args!(
-            "validated:{}, {}, {}",
-            rule.validated, rule.name, rule.text
-        ))
-    })
+fn view(status: &GetSafeModeResponse) -> Value {
+    let rules = status.rules.iter();
+    let rules =
+        rules.map(|it| json!({ "name": it.name, "validated": it.validated, "text": it.text }));
+    json!({ "inSafeMode": status.on, "rules": rules.collect::<Value>() })
 }
 
-async fn status_of_all(config: &Config, verbose: bool) -> Result<(), String> {
+fn with_rules(state: &str, status: &GetSafeModeResponse, verbose: bool) -> String {
+    let rules = status.rules.iter().filter(|_| verbose);
+    let rules = rules.map(|it| format!("\nvalidated:{}, {}, {}", it.validated, it.name, it.text));
+    std::iter::once(state.to_owned()).chain(rules).collect()
+}
+
+async fn status_of_all(config: &Config, verbose: bool, as_json: bool) -> Result<(), String> {
     let addresses = scm_addresses(config, "ozone.scm.client.address").map_err(text)?;
+    let (mut views, mut lines) = (serde_json::Map::new(), Vec::new());
     for (node, address) in scm_nodes(config).map_err(text)?.iter().zip(addresses) {
         let client = connect(config, Some(&address), SHORT_DEADLINE).await?;
-        let name = format!("{address} [{}]", node.id);
-        match client.safe_mode(true).await {
+        let (view, state) = match client.safe_mode(true).await {
             Ok(status) => {
-                let state = if status.on { "in" } else { "out of" };
-                output::line(format_args!("{name}: {state} safe mode"))?;
-                print_rules(&status, verbose)?;
+                let state = if status.on {
+                    "in safe mode"
+                } else {
+                    "out of safe mode"
+                };
+                (view(&status), with_rules(state, &status, verbose))
             }
-            Err(error @ AdminError::Unavailable(_)) => {
-                output::line(format_args!("{name}: ERROR: {error}"))?
-            }
+            Err(error @ AdminError::Unavailable(_)) => (
+                json!({ "error": error.to_string() }),
+                format!("ERROR: {error}"),
+            ),
             Err(error) => return Err(text(error)),
-        }
+        };
+        lines.push(format!("{address} [{}]: {state}", node.id));
+        views.insert(address, view);
     }
-    Ok(())
+    output::either(as_json, views.into(), lines.join("\n"))
 }
 
 async fn wait(
     config: &Config,
     address: Option<&str>,
     timeout: Duration,
+    as_json: bool,
 ) -> Result<ExitCode, String> {
     let end = Instant::now() + timeout;
     let client = connect(
@@ -129,7 +154,9 @@ async fn wait(
     loop {
         let state = match client.safe_mode(address.is_some()).await {
             Ok(status) if status.on => IN.to_owned(),
-            Ok(_) => return output::line(OUT).map(|()| ExitCode::SUCCESS),
+            Ok(status) => {
+                return output::either(as_json, view(&status), OUT).map(|()| ExitCode::SUCCESS);
+            }
             Err(error @ AdminError::Unavailable(_)) => {
                 format!("SCM is not available (yet?). Error is {error}.")
             }
@@ -137,16 +164,22 @@ async fn wait(
         };
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            output::line(format_args!("{state} No more retries."))?;
+            output::either(
+                as_json,
+                json!({ "error": state }),
+                format_args!("{state} No more retries."),
+            )?;
             eprintln!(
                 "ozone: safe mode has not ended within {timeout:?}: see `ozone admin safemode status --verbose`"
             );
             return Ok(ExitCode::FAILURE);
         }
-        output::line(format_args!(
-            "{state} Will retry in 1 sec. Remaining time (sec): {}",
-            left.as_secs()
-        ))?;
+        if !as_json {
+            let left = left.as_secs();
+            output::line(format_args!(
+                "{state} Will retry in 1 sec. Remaining time (sec): {left}"
+            ))?;
+        }
         tokio::time::sleep(RETRY_INTERVAL.min(left)).await;
     }
 }

@@ -21,6 +21,9 @@ const CHECKSUM_DEADLINE: Duration = Duration::from_secs(600);
 pub(super) struct ScmAdminArgs {
     #[command(flatten)]
     target: Target,
+    /// Prints JSON.
+    #[arg(long, global = true)]
+    json: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -29,9 +32,6 @@ pub(super) struct ScmAdminArgs {
 enum Command {
     /// Lists the SCMs with their Raft addresses, roles and UUIDs.
     Roles {
-        /// Prints JSON.
-        #[arg(long)]
-        json: bool,
         /// Prints a table.
         #[arg(long, conflicts_with = "json")]
         table: bool,
@@ -64,9 +64,9 @@ pub(super) async fn run(args: ScmAdminArgs, config: Config) -> Result<(), String
     };
     let client = connect(&config, args.target.scm.as_deref(), deadline).await?;
     match args.command {
-        Command::Roles { json, table } => {
+        Command::Roles { table } => {
             let members = client.roles().await.map_err(text)?;
-            output::line(blocking(move || roles(&members, json, table)).await?)
+            output::line(blocking(move || roles(&members, args.json, table)).await?)
         }
         Command::Transfer { new_leader_id, .. } => {
             client
@@ -74,12 +74,20 @@ pub(super) async fn run(args: ScmAdminArgs, config: Config) -> Result<(), String
                 .await
                 .map_err(text)?;
             let to = new_leader_id.as_deref().unwrap_or("random node");
-            output::line(format_args!("Transfer leadership successfully to {to}."))
+            output::either(
+                args.json,
+                json!({ "leader": new_leader_id }),
+                format_args!("Transfer leadership successfully to {to}."),
+            )
         }
         Command::Decommission { nodeid } => {
             let done = client.decommission(&nodeid).await;
             done.map_err(|error| format!("Error decommissioning Scm {nodeid}, {error}"))?;
-            output::line(format_args!("Decommissioned Scm {nodeid}"))
+            output::either(
+                args.json,
+                json!({ "decommissioned": nodeid }),
+                format_args!("Decommissioned Scm {nodeid}"),
+            )
         }
         Command::Checksum => checksum(&client).await,
     }

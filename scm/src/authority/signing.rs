@@ -41,9 +41,14 @@ fn role_of(request: &SignCertificateRequest) -> Result<Role, ScmError> {
     Role::of_node_type(&request.node_type).ok_or_else(|| {
         let requested = &request.node_type;
         ScmError::BadRequest(format!(
-            "invalid node type {requested:?}: expected OM, DATANODE, SCM, CLIENT or JOIN"
+            "invalid node type {requested:?}: expected OM, DATANODE, SCM, CLIENT, TOKEN or JOIN"
         ))
     })
+}
+
+/// Returns a random serial number from a range that the counter never reaches.
+fn unrecorded_serial() -> u64 {
+    OsRng.u64() | 1 << 63
 }
 
 impl Scm {
@@ -52,8 +57,13 @@ impl Scm {
         &self,
         request: SignCertificateRequest,
     ) -> Result<SignCertificateResponse, ScmError> {
+        let role = role_of(&request)?;
+        if role == Role::Token {
+            // The OM keeps the record, and removes it again.
+            return self.sign(&self.authority()?.sub, &request, unrecorded_serial());
+        }
         self.log.require_leader()?;
-        let (authority, role) = (self.authority()?, role_of(&request)?);
+        let authority = self.authority()?;
         // A malformed request uses no serial number.
         request_der(&request.csr_pem)?;
         let range = SequenceRange {
@@ -77,8 +87,7 @@ impl Scm {
         Ok(response)
     }
 
-    /// Issues a key and a certificate for a user whose ticket has this `lifetime`. The serial number is random, from a
-    /// range that the counter never reaches.
+    /// Issues a key and a certificate for a user whose ticket has this `lifetime`.
     pub(crate) fn login_credentials(
         &self,
         user: &str,
@@ -92,7 +101,7 @@ impl Scm {
                 user.to_owned(),
                 &self.identity,
             ),
-            serial: OsRng.u64() | 1 << 63,
+            serial: unrecorded_serial(),
             now_ms: self.clock.wall_ms(),
             lifetime: lifetime.min(MAX_LOGIN).min(authority.policy.server),
             trust_level: authority.policy.trust_level,

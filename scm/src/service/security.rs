@@ -73,7 +73,7 @@ impl ScmPeerService for SecurityService {
 
 impl SecurityService {
     /// Authorizes a signing request. An SCM may request any certificate, a join bundle may request the node types that
-    /// it lists, and servers may only renew their own.
+    /// it lists, servers may only renew their own, and users get only those of their delegation tokens.
     fn may_sign(&self, request: &Request<SignCertificateRequest>) -> Result<(), Status> {
         const ROLES: &[Role] = &[
             Role::Om,
@@ -88,8 +88,11 @@ impl SecurityService {
         let requested = request.get_ref();
         let may = match caller.role {
             Role::Scm => true,
-            // A certificate for a ticket or a job must not outlive its period.
-            Role::Client => false,
+            // A user's own certificate must not outlive its period. The OM limits that of a token.
+            Role::Client => {
+                requested.node_type == Role::Token.node_type()
+                    && (requested.node_uuid == caller.id || caller.id == "root")
+            }
             Role::Join => caller.id.split(',').any(|kind| kind == requested.node_type),
             role => role.node_type() == requested.node_type && requested.node_uuid == caller.id,
         };

@@ -9,6 +9,7 @@ mod examples;
 mod freon;
 mod key_commands;
 mod om_checksum;
+mod owner_usage;
 mod ozone_fs;
 mod ozone_fs_tools;
 mod packages;

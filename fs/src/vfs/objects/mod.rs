@@ -202,10 +202,11 @@ impl ObjectTree<'_> {
         if let Some(uid) = request.uid {
             request.owner_name = self.vfs.callers.name(uid).await;
         }
-        if let Kind::Unpublished(writer) = &node.kind
-            && writer.defer_set_attr(&request)
-        {
-            return Ok(self.attr_reply(&node));
+        if let Kind::Unpublished(writer) = &node.kind {
+            self.vfs.check_uploader(caller, writer.caller.uid)?;
+            if writer.defer_set_attr(&request) {
+                return Ok(self.attr_reply(&node));
+            }
         }
         let object = match &node.kind {
             Kind::Unpublished(writer) => self.object_at(caller, &writer.location).await?,

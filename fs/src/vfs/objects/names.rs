@@ -125,6 +125,7 @@ impl ObjectTree<'_> {
         let location = existing_path(dir, name)?;
         let writer = self.objects.writer(&location);
         if let Some(writer) = &writer {
+            self.vfs.check_uploader(caller, writer.caller.uid)?;
             writer.unlink();
             self.objects.end(writer);
         }
@@ -194,6 +195,9 @@ impl ObjectTree<'_> {
                 "cannot rename an object during its upload"
             );
             return Err(Errno::EBUSY.into());
+        }
+        if let Some(writer) = self.objects.writer(&to) {
+            self.vfs.check_uploader(caller, writer.caller.uid)?;
         }
         match self.object_at(caller, &from).await? {
             None => return Err(Errno::ENOENT.into()),

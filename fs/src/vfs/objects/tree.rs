@@ -8,8 +8,9 @@ use super::{ObjectTree, read};
 use crate::alias::KernelView;
 use crate::attr::AttrReply;
 use crate::errno::Result;
-use crate::objects::{Handle, ObjectPath};
+use crate::objects::{Handle, Kind, ObjectPath};
 use crate::passthrough::backing_file::BackingRegistry;
+use crate::vfs::access::Resource;
 use crate::vfs::attr::Changes;
 use crate::vfs::create::NewNode;
 use crate::vfs::dir::Sink;
@@ -57,6 +58,15 @@ impl Tree for ObjectTree<'_> {
 
     async fn xattrs(&self, ino: u64) -> Result<Vec<XAttr>> {
         Ok(self.objects.get(ino)?.row().xattrs)
+    }
+
+    fn resource(&self, ino: u64) -> Result<Resource> {
+        let node = self.objects.get(ino)?;
+        let path = node.location.clone();
+        Ok(match &node.kind {
+            Kind::Directory(_) => Resource::Prefix(path),
+            Kind::File(_) | Kind::Unpublished(_) => Resource::Object(path),
+        })
     }
 
     fn statfs_dir(&self, ino: u64) -> Result<DirRef> {

@@ -42,7 +42,7 @@ enum State {
 pub(crate) struct ObjectWriter {
     pub(crate) ino: u64,
     pub(crate) location: ObjectPath,
-    caller: Caller,
+    pub(super) caller: Caller,
     pub(super) owners: Owners,
     state: tokio::sync::Mutex<State>,
     row: Mutex<InodeRow>,
@@ -363,6 +363,9 @@ impl ObjectTree<'_> {
             return Err(Errno::EOPNOTSUPP.into());
         }
         let writers = self.objects.writers(node.ino);
+        writers
+            .iter()
+            .try_for_each(|writer| self.vfs.check_uploader(caller, writer.caller.uid))?;
         for writer in &writers {
             writer.owners.add(caller.pid).await;
             self.restart_upload(writer).await;

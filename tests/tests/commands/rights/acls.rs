@@ -184,3 +184,17 @@ fn tools_use_an_existing_bucket_without_the_right_to_create_it() {
     secure.ok(OTHER, "fs -put input /vol/bucket/a/b/key");
     secure.ok(OTHER, "fs -rm -r -skipTrash /vol/bucket/a");
 }
+
+#[test]
+fn the_command_line_sets_canned_acls() {
+    let secure = shared_bucket();
+    secure.ok(OWNER, "sh key put vol/bucket/key input");
+    for (acl, is_open) in [("authenticated-read", true), ("private", false)] {
+        secure.ok(OWNER, &format!("s3 setacl vol/bucket {acl} --key key"));
+        assert_eq!(secure.may(OTHER, "sh key cat vol/bucket/key"), is_open);
+    }
+    assert!(!secure.may(OTHER, "s3 setacl vol/bucket public-read"));
+    secure.ok(OWNER, "s3 setacl vol/bucket public-read");
+    let acl = secure.ok(OWNER, "sh bucket getacl vol/bucket");
+    assert!(acl.contains("ANONYMOUS") && !acl.contains(OTHER), "{acl}");
+}

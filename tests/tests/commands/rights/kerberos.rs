@@ -11,7 +11,7 @@ use ozone_tests::wait::wait_for;
 use super::{ADMIN, MEMBER, OTHER, OWNER, Secure, matrix};
 
 /// Starts a cluster whose `users` have tickets.
-fn start(users: &[&str], sets: &[&str]) -> Secure {
+pub(super) fn start(users: &[&str], sets: &[&str]) -> Secure {
     let kdc = Kdc::start();
     let keytab = kdc.add("scm/127.0.0.1");
     for user in users {

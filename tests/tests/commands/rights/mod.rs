@@ -1,8 +1,10 @@
 //! The rights of docs/rights.md, on a cluster with security on.
 
 mod acls;
+mod checked_mount;
 mod kerberos;
 mod matrix;
+mod tokens;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

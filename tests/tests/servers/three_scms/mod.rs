@@ -272,7 +272,11 @@ fn safe_mode_commands_apply_to_all_scms() {
         .for_each(|n| wait_for_safe_mode(&cluster, n, false));
 
     start_other_servers(&mut cluster);
-    admin(&cluster, &["safemode", "enter"]);
+    for (verb, is_on) in [("wait", false), ("enter", true), ("status", true)] {
+        let printed = admin(&cluster, &["safemode", verb, "--json"]);
+        let status: serde_json::Value = serde_json::from_str(&printed).unwrap();
+        assert_eq!(status["inSafeMode"], is_on, "{verb}");
+    }
     let leader = cluster.leader();
     cluster.kill9(leader);
     assert_eq!(

@@ -94,8 +94,9 @@ impl Rights {
                     .unwrap()
                     .certificate_pem;
                 let subject = Subject::of_certificate(&from_pem(&pem).unwrap());
-                let own =
-                    subject.is_none_or(|s| s.role == Role::Client && s.id == UNPRIVILEGED_USER);
+                let own = subject.is_none_or(|s| {
+                    matches!(s.role, Role::Client | Role::Token) && s.id == UNPRIVILEGED_USER
+                });
                 require(own, "got the certificate of another identity")?;
             }
             (_, "Status" | "ListContainers" | "GetCaCertificates") => {}

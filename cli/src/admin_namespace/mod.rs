@@ -1,5 +1,8 @@
 //! `ozone admin namespace`: the usage of paths, from the counters that the OM keeps for each directory.
 
+mod dist;
+mod owners;
+
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -12,6 +15,7 @@ use ozone_common::config::Config;
 use ozone_common::request;
 use serde_json::json;
 
+use self::owners::Owner;
 use crate::address::Address;
 use crate::error::{CliError, Result};
 use crate::fs;
@@ -43,6 +47,12 @@ pub enum AdminNamespaceCommand {
     },
     /// Prints the quota of a volume, bucket or directory, and its usage
     Quota(Target),
+    /// Prints how many files below a path there are of each size; lists all of them
+    Dist(Target),
+    /// Prints the usage of each user in a bucket, a volume or the cluster
+    Users(OwnerTarget),
+    /// Prints the usage of each group in a bucket, a volume or the cluster
+    Groups(OwnerTarget),
 }
 
 /// The path that a command describes.
@@ -53,6 +63,16 @@ pub struct Target {
     /// Prints JSON
     #[arg(long)]
     json: bool,
+}
+
+/// The path whose owners a command lists.
+#[derive(Debug, Clone, Args)]
+pub struct OwnerTarget {
+    #[command(flatten)]
+    target: Target,
+    /// Prints only this one
+    #[arg(long)]
+    name: Option<String>,
 }
 
 /// All that lies below a path.
@@ -73,14 +93,38 @@ pub fn run_admin_namespace(
 }
 
 async fn run(command: AdminNamespaceCommand, shell: &Shell<'_>) -> Result<()> {
-    use AdminNamespaceCommand::{Du, Quota, Summary};
-    let (Summary(target) | Quota(target) | Du { target, .. }) = &command;
+    use AdminNamespaceCommand::{Dist, Du, Groups, Quota, Summary, Users};
+    let (Summary(target)
+    | Quota(target)
+    | Dist(target)
+    | Du { target, .. }
+    | Users(OwnerTarget { target, .. })
+    | Groups(OwnerTarget { target, .. })) = &command;
     let address = Address::parse(target.path.trim_end_matches('/'))?;
     let (client, path) = (shell.client(&address).await?, address.parts());
-    let totals = totals(client, path).await?;
+    let totals = totals(client, path);
     match command {
-        Summary(target) => print_summary(path, &totals, target.json).await,
-        Quota(target) => print_quota(path, &totals, target.json).await,
+        Summary(target) => print_summary(path, &totals.await?, target.json).await,
+        Quota(target) => print_quota(path, &totals.await?, target.json).await,
+        Dist(target) => dist::print(client, path, target.json).await,
+        Users(it) => {
+            owners::print(
+                client,
+                path,
+                (Owner::User, it.name.as_deref()),
+                it.target.json,
+            )
+            .await
+        }
+        Groups(it) => {
+            owners::print(
+                client,
+                path,
+                (Owner::Group, it.name.as_deref()),
+                it.target.json,
+            )
+            .await
+        }
         Du {
             target,
             file,
@@ -88,6 +132,7 @@ async fn run(command: AdminNamespaceCommand, shell: &Shell<'_>) -> Result<()> {
             no_header,
             length,
         } => {
+            let totals = totals.await?;
             let entries = largest_entries(client, path, file, length).await?;
             let path = target.path.trim_end_matches('/');
             match target.json {
@@ -143,10 +188,9 @@ async fn for_each_entry(
     }
 }
 
-/// Returns the totals of the directory `name` in `path`.
-async fn totals_of_entry(client: &Client, path: KeyName<'_>, name: &str) -> Result<Totals> {
-    let key = format!("{}/{name}", path.key);
-    let below = match (path.volume, path.bucket) {
+/// Returns the entry `name` of `path`. In a bucket, it has this `key`.
+fn child<'a>(path: KeyName<'a>, name: &'a str, key: &'a str) -> KeyName<'a> {
+    match (path.volume, path.bucket) {
         ("", _) => KeyName {
             volume: name,
             ..path
@@ -155,9 +199,14 @@ async fn totals_of_entry(client: &Client, path: KeyName<'_>, name: &str) -> Resu
             bucket: name,
             ..path
         },
-        _ => KeyName { key: &key, ..path },
-    };
-    Box::pin(totals(client, below)).await
+        _ => KeyName { key, ..path },
+    }
+}
+
+/// Returns the totals of the directory `name` in `path`.
+async fn totals_of_entry(client: &Client, path: KeyName<'_>, name: &str) -> Result<Totals> {
+    let key = format!("{}/{name}", path.key);
+    Box::pin(totals(client, child(path, name, &key))).await
 }
 
 /// Takes one request for a bucket or directory, and one for each bucket otherwise. Bucket links count for nothing.

@@ -1,0 +1,198 @@
+//! A mount for several users with `-o rights=om`.
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use nix::unistd::User;
+use ozone_tests::cluster::SecondMount;
+use ozone_tests::{Cluster, ClusterOptions};
+
+use super::{ADMIN, MEMBER, OTHER, OWNER, Secure, allowed};
+
+struct Checked {
+    mount: SecondMount,
+    secure: Secure,
+}
+
+impl Checked {
+    /// The owner has a `tree` and a `flat` bucket, each with `dir/key`. The other users may pass through the volume.
+    fn start() -> Self {
+        let (secure, dir) = (Secure::start(), tempfile::tempdir().unwrap());
+        secure.ok(ADMIN, &format!("sh volume create vol --user {OWNER}"));
+        secure.ok(
+            OWNER,
+            &format!("sh volume addacl -a user:{OTHER}:r,user:{MEMBER}:r vol"),
+        );
+        secure.ok(OWNER, "sh bucket create vol/tree");
+        secure.ok(OWNER, "sh bucket create vol/flat --layout OBJECT_STORE");
+        let line = format!(
+            "mount -o rights=om {} {}",
+            secure.cluster.om_address(),
+            dir.path().display()
+        );
+        let mount = SecondMount::spawn(secure.command(ADMIN, &line), dir);
+        let checked = Self { mount, secure };
+        let fill = "umask 027 && for b in tree flat; do mkdir $b/dir && echo secret >$b/dir/key || exit; done";
+        assert!(checked.may(OWNER, fill));
+        checked
+    }
+
+    fn may(&self, user: &str, script: &str) -> bool {
+        let account = User::from_name(user).unwrap().unwrap();
+        let mut command = Command::new("sh");
+        command.arg("-c").arg(format!(
+            "cd {}/vol && {script}",
+            self.mount.path().display()
+        ));
+        command
+            .current_dir("/")
+            .uid(account.uid.as_raw())
+            .gid(account.gid.as_raw());
+        allowed(&command.output().unwrap(), script)
+    }
+
+    /// Asserts a refusal, and a further one in the audit log.
+    #[track_caller]
+    fn refused(&self, user: &str, script: &str) {
+        let count = || {
+            let log = self.secure.audit_log();
+            log.lines()
+                .filter(|line| line.contains(user) && line.contains("PERMISSION_DENIED"))
+                .count()
+        };
+        // The log keeps the order of its lines.
+        let mark = |name: &str| {
+            let name = format!("{name}{}", self.secure.audit_log().len());
+            assert!(!self.mount.path().join(&name).exists());
+            self.secure.await_audit(&[&name]);
+        };
+        mark("before");
+        let before = count();
+        assert!(!self.may(user, script), "{script}");
+        mark("after");
+        assert!(count() > before, "not audited: {script}");
+    }
+}
+
+#[test]
+fn each_refusal_on_a_shared_mount_is_audited_although_the_owner_has_filled_its_caches() {
+    let checked = Checked::start();
+    assert!(checked.may(OWNER, "ls -lR . && cat */dir/key && test -w tree/dir/key"));
+    checked.secure.ok(OWNER, "sh snapshot create vol/tree old");
+    assert!(checked.may(OWNER, "grep secret tree/.snapshot/old/dir/key"));
+    for script in [
+        "stat tree/dir/key",
+        "stat flat/dir/key",
+        "cat tree/.snapshot/old/dir/key",
+        "ls tree",
+    ] {
+        checked.refused(OTHER, script);
+    }
+    assert!(checked.may(
+        MEMBER,
+        "cat tree/dir/key flat/dir/key tree/.snapshot/old/dir/key && ls tree/dir flat/dir && ! test -w tree/dir/key"
+    ));
+    let changes = [
+        "echo x >>B/dir/key",
+        "echo x >B/dir/new",
+        "truncate -s 0 B/dir/key",
+        "rm -f B/dir/key",
+        "mv B/dir/key B/dir/moved",
+        "mkdir B/dir/new",
+        "chmod 666 B/dir/key",
+        "chown nobody B/dir/key",
+        "touch -c -d 2001-01-01 B/dir/key",
+    ];
+    for (script, bucket) in changes
+        .iter()
+        .flat_map(|script| [(script, "tree"), (script, "flat")])
+    {
+        checked.refused(MEMBER, &script.replace('B', bucket));
+    }
+    for script in [
+        "ln tree/dir/key tree/link",
+        "ln -s key tree/dir/link",
+        "mkdir bucket",
+        "mkdir ../volume",
+    ] {
+        checked.refused(MEMBER, script);
+    }
+    checked.refused(OWNER, "chown games tree/dir/key");
+    checked.refused(OWNER, "chgrp staff tree/dir/key");
+    for bucket in ["tree", "flat"] {
+        assert_eq!(
+            checked
+                .secure
+                .ok(OWNER, &format!("sh key cat vol/{bucket}/dir/key")),
+            "secret\n"
+        );
+    }
+    let own = "cd tree/dir && echo true >run && ! test -x run && chmod 750 run && ./run && mv run ran && rm ran";
+    assert!(checked.may(OWNER, own));
+}
+
+#[test]
+fn a_reader_cannot_change_an_object_that_another_user_is_uploading() {
+    let checked = Checked::start();
+    let path = checked.mount.path().join("vol/flat/dir/key");
+    let mut upload = fs::OpenOptions::new().append(true).open(&path).unwrap();
+    for _ in 0..2 {
+        for script in [
+            "perl -e 'truncate \"flat/dir/key\", 0 or die $!'",
+            "chmod 666 flat/dir/key",
+            "rm -f flat/dir/key",
+        ] {
+            assert!(!checked.may(MEMBER, script), "{script}");
+        }
+        upload.write_all(b"more\n").unwrap();
+    }
+    drop(upload);
+    assert_eq!(
+        checked.secure.ok(OWNER, "sh key cat vol/flat/dir/key"),
+        "secret\nmore\nmore\n"
+    );
+    assert!(checked.may(OWNER, "cd flat/.snapshot"));
+}
+
+#[test]
+fn policies_and_prefix_acls_hold_on_a_shared_mount() {
+    let checked = Checked::start();
+    let secure = &checked.secure;
+    assert!(checked.may(MEMBER, "cat tree/dir/key"));
+    let deny = format!(
+        r#"{{"Statement": [{{"Sid": "Closed", "Effect": "Deny", "Principal": {{"AWS": "{MEMBER}"}},
+            "Action": "s3:GetObject", "Resource": "arn:aws:s3:::tree/dir/*"}}]}}"#
+    );
+    fs::write(secure.cluster.scratch().join("policy"), deny).unwrap();
+    secure.ok(OWNER, "s3 setpolicy vol/tree policy");
+    checked.refused(MEMBER, "cat tree/dir/key");
+    secure.await_audit(&[MEMBER, "statement Closed of the bucket policy denies it"]);
+
+    checked.refused(MEMBER, "echo mine >tree/dir/new");
+    secure.ok(
+        OWNER,
+        &format!("sh prefix addacl -a user:{MEMBER}:c vol/tree/dir/"),
+    );
+    assert!(checked.may(MEMBER, "echo mine >tree/dir/new"));
+    assert_eq!(secure.ok(OWNER, "sh key cat vol/tree/dir/new"), "mine\n");
+}
+
+#[test]
+fn a_mount_does_not_leave_the_check_to_an_om_that_makes_none() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let dir = tempfile::tempdir().unwrap();
+    let output = cluster.ozone(&[
+        "mount",
+        "-o",
+        "rights=om",
+        cluster.om_address(),
+        dir.path().to_str().unwrap(),
+    ]);
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && error.contains("ozone.acl.enabled=true"),
+        "{error}"
+    );
+}
