@@ -10,6 +10,7 @@ use futures::FutureExt;
 use ozone_client::objects::KeyName;
 use ozone_client::wire::om::Status;
 use ozone_client::{Claims, ClientError, Objects};
+use ozone_common::request;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -32,6 +33,7 @@ struct Scope {
 
 struct Deletion {
     key: String,
+    request_id: Option<String>,
     /// Dropped if the key must be sent alone.
     reply: oneshot::Sender<Outcome>,
 }
@@ -54,7 +56,11 @@ impl Deletions {
             .lock()
             .entry(scope)
             .or_insert_with_key(start_sender)
-            .push(Deletion { key, reply });
+            .push(Deletion {
+                key,
+                request_id: request::current_id(),
+                reply,
+            });
         match outcome.await {
             Ok(outcome) => outcome,
             Err(_) => objects.delete_object(name, None).await,
@@ -64,8 +70,11 @@ impl Deletions {
     /// Sends the deletions of `scope` until none is left.
     async fn send(self, objects: Objects, scope: Scope) {
         while let Some(batch) = self.take(&scope) {
+            // A refused batch is repeated key by key, so each refusal is audited under its own request.
+            let id = batch.first().and_then(|first| first.request_id.clone());
             let (keys, replies): (_, Vec<_>) = batch.into_iter().map(|d| (d.key, d.reply)).unzip();
             let outcome = objects.delete_objects(&scope.volume, &scope.bucket, keys);
+            let outcome = request::proceed("s3", id.as_deref(), outcome);
             // A panic must not leave the scope without a sender.
             let Ok(outcome) = AssertUnwindSafe(outcome).catch_unwind().await else {
                 continue;
