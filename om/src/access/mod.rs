@@ -128,7 +128,7 @@ impl Principal {
         }
     }
 
-    /// Refuses to continue or end another user's upload. `owner` has begun it.
+    /// Refuses to list, continue or end another user's upload. `owner` has begun it.
     pub(crate) fn check_uploader(
         &self,
         rows: &impl Rows,
@@ -144,7 +144,7 @@ impl Principal {
         {
             return Ok(());
         }
-        let message = format!("User {user} may not change an upload that {owner} has begun");
+        let message = format!("User {user} may not use an upload that {owner} has begun");
         Err(OmError::refused(Status::PermissionDenied, message))
     }
 }

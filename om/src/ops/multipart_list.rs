@@ -5,9 +5,12 @@ use ozone_proto::om::{
     MultipartUploadListPartsResponse,
 };
 
+use crate::access::Principal;
 use crate::error::Result;
+use crate::namespace;
 use crate::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
 use crate::reads::uploads;
+use crate::replica::Replica;
 use crate::rows::Rows;
 
 impl Operation for MultipartUploadListPartsRequest {
@@ -33,6 +36,24 @@ impl Operation for MultipartUploadListPartsRequest {
 impl ReadOperation for MultipartUploadListPartsRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         uploads::parts(self, rows)
+    }
+
+    /// The ETags of the parts are digests of their content.
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        principal: Option<&Principal>,
+    ) -> Result<()> {
+        let (Some(principal), Some(owner)) = (principal.cloned(), reply.owner.clone()) else {
+            return Ok(());
+        };
+        let (volume, bucket) = (self.volume.clone(), self.bucket.clone());
+        replica
+            .read_cached(move |rows| {
+                principal.check_uploader(rows, &namespace::bucket(rows, &volume, &bucket)?, &owner)
+            })
+            .await
     }
 }
 
