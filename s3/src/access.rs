@@ -173,10 +173,12 @@ impl Gateway {
     async fn policy<T>(
         &self,
         request: &S3Request<T>,
-        bucket: &str,
-        owner: Option<&String>,
+        bucket_and_owner: fn(&T) -> (&str, &Option<String>),
     ) -> S3Result<GetBucketPolicyResponse> {
-        let objects = self.objects_for_bucket(request, bucket, owner).await?;
+        let (bucket, owner) = bucket_and_owner(&request.input);
+        let objects = self
+            .objects_for_bucket(request, bucket, owner.as_ref())
+            .await?;
         let found = objects
             .bucket_policy(&self.volume, bucket)
             .await
@@ -194,16 +196,9 @@ impl Gateway {
         &self,
         request: S3Request<GetBucketPolicyInput>,
     ) -> HandlerResult<GetBucketPolicyOutput> {
-        let input = &request.input;
-        let found = self
-            .policy(
-                &request,
-                &input.bucket,
-                input.expected_bucket_owner.as_ref(),
-            )
-            .await?;
+        let found = self.policy(&request, |it| (&it.bucket, &it.expected_bucket_owner));
         Ok(S3Response::new(GetBucketPolicyOutput {
-            policy: found.document,
+            policy: found.await?.document,
         }))
     }
 
@@ -211,16 +206,9 @@ impl Gateway {
         &self,
         request: S3Request<GetBucketPolicyStatusInput>,
     ) -> HandlerResult<GetBucketPolicyStatusOutput> {
-        let input = &request.input;
-        let found = self
-            .policy(
-                &request,
-                &input.bucket,
-                input.expected_bucket_owner.as_ref(),
-            )
-            .await?;
+        let found = self.policy(&request, |it| (&it.bucket, &it.expected_bucket_owner));
         let policy_status = Some(PolicyStatus {
-            is_public: found.is_public,
+            is_public: found.await?.is_public,
         });
         Ok(S3Response::new(GetBucketPolicyStatusOutput {
             policy_status,
