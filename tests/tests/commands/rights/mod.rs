@@ -1,6 +1,7 @@
 //! The rights of docs/rights.md, on a cluster with security on.
 
 mod acls;
+mod intruders;
 mod kerberos;
 mod matrix;
 
@@ -14,7 +15,7 @@ use std::time::Duration;
 use nix::unistd::User;
 use ozone_tests::cluster::binary;
 use ozone_tests::kdc::Kdc;
-use ozone_tests::s3::{S3, endpoint};
+use ozone_tests::s3::{Request, S3, endpoint};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
@@ -88,6 +89,14 @@ impl Secure {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Runs these lines of `ozone sh` in one process.
+    fn execute(&self, user: &str, lines: impl IntoIterator<Item = String>) {
+        let mut command = self.command(user, "sh");
+        command.args(lines.into_iter().map(|line| format!("--execute={line}")));
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{command:?}: {output:?}");
+    }
+
     /// Returns whether the command succeeds. Any failure must be a refusal.
     fn may(&self, user: &str, line: &str) -> bool {
         allowed(&self.command(user, line).output().unwrap(), line)
@@ -95,7 +104,7 @@ impl Secure {
 
     /// Like `may`, for a shell command in the trusted mount.
     fn may_in_mount(&self, user: &str, script: &str) -> bool {
-        let account = User::from_name(user).unwrap().expect("an account");
+        let account = account(user);
         let mut command = Command::new("sh");
         command.arg("-c").arg(format!(
             "cd {} && {script}",
@@ -109,14 +118,10 @@ impl Secure {
     }
 
     fn s3(&self, user: &str) -> S3 {
-        let printed = self.ok(user, "s3 getsecret");
-        let secret = printed
-            .lines()
-            .find_map(|line| line.strip_prefix("awsSecret="));
         S3 {
             endpoint: endpoint(&self.cluster),
             id: user.to_owned(),
-            secret: secret.expect("a secret").to_owned(),
+            secret: value_of(&self.ok(user, "s3 getsecret"), "awsSecret"),
         }
     }
 
@@ -138,6 +143,40 @@ impl Secure {
                 .then_some(())
                 .ok_or(format!("no line with {words:?} in {text}"))
         });
+    }
+}
+
+fn account(user: &str) -> User {
+    User::from_name(user).unwrap().expect("an account")
+}
+
+/// Returns the value in the line `NAME=VALUE`.
+fn value_of(printed: &str, name: &str) -> String {
+    let mut pairs = printed.lines().filter_map(|line| line.split_once('='));
+    let found = pairs.find(|pair| pair.0 == name);
+    found.expect(printed).1.to_owned()
+}
+
+/// Parses `METHOD /PATH?QUERY|HEADER: VALUE|BODY`. Query, headers and body are optional.
+fn request(text: &str) -> Request {
+    let mut parts = text.split('|');
+    let (method, target) = parts.next().unwrap().split_once(' ').unwrap();
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let pair = |text: &str, separator| {
+        let (name, value) = text.split_once(separator).unwrap_or((text, ""));
+        (name.to_owned(), value.to_owned())
+    };
+    let (headers, body): (Vec<_>, Vec<_>) = parts.partition(|part| part.contains(": "));
+    let mut methods = ["GET", "HEAD", "PUT", "POST", "DELETE"].into_iter();
+    Request {
+        method: methods.find(|known| *known == method).unwrap(),
+        path: path.to_owned(),
+        query: query
+            .split_terminator('&')
+            .map(|it| pair(it, "="))
+            .collect(),
+        headers: headers.into_iter().map(|it| pair(it, ": ")).collect(),
+        body: body.concat().into_bytes(),
     }
 }
 
