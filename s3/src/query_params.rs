@@ -3,7 +3,10 @@
 //! `s3s` ignores unknown parameters when it selects the operation. Without this check, `?append` would be a plain PUT,
 //! and a DELETE of a subresource unknown to `s3s` would delete the bucket.
 
-use http::Uri;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use http::{Extensions, Uri};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
@@ -36,6 +39,26 @@ pub(crate) fn unsigned() -> S3Error {
     s3_error!(AccessDenied, "Access Denied: the request is not signed")
 }
 
+/// A request extension that records whether an unsigned request has matched a public operation.
+#[derive(Clone, Default)]
+pub(crate) struct Admission(Arc<AtomicBool>);
+
+impl Admission {
+    pub(crate) fn watch(extensions: &mut Extensions) -> Self {
+        extensions.get_or_insert_default::<Self>().clone()
+    }
+
+    pub(crate) fn grant(extensions: &Extensions) {
+        if let Some(admission) = extensions.get::<Self>() {
+            admission.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn is_granted(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
 /// Checks a request before its body is read, and reserves memory for an XML body.
 pub(crate) struct AccessCheck(pub(crate) Memory);
 
@@ -50,6 +73,7 @@ impl S3Access for AccessCheck {
             return Err(unsigned());
         }
         check(operation, request.uri())?;
+        Admission::grant(request.extensions_mut());
         if bytes > 0 {
             let reservation = self.0.reservation(bytes).await?;
             request.extensions_mut().insert(reservation);

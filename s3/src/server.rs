@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use http::request::Parts;
 use http::{HeaderValue, Request, Response};
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
@@ -34,7 +35,7 @@ use crate::gateway::Gateway;
 use crate::memory::Memory;
 use crate::names::AnyBucketName;
 use crate::preflight;
-use crate::query_params::AccessCheck;
+use crate::query_params::{AccessCheck, Admission, unsigned};
 use crate::read::ReadRoute;
 use crate::request_body::{RequestBody, ResponsePending};
 use crate::stalled::StallGuard;
@@ -272,23 +273,7 @@ async fn handle(
             (None, Ok(())) => {
                 let body = chunks::bounded(&parts.headers, body);
                 let body = body_digests::watch(&mut parts, body);
-                let is_unsigned =
-                    matches!(signature::find(&parts), Ok(signature::Signed::Anonymous));
-                match service.call(Request::from_parts(parts, body)).await {
-                    // Such replies come before the check of rights.
-                    Ok(response)
-                        if is_unsigned && matches!(response.status().as_u16(), 400 | 405 | 501) =>
-                    {
-                        let refusal = s3s::s3_error!(
-                            AccessDenied,
-                            "Access Denied: the request is not signed"
-                        );
-                        refusal
-                            .to_http_response()
-                            .map_err(|error| error.to_string())
-                    }
-                    response => response.map_err(text),
-                }
+                dispatch(&service, parts, body).await
             }
             (None, Err(refusal)) => refusal
                 .to_http_response()
@@ -329,6 +314,25 @@ async fn handle(
     metrics::counter!(metric::S3_REQUESTS, "status" => status).increment(1);
     metrics::histogram!(metric::S3_REQUEST_SECONDS).record(started.elapsed().as_secs_f64());
     Ok(response)
+}
+
+/// Answers an unsigned request that matches no public operation with `AccessDenied`, whatever else is wrong with it.
+async fn dispatch(
+    service: &S3Service,
+    mut parts: Parts,
+    body: Body,
+) -> Result<Response<Body>, String> {
+    let is_unsigned = matches!(signature::find(&parts), Ok(signature::Signed::Anonymous));
+    let admission = is_unsigned.then(|| Admission::watch(&mut parts.extensions));
+    let response = service.call(Request::from_parts(parts, body)).await;
+    let response = response.map_err(text)?;
+    let is_unmatched = admission.is_some_and(|it| !it.is_granted());
+    match is_unmatched && matches!(response.status().as_u16(), 400 | 405 | 501) {
+        true => unsigned()
+            .to_http_response()
+            .map_err(|error| error.to_string()),
+        false => Ok(response),
+    }
 }
 
 fn add_common_headers(response: &mut Response<Body>) {

@@ -100,6 +100,18 @@ def copies_and_uploads():
     theirs["UploadId"] = owner.create_multipart_upload(**theirs)["UploadId"]
     denied(other.upload_part, PartNumber=1, Body=b"forged", **theirs)
     denied(other.abort_multipart_upload, **theirs)
+    denied(other.list_parts, **theirs)
+
+
+def errors_of_unsigned_requests():
+    bucket = bucket_with("inbox")
+    puts = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::inbox/*"}
+    damaged = {"Key": "letter", "Body": b"damaged", "ContentMD5": "1B2M2Y8AsgTpgAmY7PhCfg==", **bucket}
+    denied(anonymous.put_object, Key="letter", Body=b"intact", **bucket)
+    owner.put_bucket_policy(Policy=policy(puts), **bucket)
+    once = boto3.client("s3", config=Config(signature_version=UNSIGNED, retries={"max_attempts": 0}), **ENDPOINT)
+    refused(400, "BadDigest", once.put_object, **damaged)
+    anonymous.put_object(Key="letter", Body=b"intact", **bucket)
 
 
 def temporary_keys():
@@ -118,5 +130,5 @@ def temporary_keys():
     assert status_of(connect(**keys).generate_presigned_url("get_object", {"Key": "in/data", **bucket})) in (400, 403)
 
 
-for case in (bucket_policies, grants_and_links, copies_and_uploads, temporary_keys):
+for case in (bucket_policies, grants_and_links, copies_and_uploads, errors_of_unsigned_requests, temporary_keys):
     case()
