@@ -7,10 +7,11 @@ use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, ConfigError, HostPort, scm_addresses};
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
+use ozone_proto::scm::LoginRequest;
 use ozone_proto::scm::scm_login_service_client::ScmLoginServiceClient;
 use ozone_rpc::channel::{Channels, ClientIdentity};
 use ozone_rpc::failover::{Failover, FailoverError, StatusError};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::credentials::{CredentialError, Credentials};
 use crate::enrol::renewal_due;
@@ -24,6 +25,10 @@ pub const ADDRESS: &str = "ozone.scm.kerberos.address";
 /// Configuration key of the principal of SCM.
 pub const PRINCIPAL: &str = "hdds.scm.kerberos.principal";
 const DEADLINE: Duration = Duration::from_secs(30);
+/// Time allowed for a ticket. The library gives each KDC a second before it also tries the next one.
+const KDC_DEADLINE: Duration = Duration::from_secs(10);
+/// The code of a refusal that no other SCM would avoid.
+const KDC_SILENT: Code = Code::FailedPrecondition;
 /// Minimum interval between logins. A ticket that nothing has renewed gives no later expiry.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -125,7 +130,9 @@ impl Login {
         let mut scms = self.scms.clone();
         for _ in 1..scms.len() {
             match self.at_any(scms.clone()).await {
-                Err(LoginError::Refused(_)) => scms.rotate_left(1),
+                Err(LoginError::Refused(refusal)) if refusal.0.code() != KDC_SILENT => {
+                    scms.rotate_left(1)
+                }
                 outcome => return outcome,
             }
         }
@@ -149,17 +156,12 @@ impl Login {
     }
 
     async fn exchange(&self, channels: &Channels, server: String) -> Result<String, StatusError> {
-        let refused = |reason: String| StatusError(Status::permission_denied(reason));
         let address =
             HostPort::parse_with(&server, 0).map_err(|error| refused(error.to_string()))?;
         let principal = self
             .principal
             .replace("_HOST", &address.host.to_ascii_lowercase());
-        let (context, request) = Initiated::new(&principal).map_err(|error| {
-            refused(format!(
-                "no ticket for {principal} ({PRINCIPAL}): run kinit ({error})"
-            ))
-        })?;
+        let (context, request) = ticket_for(&principal).await?;
         let channel = channels
             .get(&server)
             .map_err(|error| refused(error.to_string()))?;
@@ -171,4 +173,26 @@ impl Login {
             .finish(response.get_ref())
             .map_err(|error| refused(format!("{server} is not {principal}: {error}")))
     }
+}
+
+fn refused(reason: String) -> StatusError {
+    StatusError(Status::permission_denied(reason))
+}
+
+/// The library cannot be interrupted: after the deadline its thread runs on until the library's own timeouts.
+async fn ticket_for(principal: &str) -> Result<(Initiated, LoginRequest), StatusError> {
+    let name = principal.to_owned();
+    let work = tokio::task::spawn_blocking(move || Initiated::new(&name));
+    let Ok(joined) = tokio::time::timeout(KDC_DEADLINE, work).await else {
+        let message = format!(
+            "no KDC has issued a ticket for {principal} within {KDC_DEADLINE:?}: check the KDCs in krb5.conf"
+        );
+        return Err(StatusError(Status::new(KDC_SILENT, message)));
+    };
+    let ticket = joined.map_err(|error| refused(error.to_string()))?;
+    ticket.map_err(|error| {
+        refused(format!(
+            "no ticket for {principal} ({PRINCIPAL}): run kinit ({error})"
+        ))
+    })
 }
