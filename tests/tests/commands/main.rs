@@ -17,4 +17,5 @@ mod shell_and_mount;
 mod snapshot_model;
 mod snapshot_refusals;
 mod snapshots;
+mod terminal;
 mod tour;

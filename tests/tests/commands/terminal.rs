@@ -1,0 +1,89 @@
+//! Progress bars, the interactive shell and completion.
+
+use std::fs;
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use ozone_tests::cluster::binary;
+use ozone_tests::content::bytes;
+use ozone_tests::shell::run;
+use ozone_tests::{Cluster, ClusterOptions};
+
+/// Runs `ozone sh` on a pseudo-terminal, types `input`, asserts success, and returns the output.
+fn on_terminal(cluster: &Cluster, arguments: &str, input: &str) -> String {
+    let (ozone, om) = (binary(), cluster.om_address());
+    let line = format!("stty cols 80 rows 24; {ozone:?} -D ozone.om.address={om} sh {arguments}");
+    let mut child = Command::new("script")
+        .args(["--quiet", "--return", "--command", &line, "/dev/null"])
+        .envs([("TERM", "xterm"), ("SHELL", "/bin/sh")])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("script, of util-linux");
+    let mut keyboard = child.stdin.take().unwrap();
+    keyboard.write_all(input.as_bytes()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{arguments}: {text}");
+    text
+}
+
+#[test]
+fn transfers_draw_a_progress_bar_on_a_terminal_and_none_in_a_pipe() {
+    let cluster = Cluster::start(ClusterOptions {
+        datanodes: 3,
+        replication: Some("THREE"),
+        ..ClusterOptions::default()
+    });
+    cluster.bucket("vol", "bucket");
+    let file = cluster.scratch().join("file");
+    fs::write(&file, bytes(1, 3 << 20)).unwrap();
+    for transfer in [
+        format!("key put vol/bucket/@ {}", file.display()),
+        format!("key get --force vol/bucket/@ {}", file.display()),
+        "key cp vol/bucket @ @-copy".to_owned(),
+        "key rewrite -t RATIS -r ONE vol/bucket/@".to_owned(),
+    ] {
+        let shown = on_terminal(&cluster, &transfer.replace('@', "shown"), "");
+        assert!(shown.contains("/3.00 MiB"), "{transfer}: {shown:?}");
+        let transfer = transfer.replace('@', "piped");
+        let words: Vec<_> = ["sh"].into_iter().chain(transfer.split(' ')).collect();
+        let piped = cluster.ozone(&words);
+        let is_silent = piped.stdout.is_empty() && piped.stderr.is_empty();
+        assert!(piped.status.success() && is_silent, "{transfer}: {piped:?}");
+    }
+}
+
+#[test]
+fn the_interactive_shell_prompts_and_continues_after_an_error() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let input = "volume info missing\nvolume create typed\nexit\n";
+    let shown = on_terminal(&cluster, "--interactive", input);
+    assert_eq!(shown.matches("ozone sh> ").count(), 3, "{shown}");
+    assert!(shown.contains("VOLUME_NOT_FOUND"), "{shown}");
+    cluster.sh("volume info typed");
+}
+
+#[test]
+fn bash_completes_commands_and_options() {
+    let dir = tempfile::tempdir().unwrap();
+    let ozone = binary().display().to_string();
+    run(dir.path(), &ozone, &["generate-docs", "."]);
+    let script = r#". ./ozone.bash
+        COMP_WORDS=(ozone "$@") COMP_CWORD=$#
+        read -r _ _ function _ < <(complete -p ozone | grep -o -- '. -F .*')
+        "$function" ozone "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"
+        echo "${COMPREPLY[@]}""#;
+    for (typed, offered) in [
+        ("data", "datanode"),
+        ("sh buck", "bucket"),
+        ("sh key add", "addacl"),
+        ("sh bucket setquota --spa", "--space-quota"),
+        ("admin safemode ent", "enter"),
+        ("generate", ""),
+    ] {
+        let words = ["-c", script, "bash"].into_iter().chain(typed.split(' '));
+        let printed = run(dir.path(), "bash", &words.collect::<Vec<_>>());
+        assert_eq!(printed.trim(), offered, "{typed}");
+    }
+}
