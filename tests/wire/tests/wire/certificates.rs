@@ -1,5 +1,10 @@
 //! Servers take the caller's identity from its certificate, never from the request.
 
+use std::sync::Arc;
+
+use ozone_common::clock::SystemClock;
+use ozone_common::net::TcpNet;
+use ozone_common::rng::OsRng;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::*;
@@ -8,6 +13,8 @@ use ozone_proto::om::{KeyArgs, PutKeyRequest, Status};
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;
 use ozone_proto::scm::{HeartbeatRequest, RegisterRequest};
 use ozone_security::credentials::Credentials;
+use ozone_security::identity::Role;
+use ozone_security::signer::{CertificateSpec, Signer};
 use ozone_tests::{Daemon, Daemons};
 
 use crate::secure::{self, UNPRIVILEGED_USER, User, byte_at, create_request, key};
@@ -184,6 +191,27 @@ async fn only_members_fetch_checkpoints(cluster: &Daemons, user: &User) {
     }
 }
 
+async fn a_user_does_not_renew_its_certificate(cluster: &Daemons, user: &User) {
+    let signer = Signer {
+        scm: vec![
+            cluster
+                .property("ozone.scm.security.service.address")
+                .into(),
+        ],
+        net: TcpNet::shared(),
+        clock: Arc::new(SystemClock::new()),
+        rng: Arc::new(OsRng),
+    };
+    let same = CertificateSpec {
+        role: Role::Client,
+        id: user.caller.user.clone(),
+        hosts: vec!["localhost".into()],
+        valid: None,
+    };
+    let refusal = signer.sign(&same, user.identity.clone()).await.unwrap_err();
+    assert!(refusal.to_string().contains("may not request"), "{refusal}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_certificate_gives_the_rights_of_its_owner_and_no_others() {
     let cluster = secure::start(2);
@@ -196,4 +224,5 @@ async fn a_certificate_gives_the_rights_of_its_owner_and_no_others() {
     changed_programs_lose_their_privileges(&root, &user, tree).await;
     a_datanode_reports_under_its_own_id_only(&cluster, &user).await;
     only_members_fetch_checkpoints(&cluster, &user).await;
+    a_user_does_not_renew_its_certificate(&cluster, &user).await;
 }
