@@ -117,6 +117,7 @@ soak: root tools test-binaries
 	MIB=$${S3_MIB:-5120} cargo test -p ozone-tests --test s3 -- large:: --test-threads=1 --nocapture
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test s3 -- snapshots:: --test-threads=1 --nocapture
 	MINUTES=$${MINUTES:-60} cargo test -p ozone-tests-wire --test wire -- fuzz:: --nocapture
+	CASES=$${CASES:-1000} cargo test -p ozone-tests --test commands -- rights::matrix::each_operation
 	MINUTES=$${MINUTES:-60} RATE=$${RATE:-100} cargo test -p ozone-tests --test commands -- rights::intruders --nocapture
 	MEASURE=5 cargo test -p ozone-tests --test servers -- paused_datanode:: --test-threads=1 --nocapture
 	for whole in 0 3; do WHOLE=$$whole MEASURE=5 cargo test -p ozone-tests --test servers -- bad_disks::writers --nocapture || exit 1; done

@@ -197,8 +197,7 @@ impl Cluster {
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
-        let pid = Pid::from_raw(i32::try_from(self.pid()).expect("a process id"));
-        kill(pid, signal).expect("signal the process");
+        send_signal(self.pid(), signal);
     }
 
     /// The process id.
@@ -377,12 +376,16 @@ impl Drop for Cluster {
     }
 }
 
+pub(crate) fn send_signal(process: u32, signal: Signal) {
+    let pid = Pid::from_raw(i32::try_from(process).expect("a process id"));
+    kill(pid, signal).expect("signal the process");
+}
+
 /// Sends SIGSTOP to a process, and SIGCONT after `time`.
 pub(crate) fn pause(process: u32, time: Duration) {
-    let pid = Pid::from_raw(i32::try_from(process).expect("a process id"));
-    kill(pid, Signal::SIGSTOP).expect("SIGSTOP");
+    send_signal(process, Signal::SIGSTOP);
     std::thread::sleep(time);
-    kill(pid, Signal::SIGCONT).expect("SIGCONT");
+    send_signal(process, Signal::SIGCONT);
 }
 
 /// An `ozone mount` process. Killed and unmounted on drop.

@@ -9,12 +9,11 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use nix::mount::{MntFlags, umount2};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{assert_fuse, binary, cluster_dir, pause};
+use crate::cluster::{assert_fuse, binary, cluster_dir, pause, send_signal};
 use crate::http;
 use crate::panics::assert_no_panic_in;
 use crate::ports::free_ports;
@@ -369,6 +368,11 @@ impl Daemons {
         self.running[&daemon].id()
     }
 
+    /// Sends a signal, such as SIGSTOP.
+    pub fn signal(&self, daemon: Daemon, signal: Signal) {
+        send_signal(self.pid(daemon), signal);
+    }
+
     /// Pauses a process for `time`, like a suspended machine.
     pub fn pause(&self, daemon: Daemon, time: Duration) {
         pause(self.pid(daemon), time);
@@ -384,8 +388,7 @@ impl Daemons {
     /// Sends SIGTERM and asserts a clean exit.
     pub fn stop(&mut self, daemon: Daemon) {
         let mut child = self.running.remove(&daemon).expect("a running daemon");
-        let pid = Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
-        kill(pid, Signal::SIGTERM).expect("SIGTERM");
+        send_signal(child.id(), Signal::SIGTERM);
         let status = child.wait().expect("wait for the process");
         assert!(
             status.success(),

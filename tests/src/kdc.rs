@@ -1,12 +1,14 @@
 //! A real MIT Kerberos KDC on loopback, with its own realm in a temporary directory.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
+use crate::cluster::send_signal;
 use crate::ports::free_ports;
 use crate::wait::wait_for;
 
@@ -81,12 +83,22 @@ impl Kdc {
     /// Creates a principal, and returns its keytab.
     pub fn add(&self, principal: &str) -> PathBuf {
         let keytab = self.file(principal, "keytab");
+        self.add_to(principal, &keytab);
+        keytab
+    }
+
+    /// Creates a principal, and adds its key to `keytab`.
+    pub fn add_to(&self, principal: &str, keytab: &Path) {
         self.run("kadmin.local", &["addprinc", "-randkey", principal]);
         self.run(
             "kadmin.local",
             &["ktadd", "-k", &keytab.to_string_lossy(), principal],
         );
-        keytab
+    }
+
+    /// Sends a signal to the KDC, such as SIGSTOP.
+    pub fn signal(&self, signal: Signal) {
+        send_signal(self.server.as_ref().expect("the KDC runs").id(), signal);
     }
 
     /// Puts a ticket into the principal's cache.

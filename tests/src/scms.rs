@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::ports::free_ports;
@@ -32,6 +31,8 @@ const ADDRESS_KEYS: [&str; 5] = [
 /// The SCM processes, killed on drop, and the rest of their cluster.
 pub struct Scms {
     pub daemons: Daemons,
+    /// Further environment variables on the hosts of the SCMs.
+    pub environment: Vec<(&'static str, PathBuf)>,
     running: BTreeMap<usize, Child>,
 }
 
@@ -40,6 +41,7 @@ impl Scms {
     pub fn single(options: DaemonOptions) -> Self {
         Self {
             daemons: Daemons::new(options),
+            environment: Vec::new(),
             running: BTreeMap::new(),
         }
     }
@@ -97,6 +99,7 @@ impl Scms {
     pub fn command(&self, n: usize, args: &[&str]) -> Command {
         let mut command = self.daemons.command(args);
         command
+            .envs(self.environment.clone())
             .arg("--set")
             .arg(format!("ozone.scm.node.id=scm{n}"));
         command
@@ -223,8 +226,7 @@ impl Scms {
 
     /// Sends a signal, such as SIGSTOP.
     pub fn signal(&self, n: usize, signal: Signal) {
-        let pid = i32::try_from(self.running[&n].id()).expect("a process id");
-        kill(Pid::from_raw(pid), signal).expect("a signal");
+        crate::cluster::send_signal(self.running[&n].id(), signal);
     }
 
     /// Sends SIGKILL and waits for the process to exit.

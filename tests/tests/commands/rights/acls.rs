@@ -184,3 +184,40 @@ fn tools_use_an_existing_bucket_without_the_right_to_create_it() {
     secure.ok(OTHER, "fs -put input /vol/bucket/a/b/key");
     secure.ok(OTHER, "fs -rm -r -skipTrash /vol/bucket/a");
 }
+
+#[test]
+fn under_a_policy_or_a_prefix_acl_a_rename_needs_more_than_the_right_to_delete() {
+    let secure = shared_bucket();
+    let grant =
+        |kind, rights, name| format!("{kind} addacl -a user:{OTHER}:{rights} vol/bucket/{name}");
+    let put = |key| format!("key put vol/bucket/{key} input");
+    secure.execute(OWNER, ["none", "read", "both", "dir/key"].map(put));
+    let grants = [
+        ("bucket", "cd", ""),
+        ("key", "r", "read"),
+        ("key", "rw", "both"),
+        ("key", "rw", "dir"),
+    ];
+    secure.execute(
+        OWNER,
+        grants.map(|(kind, rights, name)| grant(kind, rights, name)),
+    );
+    assert!(secure.may_in_mount(OTHER, "mkdir vol/bucket/own"));
+    let renamed = || {
+        let rename = |from: &str, to: &str| {
+            secure.may(OTHER, &format!("sh key rename vol/bucket {from} {to}"))
+        };
+        let names = ["none", "read", "both", "dir", "own"].into_iter();
+        Vec::from_iter(names.filter(|name| rename(name, "moved") && rename("moved", name)))
+    };
+    assert_eq!(renamed(), ["none", "read", "both", "dir", "own"]);
+
+    let policy = r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::bucket/moved*"}}"#;
+    fs::write(secure.cluster.scratch().join("policy"), policy).unwrap();
+    secure.ok(OWNER, "s3 setpolicy vol/bucket policy");
+    assert_eq!(renamed(), ["both", "own"]);
+
+    secure.ok(OWNER, "s3 deletepolicy vol/bucket");
+    secure.execute(OWNER, [grant("prefix", "r", "elsewhere/")]);
+    assert_eq!(renamed(), ["both", "own"]);
+}

@@ -1,49 +1,58 @@
 //! Logins with the tickets of a real KDC.
 
 use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use ozone_tests::ClusterOptions;
-use ozone_tests::cluster::SecondMount;
+use nix::sys::signal::Signal;
 use ozone_tests::kdc::Kdc;
+use ozone_tests::ports::free_ports;
+use ozone_tests::refused::{Refused, assert_refused};
+use ozone_tests::scms::{ALL, Scms};
 use ozone_tests::wait::wait_for;
+use ozone_tests::{ClusterOptions, DaemonOptions};
 
-use super::{ADMIN, MEMBER, OTHER, OWNER, Secure, matrix};
+use super::{ADMIN, Login, OWNER, Secure};
 
-/// Starts a cluster whose `users` have tickets.
-fn start(users: &[&str], sets: &[&str]) -> Secure {
+const KEYTAB: &str = "hdds.scm.kerberos.keytab.file";
+
+/// Starts a KDC whose `users` have tickets. Returns it with the keytab of SCM.
+fn realm(users: &[&str]) -> (Kdc, PathBuf) {
     let kdc = Kdc::start();
-    let keytab = kdc.add("scm/127.0.0.1");
     for user in users {
         kdc.add(user);
         kdc.kinit(user);
     }
+    let keytab = kdc.add("scm/127.0.0.1");
+    kdc.add_to("HTTP/127.0.0.1", &keytab);
+    (kdc, keytab)
+}
+
+/// Starts a cluster whose `users` have tickets.
+pub(super) fn start(users: &[&str]) -> Secure {
+    let (kdc, keytab) = realm(users);
     let mut options = ClusterOptions::with_fso_buckets();
     options.environment = kdc.environment("scm");
     options
         .sets
         .push("hadoop.security.authentication=kerberos".into());
-    options.sets.push(format!(
-        "hdds.scm.kerberos.keytab.file={}",
-        keytab.display()
-    ));
-    options
-        .sets
-        .extend(sets.iter().map(|pair| (*pair).to_owned()));
-    Secure::start_with(options, Some(kdc))
+    options.sets.push(format!("{KEYTAB}={}", keytab.display()));
+    Secure::start_with(options, Login::Ticket(kdc))
 }
 
-#[test]
-fn tickets_give_the_same_rights_as_certificates() {
-    let secure = start(&[OWNER, MEMBER, OTHER, ADMIN, "lp"], &[]);
-    matrix::check_all_interfaces(&secure);
-    secure.await_audit(&["SCMAudit", "LOGIN", OTHER]);
+impl Secure {
+    fn kdc(&self) -> &Kdc {
+        match &self.login {
+            Login::Ticket(kdc) => kdc,
+            _ => panic!("the cluster has no KDC"),
+        }
+    }
 }
 
 #[test]
 fn a_login_needs_a_ticket_of_a_user_and_the_right_server() {
-    let secure = start(&[OWNER, ADMIN, "job/host"], &[]);
-    let kdc = secure.kdc.as_ref().unwrap();
+    let secure = start(&[OWNER, ADMIN, "job/host"]);
+    let kdc = secure.kdc();
     let refused = |user: &str, line: &str, remedy: &str| {
         let output = secure.command(user, line).output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
@@ -61,6 +70,11 @@ fn a_login_needs_a_ticket_of_a_user_and_the_right_server() {
         "sh volume list --set hdds.scm.kerberos.principal=scm/elsewhere",
         "keytab",
     );
+    refused(
+        OWNER,
+        "sh volume list --set hdds.scm.kerberos.principal=HTTP/127.0.0.1",
+        "not the principal of SCM",
+    );
     kdc.kdestroy(OWNER);
     refused(OWNER, "sh volume list", "run kinit");
     refused(OWNER, "admin safemode status", "run kinit");
@@ -68,17 +82,11 @@ fn a_login_needs_a_ticket_of_a_user_and_the_right_server() {
 
 #[test]
 fn a_mount_logs_in_again_before_its_certificate_expires() {
-    let mut secure = start(&[ADMIN], &[]);
-    let dir = tempfile::tempdir().unwrap();
+    let mut secure = start(&[ADMIN]);
     secure.cluster.stop();
     secure.cluster.set("hdds.x509.default.duration=20s");
     secure.cluster.restart();
-    let line = format!(
-        "mount {} {}",
-        secure.cluster.om_address(),
-        dir.path().display()
-    );
-    let mount = SecondMount::spawn(secure.command(ADMIN, &line), dir);
+    let mount = secure.mount(ADMIN);
     // The third login comes after the first certificate has expired.
     wait_for(Duration::from_secs(180), || {
         match secure.audit_log().matches("LOGIN").count() {
@@ -90,4 +98,50 @@ fn a_mount_logs_in_again_before_its_certificate_expires() {
     secure.cluster.set("hdds.x509.default.duration=1h");
     secure.cluster.restart();
     fs::create_dir(mount.path().join("over-new-connections")).unwrap();
+}
+
+#[test]
+fn a_login_at_a_stalled_kdc_ends_with_an_error_that_names_it() {
+    let secure = start(&[OWNER]);
+    secure.kdc().signal(Signal::SIGSTOP);
+    let output = secure.command(OWNER, "sh volume list").output().unwrap();
+    assert_refused(&Refused::from(&output), &["no KDC has issued a ticket"]);
+    secure.kdc().signal(Signal::SIGCONT);
+    secure.ok(OWNER, "sh volume list");
+}
+
+#[test]
+fn a_login_passes_over_an_scm_that_is_stopped_or_dead() {
+    let (kdc, keytab) = realm(&[ADMIN]);
+    let mut cluster = Scms::three(DaemonOptions {
+        properties: vec![
+            ("ozone.security.enabled", "true"),
+            ("hadoop.security.authentication", "kerberos"),
+        ],
+        ..DaemonOptions::single_replica()
+    });
+    cluster.environment = kdc.environment("scm");
+    let site = &mut cluster.daemons;
+    let join = site.dir().join("join.pem").display().to_string();
+    site.set(KEYTAB, &keytab.to_string_lossy());
+    for (n, port) in ALL.into_iter().zip(free_ports(3)) {
+        let key = format!("ozone.scm.kerberos.address.scms.scm{n}");
+        site.set(&key, &format!("127.0.0.1:{port}"));
+    }
+    cluster.start_primary();
+    cluster.succeed(1, &["admin", "cert", "join", "--as", "scm", &join]);
+    cluster
+        .daemons
+        .set("ozone.security.join.certificate.file", &join);
+    cluster.join(2);
+    cluster.join(3);
+    let log_in = |cluster: &Scms| {
+        let mut command = cluster.daemons.command(&["admin", "safemode", "status"]);
+        let output = command.envs(kdc.environment(ADMIN)).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    cluster.signal(1, Signal::SIGSTOP);
+    log_in(&cluster);
+    cluster.kill9(1);
+    log_in(&cluster);
 }

@@ -4,18 +4,20 @@ mod acls;
 mod intruders;
 mod kerberos;
 mod matrix;
+mod pauses;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
 use nix::unistd::User;
-use ozone_tests::cluster::binary;
+use ozone_tests::cluster::{SecondMount, binary};
 use ozone_tests::kdc::Kdc;
-use ozone_tests::s3::{Request, S3, endpoint};
+use ozone_tests::refused::{Refused, assert_refused};
+use ozone_tests::s3::{Request, Response, S3, endpoint};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
@@ -25,21 +27,34 @@ const MEMBER: &str = "nobody";
 const OTHER: &str = "games";
 const ADMIN: &str = "root";
 
+/// The way in which commands and mounts name their user.
+enum Login {
+    /// `HADOOP_USER_NAME`, with security off and ACLs on.
+    Name,
+    Certificate,
+    Ticket(Kdc),
+}
+
 struct Secure {
     cluster: Cluster,
     audit: tempfile::TempDir,
-    /// If present, users log in with tickets instead of client files.
-    kdc: Option<Kdc>,
+    login: Login,
 }
 
 impl Secure {
     fn start() -> Self {
-        Self::start_with(ClusterOptions::with_fso_buckets(), None)
+        Self::start_with(ClusterOptions::with_fso_buckets(), Login::Certificate)
     }
 
-    fn start_with(mut options: ClusterOptions, kdc: Option<Kdc>) -> Self {
+    fn start_with(mut options: ClusterOptions, login: Login) -> Self {
         let audit = tempfile::tempdir().unwrap();
-        options.sets.push("ozone.security.enabled=true".into());
+        options
+            .sets
+            .push("ozone.om.snapshot.rename.allowed=true".into());
+        options.sets.push(match login {
+            Login::Name => "ozone.acl.enabled=true".into(),
+            _ => "ozone.security.enabled=true".into(),
+        });
         options
             .sets
             .push(format!("ozone.audit.dir={}", audit.path().display()));
@@ -49,7 +64,7 @@ impl Secure {
         Self {
             cluster,
             audit,
-            kdc,
+            login,
         }
     }
 
@@ -68,7 +83,7 @@ impl Secure {
         file
     }
 
-    /// Builds a command with the user's certificate. `input` is a local file.
+    /// Builds a command with the user's login. `input` is a local file.
     fn command(&self, user: &str, line: &str) -> Command {
         let mut command = Command::new(binary());
         command
@@ -76,9 +91,10 @@ impl Secure {
             .current_dir(self.cluster.scratch());
         command.env("OZONE_CONF_DIR", self.cluster.dir().join("conf"));
         const CLIENT_FILE: &str = "OZONE-SITE.XML_ozone.security.client.certificate.file";
-        match &self.kdc {
-            Some(kdc) => command.env(CLIENT_FILE, "").envs(kdc.environment(user)),
-            None => command.env(CLIENT_FILE, self.certificate(user)),
+        match &self.login {
+            Login::Name => command.env("HADOOP_USER_NAME", user),
+            Login::Ticket(kdc) => command.env(CLIENT_FILE, "").envs(kdc.environment(user)),
+            Login::Certificate => command.env(CLIENT_FILE, self.certificate(user)),
         };
         command
     }
@@ -104,17 +120,19 @@ impl Secure {
 
     /// Like `may`, for a shell command in the trusted mount.
     fn may_in_mount(&self, user: &str, script: &str) -> bool {
-        let account = account(user);
-        let mut command = Command::new("sh");
-        command.arg("-c").arg(format!(
-            "cd {} && {script}",
-            self.cluster.mountpoint().display()
-        ));
-        command
-            .current_dir("/")
-            .uid(account.uid.as_raw())
-            .gid(account.gid.as_raw());
+        let mut command = script_as(user, &self.cluster.mountpoint(), script);
         allowed(&command.output().unwrap(), script)
+    }
+
+    /// Mounts the namespace with the user's login.
+    fn mount(&self, user: &str) -> SecondMount {
+        let dir = tempfile::tempdir().unwrap();
+        let line = format!(
+            "mount {} {}",
+            self.cluster.om_address(),
+            dir.path().display()
+        );
+        SecondMount::spawn(self.command(user, &line), dir)
     }
 
     fn s3(&self, user: &str) -> S3 {
@@ -150,6 +168,19 @@ fn account(user: &str) -> User {
     User::from_name(user).unwrap().expect("an account")
 }
 
+/// Builds a shell command that runs in `dir` with the user's uid.
+fn script_as(user: &str, dir: &Path, script: &str) -> Command {
+    let (account, mut command) = (account(user), Command::new("sh"));
+    command
+        .arg("-c")
+        .arg(format!("cd {} && {script}", dir.display()));
+    command
+        .current_dir("/")
+        .uid(account.uid.as_raw())
+        .gid(account.gid.as_raw());
+    command
+}
+
 /// Returns the value in the line `NAME=VALUE`.
 fn value_of(printed: &str, name: &str) -> String {
     let mut pairs = printed.lines().filter_map(|line| line.split_once('='));
@@ -180,6 +211,12 @@ fn request(text: &str) -> Request {
     }
 }
 
+/// DeleteObjects reports its refusals with the status 200.
+fn is_denied(response: &Response) -> bool {
+    response.status == 403
+        || (response.code() == "AccessDenied" && !response.text.contains("<Deleted>"))
+}
+
 fn allowed(output: &Output, what: &str) -> bool {
     let error = String::from_utf8_lossy(&output.stderr);
     let refusals = ["PERMISSION_DENIED", "Permission denied", "not permitted"];
@@ -198,4 +235,39 @@ fn policies_grants_and_temporary_keys_work_with_boto3() {
         .s3(OWNER)
         .script_with("access.py", &[OTHER, &other.secret]);
     secure.await_audit(&[OTHER, "statement NoDrafts of the bucket policy denies it"]);
+}
+
+#[test]
+fn the_aws_cli_assumes_a_role_whose_policy_narrows_its_rights() {
+    let secure = Secure::start();
+    let s3 = secure.s3(OWNER);
+    for path in ["/jobs", "/jobs/in", "/jobs/secret"] {
+        assert_eq!(s3.call("PUT", path, b"").status, 200);
+    }
+    let policy = r#"{"Statement":{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::jobs/in"}}"#;
+    let line = "sts assume-role --role-arn arn:aws:iam::123456789012:role/job --role-session-name job --policy";
+    let reply = s3.aws(&Vec::from_iter(line.split(' ').chain([policy])));
+    let reply: serde_json::Value = serde_json::from_str(&reply).unwrap();
+    let given = |name| reply["Credentials"][name].as_str().unwrap().to_owned();
+    let job = S3 {
+        id: given("AccessKeyId"),
+        secret: given("SecretAccessKey"),
+        ..s3
+    };
+    let get = |key| {
+        let mut command = job.aws_command();
+        command.env("AWS_SESSION_TOKEN", given("SessionToken"));
+        command.args([
+            "s3api",
+            "get-object",
+            "--bucket=jobs",
+            "--key",
+            key,
+            "/dev/null",
+        ]);
+        command.output().unwrap()
+    };
+    let (inside, outside) = (get("in"), get("secret"));
+    assert!(inside.status.success(), "{inside:?}");
+    assert_refused(&Refused::from(&outside), &["AccessDenied"]);
 }

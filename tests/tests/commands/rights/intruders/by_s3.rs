@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use time::OffsetDateTime;
 
-use super::super::{Secure, request, value_of};
+use super::super::{Secure, is_denied, request, value_of};
 use super::audit::Expected;
 use super::victims::{Guard, MARKER, Place};
 use super::{ALWAYS, IN_BUCKETS, IN_DIRECTORIES, Outcome};
@@ -225,12 +225,6 @@ impl Client {
         }
         (signer.id.clone(), signer.id != victim)
     }
-}
-
-/// DeleteObjects reports its refusals with the status 200.
-fn is_denied(response: &Response) -> bool {
-    response.status == 403
-        || (response.code() == "AccessDenied" && !response.text.contains("<Deleted>"))
 }
 
 fn wrong(expected: &Expected, response: &Response) -> Outcome {

@@ -20,7 +20,7 @@ use self::by_s3::Client;
 use self::on_mount::Process;
 use self::victims::Guard::{self, Bucket, Directory, Keys, StickyBit};
 use self::victims::{MARKER, Place};
-use super::{ADMIN, Secure};
+use super::{ADMIN, Login, Secure};
 
 /// Accounts of every Debian system, each with a group of its own. The first two use the mount.
 const USERS: [&str; 4] = ["games", "man", "lp", "mail"];
@@ -101,7 +101,7 @@ fn no_attempt_on_the_data_of_another_user_succeeds() {
     let mut options = ClusterOptions::with_fso_buckets();
     let sets = ["ozone.audit.format=JSON", "ozone.audit.file.size=100GB"];
     options.sets.extend(sets.map(String::from));
-    let secure = Secure::start_with(options, None);
+    let secure = Secure::start_with(options, Login::Certificate);
     let keys = USERS.map(|user| (user, secure.s3(user)));
     let places = victims::create(&secure, &keys);
     let interface = |(user, s3)| match USERS[..2].contains(&user) {
