@@ -512,8 +512,8 @@ impl Filesystem for Fuse {
     }
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
-        let (vfs, name) = (self.vfs.clone(), owned(name));
-        let work = async move { vfs.get_xattr(vfs.ino(ino.0), &name).await };
+        let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
+        let work = async move { vfs.get_xattr_for(&caller, vfs.ino(ino.0), &name).await };
         self.run(req, "getxattr", reply, work, xattr(size));
     }
 

@@ -14,7 +14,7 @@ use crate::error::{CliError, Result};
 use crate::output::{print_json, print_line};
 use crate::sh::print_stderr;
 
-/// What the usage is summed by.
+/// The kind of owner whose usage is summed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Owner {
     User,

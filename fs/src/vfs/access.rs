@@ -151,6 +151,19 @@ impl Vfs {
         self.open_dir(ino)
     }
 
+    /// Returns an extended attribute. One in the `user` namespace needs the right to read, as in xattr(7).
+    pub(crate) async fn get_xattr_for(
+        self: &Arc<Self>,
+        caller: &Caller,
+        ino: u64,
+        name: &[u8],
+    ) -> Result<Bytes> {
+        if name.starts_with(b"user.") {
+            self.authorize(caller, ino, libc::R_OK, ANY_NAME).await?;
+        }
+        self.get_xattr(ino, name).await
+    }
+
     /// Fails with EACCES for a change of the upload that the user `uid` has begun. The mount makes those without the OM.
     pub(super) fn check_uploader(&self, caller: &Caller, uid: u32) -> Result<()> {
         match self.asks_om && caller.uid != uid && caller.uid != 0 {

@@ -376,7 +376,7 @@ impl Vfs {
         route!(self, kind, |tree| tree.statfs_dir(ino))
     }
 
-    /// Returns what the OM checks rights on. The root of an object store has keys, not entries.
+    /// Returns the resource on which the OM checks rights. The root of an object store has keys, not entries.
     pub(super) fn resource(self: &Arc<Self>, ino: u64) -> Result<Resource> {
         let kind = TreeKind::of_inode(ino);
         match (

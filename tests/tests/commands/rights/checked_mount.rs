@@ -16,10 +16,23 @@ struct Checked {
     secure: Secure,
 }
 
+impl Secure {
+    /// Mounts the cluster for all users, with `rights=om`.
+    pub(super) fn checked_mount(&self) -> SecondMount {
+        let dir = tempfile::tempdir().unwrap();
+        let line = format!(
+            "mount -o rights=om {} {}",
+            self.cluster.om_address(),
+            dir.path().display()
+        );
+        SecondMount::spawn(self.command(ADMIN, &line), dir)
+    }
+}
+
 impl Checked {
     /// The owner has a `tree` and a `flat` bucket, each with `dir/key`. The other users may pass through the volume.
     fn start() -> Self {
-        let (secure, dir) = (Secure::start(), tempfile::tempdir().unwrap());
+        let secure = Secure::start();
         secure.ok(ADMIN, &format!("sh volume create vol --user {OWNER}"));
         secure.ok(
             OWNER,
@@ -27,12 +40,7 @@ impl Checked {
         );
         secure.ok(OWNER, "sh bucket create vol/tree");
         secure.ok(OWNER, "sh bucket create vol/flat --layout OBJECT_STORE");
-        let line = format!(
-            "mount -o rights=om {} {}",
-            secure.cluster.om_address(),
-            dir.path().display()
-        );
-        let mount = SecondMount::spawn(secure.command(ADMIN, &line), dir);
+        let mount = secure.checked_mount();
         let checked = Self { mount, secure };
         let fill = "umask 027 && for b in tree flat; do mkdir $b/dir && echo secret >$b/dir/key || exit; done";
         assert!(checked.may(OWNER, fill));
@@ -102,7 +110,7 @@ fn each_refusal_on_a_shared_mount_is_audited_although_the_owner_has_filled_its_c
         "mv B/dir/key B/dir/moved",
         "mkdir B/dir/new",
         "chmod 666 B/dir/key",
-        "chown nobody B/dir/key",
+        "chown games B/dir/key",
         "touch -c -d 2001-01-01 B/dir/key",
     ];
     for (script, bucket) in changes

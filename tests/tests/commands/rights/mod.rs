@@ -2,21 +2,24 @@
 
 mod acls;
 mod checked_mount;
+mod intruders;
 mod kerberos;
 mod matrix;
+mod pauses;
 mod tokens;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
 use nix::unistd::User;
-use ozone_tests::cluster::binary;
+use ozone_tests::cluster::{SecondMount, binary};
 use ozone_tests::kdc::Kdc;
-use ozone_tests::s3::{S3, endpoint};
+use ozone_tests::refused::{Refused, assert_refused};
+use ozone_tests::s3::{Request, Response, S3, endpoint};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
@@ -26,21 +29,34 @@ const MEMBER: &str = "nobody";
 const OTHER: &str = "games";
 const ADMIN: &str = "root";
 
+/// The way in which commands and mounts name their user.
+enum Login {
+    /// `HADOOP_USER_NAME`, with security off and ACLs on.
+    Name,
+    Certificate,
+    Ticket(Kdc),
+}
+
 struct Secure {
     cluster: Cluster,
     audit: tempfile::TempDir,
-    /// If present, users log in with tickets instead of client files.
-    kdc: Option<Kdc>,
+    login: Login,
 }
 
 impl Secure {
     fn start() -> Self {
-        Self::start_with(ClusterOptions::with_fso_buckets(), None)
+        Self::start_with(ClusterOptions::with_fso_buckets(), Login::Certificate)
     }
 
-    fn start_with(mut options: ClusterOptions, kdc: Option<Kdc>) -> Self {
+    fn start_with(mut options: ClusterOptions, login: Login) -> Self {
         let audit = tempfile::tempdir().unwrap();
-        options.sets.push("ozone.security.enabled=true".into());
+        options
+            .sets
+            .push("ozone.om.snapshot.rename.allowed=true".into());
+        options.sets.push(match login {
+            Login::Name => "ozone.acl.enabled=true".into(),
+            _ => "ozone.security.enabled=true".into(),
+        });
         options
             .sets
             .push(format!("ozone.audit.dir={}", audit.path().display()));
@@ -50,7 +66,7 @@ impl Secure {
         Self {
             cluster,
             audit,
-            kdc,
+            login,
         }
     }
 
@@ -69,7 +85,7 @@ impl Secure {
         file
     }
 
-    /// Builds a command with the user's certificate. `input` is a local file.
+    /// Builds a command with the user's login. `input` is a local file.
     fn command(&self, user: &str, line: &str) -> Command {
         let mut command = Command::new(binary());
         command
@@ -77,9 +93,10 @@ impl Secure {
             .current_dir(self.cluster.scratch());
         command.env("OZONE_CONF_DIR", self.cluster.dir().join("conf"));
         const CLIENT_FILE: &str = "OZONE-SITE.XML_ozone.security.client.certificate.file";
-        match &self.kdc {
-            Some(kdc) => command.env(CLIENT_FILE, "").envs(kdc.environment(user)),
-            None => command.env(CLIENT_FILE, self.certificate(user)),
+        match &self.login {
+            Login::Name => command.env("HADOOP_USER_NAME", user),
+            Login::Ticket(kdc) => command.env(CLIENT_FILE, "").envs(kdc.environment(user)),
+            Login::Certificate => command.env(CLIENT_FILE, self.certificate(user)),
         };
         command
     }
@@ -90,6 +107,14 @@ impl Secure {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Runs these lines of `ozone sh` in one process.
+    fn execute(&self, user: &str, lines: impl IntoIterator<Item = String>) {
+        let mut command = self.command(user, "sh");
+        command.args(lines.into_iter().map(|line| format!("--execute={line}")));
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{command:?}: {output:?}");
+    }
+
     /// Returns whether the command succeeds. Any failure must be a refusal.
     fn may(&self, user: &str, line: &str) -> bool {
         allowed(&self.command(user, line).output().unwrap(), line)
@@ -97,28 +122,26 @@ impl Secure {
 
     /// Like `may`, for a shell command in the trusted mount.
     fn may_in_mount(&self, user: &str, script: &str) -> bool {
-        let account = User::from_name(user).unwrap().expect("an account");
-        let mut command = Command::new("sh");
-        command.arg("-c").arg(format!(
-            "cd {} && {script}",
-            self.cluster.mountpoint().display()
-        ));
-        command
-            .current_dir("/")
-            .uid(account.uid.as_raw())
-            .gid(account.gid.as_raw());
+        let mut command = script_as(user, &self.cluster.mountpoint(), script);
         allowed(&command.output().unwrap(), script)
     }
 
+    /// Mounts the namespace with the user's login.
+    fn mount(&self, user: &str) -> SecondMount {
+        let dir = tempfile::tempdir().unwrap();
+        let line = format!(
+            "mount {} {}",
+            self.cluster.om_address(),
+            dir.path().display()
+        );
+        SecondMount::spawn(self.command(user, &line), dir)
+    }
+
     fn s3(&self, user: &str) -> S3 {
-        let printed = self.ok(user, "s3 getsecret");
-        let secret = printed
-            .lines()
-            .find_map(|line| line.strip_prefix("awsSecret="));
         S3 {
             endpoint: endpoint(&self.cluster),
             id: user.to_owned(),
-            secret: secret.expect("a secret").to_owned(),
+            secret: value_of(&self.ok(user, "s3 getsecret"), "awsSecret"),
         }
     }
 
@@ -143,6 +166,59 @@ impl Secure {
     }
 }
 
+fn account(user: &str) -> User {
+    User::from_name(user).unwrap().expect("an account")
+}
+
+/// Builds a shell command that runs in `dir` with the user's uid.
+fn script_as(user: &str, dir: &Path, script: &str) -> Command {
+    let (account, mut command) = (account(user), Command::new("sh"));
+    command
+        .arg("-c")
+        .arg(format!("cd {} && {script}", dir.display()));
+    command
+        .current_dir("/")
+        .uid(account.uid.as_raw())
+        .gid(account.gid.as_raw());
+    command
+}
+
+/// Returns the value in the line `NAME=VALUE`.
+fn value_of(printed: &str, name: &str) -> String {
+    let mut pairs = printed.lines().filter_map(|line| line.split_once('='));
+    let found = pairs.find(|pair| pair.0 == name);
+    found.expect(printed).1.to_owned()
+}
+
+/// Parses `METHOD /PATH?QUERY|HEADER: VALUE|BODY`. Query, headers and body are optional.
+fn request(text: &str) -> Request {
+    let mut parts = text.split('|');
+    let (method, target) = parts.next().unwrap().split_once(' ').unwrap();
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let pair = |text: &str, separator| {
+        let (name, value) = text.split_once(separator).unwrap_or((text, ""));
+        (name.to_owned(), value.to_owned())
+    };
+    let (headers, body): (Vec<_>, Vec<_>) = parts.partition(|part| part.contains(": "));
+    let mut methods = ["GET", "HEAD", "PUT", "POST", "DELETE"].into_iter();
+    Request {
+        method: methods.find(|known| *known == method).unwrap(),
+        path: path.to_owned(),
+        query: query
+            .split_terminator('&')
+            .map(|it| pair(it, "="))
+            .collect(),
+        headers: headers.into_iter().map(|it| pair(it, ": ")).collect(),
+        body: body.concat().into_bytes(),
+    }
+}
+
+/// DeleteObjects reports its refusals with the status 200.
+fn is_denied(response: &Response) -> bool {
+    response.status == 403
+        || (response.code() == "AccessDenied" && !response.text.contains("<Deleted>"))
+}
+
 fn allowed(output: &Output, what: &str) -> bool {
     let error = String::from_utf8_lossy(&output.stderr);
     let refusals = ["PERMISSION_DENIED", "Permission denied", "not permitted"];
@@ -161,4 +237,39 @@ fn policies_grants_and_temporary_keys_work_with_boto3() {
         .s3(OWNER)
         .script_with("access.py", &[OTHER, &other.secret]);
     secure.await_audit(&[OTHER, "statement NoDrafts of the bucket policy denies it"]);
+}
+
+#[test]
+fn the_aws_cli_assumes_a_role_whose_policy_narrows_its_rights() {
+    let secure = Secure::start();
+    let s3 = secure.s3(OWNER);
+    for path in ["/jobs", "/jobs/in", "/jobs/secret"] {
+        assert_eq!(s3.call("PUT", path, b"").status, 200);
+    }
+    let policy = r#"{"Statement":{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::jobs/in"}}"#;
+    let line = "sts assume-role --role-arn arn:aws:iam::123456789012:role/job --role-session-name job --policy";
+    let reply = s3.aws(&Vec::from_iter(line.split(' ').chain([policy])));
+    let reply: serde_json::Value = serde_json::from_str(&reply).unwrap();
+    let given = |name| reply["Credentials"][name].as_str().unwrap().to_owned();
+    let job = S3 {
+        id: given("AccessKeyId"),
+        secret: given("SecretAccessKey"),
+        ..s3
+    };
+    let get = |key| {
+        let mut command = job.aws_command();
+        command.env("AWS_SESSION_TOKEN", given("SessionToken"));
+        command.args([
+            "s3api",
+            "get-object",
+            "--bucket=jobs",
+            "--key",
+            key,
+            "/dev/null",
+        ]);
+        command.output().unwrap()
+    };
+    let (inside, outside) = (get("in"), get("secret"));
+    assert!(inside.status.success(), "{inside:?}");
+    assert_refused(&Refused::from(&outside), &["AccessDenied"]);
 }

@@ -8,7 +8,7 @@ use ozone_tests::ClusterOptions;
 use ozone_tests::cluster::SecondMount;
 use ozone_tests::wait::wait_for;
 
-use super::{ADMIN, MEMBER, OTHER, OWNER, Secure, kerberos};
+use super::{ADMIN, Login, MEMBER, OTHER, OWNER, Secure, kerberos};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -38,7 +38,7 @@ fn refused(command: Command, reason: &str) {
 
 #[test]
 fn a_job_acts_as_the_owner_of_its_token_until_that_is_cancelled() {
-    let mut secure = kerberos::start(&[OWNER, MEMBER, OTHER, ADMIN], &[]);
+    let mut secure = kerberos::start(&[OWNER, MEMBER, OTHER, ADMIN]);
     secure.ok(ADMIN, &format!("sh volume create vol --user {OWNER}"));
     secure.ok(OWNER, "sh bucket create vol/bucket");
     let printed = secure.ok(OWNER, &format!("sh token get -t token -r {MEMBER}"));
@@ -46,7 +46,7 @@ fn a_job_acts_as_the_owner_of_its_token_until_that_is_cancelled() {
         printed.contains("Token persisted to token successfully!"),
         "{printed}"
     );
-    secure.kdc.as_ref().unwrap().kdestroy(OWNER);
+    secure.kdc().kdestroy(OWNER);
     assert!(
         secure
             .ok(OWNER, "sh token print -t token")
@@ -120,7 +120,7 @@ fn a_token_expires_without_renewal_and_ends_with_its_lifetime() {
     options
         .sets
         .push("ozone.manager.delegation.token.renew-interval=1s".into());
-    let mut secure = Secure::start_with(options, None);
+    let mut secure = Secure::start_with(options, Login::Certificate);
     secure.ok(OWNER, "sh token get -t short");
     wait_for(TIMEOUT, || {
         match outcome(job(&secure, "short", "sh volume list")) {
