@@ -70,11 +70,13 @@ fn total_memory(info: &str) -> u64 {
 
 pub(crate) fn snapshot_settings(config: &Config) -> Result<snapshots::Settings> {
     let switch = |key| config.get_bool(key).map_err(start);
+    let diff_wait = config.get_duration("ozone.om.snapshot.diff.job.default.wait.time");
     Ok(snapshots::Settings {
         enabled: switch("ozone.filesystem.snapshot.enabled")?,
         limit: number(config, "ozone.om.fs.snapshot.max.limit")?,
         rename_allowed: switch("ozone.om.snapshot.rename.allowed")?,
         diff_page: number(config, "ozone.om.snapshot.diff.max.page.size")?,
+        diff_wait_ms: i64::try_from(diff_wait.map_err(start)?.as_millis()).unwrap_or(i64::MAX),
     })
 }
 

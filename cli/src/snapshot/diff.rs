@@ -19,16 +19,16 @@ use crate::shell::Shell;
 const MAX_POLLS: u32 = 80;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const JOB_NOT_FOUND: &str = "No snapshot diff job found. Job may not have been submitted or was removed during \
-                       cleanup.";
+                       cleanup.\nSubmit a new snapshot diff job without using the --get-report option.\n";
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Diff {
     #[command(flatten)]
     target: Target,
-    /// The older snapshot
+    /// The snapshot before the changes
     #[arg(value_name = "FROM")]
     from: String,
-    /// The newer snapshot
+    /// The snapshot after the changes. If it is the older one, the report lists the changes that lead back to it
     #[arg(value_name = "TO")]
     to: String,
     /// Continuation token from the previous page
@@ -62,6 +62,9 @@ pub(crate) struct ListDiff {
     /// List jobs in any state
     #[arg(long)]
     all_status: bool,
+    /// Also print the id, creation time and number of entries of each job
+    #[arg(long)]
+    verbose: bool,
     #[command(flatten)]
     options: ListOptions,
 }
@@ -153,15 +156,15 @@ async fn print_report(response: SnapshotDiffResponse, pair: SnapshotPair<'_>) ->
         return print_line(&text).await;
     };
     let mut text = format!(
-        "Difference between snapshot: {} and snapshot: {}",
+        "Difference between snapshot: {} and snapshot: {}\n",
         pair.from, pair.to
     );
     for entry in &report.diff_list {
-        text.push('\n');
         text.push_str(&line(entry));
+        text.push('\n');
     }
     if let Some(token) = report.token {
-        text.push_str(&format!("\nNext token: {token}"));
+        text.push_str(&format!("Next token: {token}"));
     }
     print_line(&text).await
 }
@@ -197,7 +200,11 @@ impl ListDiff {
         let jobs = select_jobs(jobs, &self.options.start, &self.options.prefix)?;
         let mut listing = Listing::default();
         listing
-            .print(jobs.into_iter().take(limit).map(JobView::from))
+            .print(
+                jobs.into_iter()
+                    .take(limit)
+                    .map(|job| JobView::new(job, self.verbose)),
+            )
             .await?;
         listing.end().await
     }

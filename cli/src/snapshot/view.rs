@@ -53,14 +53,21 @@ fn id(id: Uuid) -> String {
     uuid::Uuid::from_u64_pair(high, low).to_string()
 }
 
+fn symbol(kind: DiffTypeProto) -> &'static str {
+    match kind {
+        DiffTypeProto::Create => "+",
+        DiffTypeProto::Delete => "-",
+        DiffTypeProto::Modify => "M",
+        DiffTypeProto::Rename => "R",
+    }
+}
+
 /// Formats one entry of a snapshot diff as text.
 pub(super) fn line(entry: &DiffReportEntryProto) -> String {
-    let (source, target) = (entry.source_path(), entry.target_path());
-    match entry.diff_type() {
-        DiffTypeProto::Create => format!("+\t{source}"),
-        DiffTypeProto::Delete => format!("-\t{source}"),
-        DiffTypeProto::Modify => format!("M\t{source}"),
-        DiffTypeProto::Rename => format!("R\t{source} -> {target}"),
+    let (symbol, source) = (symbol(entry.diff_type()), entry.source_path());
+    match &entry.target_path {
+        Some(target) => format!("{symbol}\t{source} -> {target}"),
+        None => format!("{symbol}\t{source}"),
     }
 }
 
@@ -71,7 +78,8 @@ pub(super) struct DiffView {
     #[serde(skip_serializing_if = "Option::is_none")]
     snapshot_diff_report: Option<ReportView>,
     job_status: &'static str,
-    wait_time_in_ms: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wait_time_in_ms: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
 }
@@ -101,7 +109,7 @@ impl From<SnapshotDiffResponse> for DiffView {
     fn from(response: SnapshotDiffResponse) -> Self {
         Self {
             job_status: response.job_status().as_str_name(),
-            wait_time_in_ms: response.wait_time_in_ms(),
+            wait_time_in_ms: response.wait_time_in_ms,
             snapshot_diff_report: response.snapshot_diff_report.map(ReportView::from),
             reason: response.reason,
         }
@@ -111,7 +119,7 @@ impl From<SnapshotDiffResponse> for DiffView {
 impl From<SnapshotDiffReportProto> for ReportView {
     fn from(report: SnapshotDiffReportProto) -> Self {
         let entry = |entry: DiffReportEntryProto| EntryView {
-            diff_type: entry.diff_type().as_str_name(),
+            diff_type: symbol(entry.diff_type()),
             source_path: entry.source_path.unwrap_or_default(),
             target_path: entry.target_path,
         };
@@ -130,27 +138,35 @@ impl From<SnapshotDiffReportProto> for ReportView {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct JobView {
-    creation_time: u64,
-    job_id: String,
-    status: &'static str,
-    volume: String,
-    bucket: String,
+    volume_name: String,
+    bucket_name: String,
     from_snapshot: String,
     to_snapshot: String,
-    force_full_diff: bool,
+    job_status: &'static str,
+    #[serde(flatten)]
+    details: Option<JobDetails>,
+}
+
+/// The fields that Apache Ozone does not print.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct JobDetails {
+    job_id: String,
+    creation_time: u64,
     total_diff_entries: u64,
 }
 
-impl From<SnapshotDiffJobProto> for JobView {
-    fn from(job: SnapshotDiffJobProto) -> Self {
+impl JobView {
+    pub(super) fn new(job: SnapshotDiffJobProto, verbose: bool) -> Self {
         Self {
-            creation_time: job.creation_time(),
-            status: job.status().as_str_name(),
-            force_full_diff: job.force_full_diff(),
-            total_diff_entries: job.total_diff_entries(),
-            job_id: job.job_id.unwrap_or_default(),
-            volume: job.volume.unwrap_or_default(),
-            bucket: job.bucket.unwrap_or_default(),
+            job_status: job.status().as_str_name(),
+            details: verbose.then(|| JobDetails {
+                job_id: job.job_id().to_owned(),
+                creation_time: job.creation_time(),
+                total_diff_entries: job.total_diff_entries(),
+            }),
+            volume_name: job.volume.unwrap_or_default(),
+            bucket_name: job.bucket.unwrap_or_default(),
             from_snapshot: job.from_snapshot.unwrap_or_default(),
             to_snapshot: job.to_snapshot.unwrap_or_default(),
         }

@@ -166,6 +166,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.fs.snapshot.max.limit", "10000", Kind::Int, "Maximum number of snapshots in a cluster."),
     KeySpec::new("ozone.om.snapshot.cache.max.size", "10", Kind::Int, "Maximum number of snapshot databases kept open at a time.").above_zero(),
     KeySpec::new("ozone.om.snapshot.rename.allowed", "false", Kind::Bool, "Whether a snapshot may be renamed."),
+    KeySpec::new("ozone.om.snapshot.diff.job.default.wait.time", "500ms", Kind::Duration, "The time after which the OM advises clients to ask for the report of a snapshot diff."),
     KeySpec::new("ozone.om.snapshot.diff.max.page.size", "5000", Kind::Int, "Maximum number of entries in one page of a snapshot diff.").above_zero(),
     KeySpec::new("ozone.filesystem.snapshot.enabled", "true", Kind::Bool, "Whether bucket snapshots may be taken."),
     KeySpec::new("ozone.default.bucket.layout", "FILE_SYSTEM_OPTIMIZED", Kind::Choice(&["FILE_SYSTEM_OPTIMIZED", "OBJECT_STORE"]), "Layout of a bucket that is created without one.").unused(),

@@ -16,7 +16,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::file_id::FileId;
 use crate::file_map::{self, Change};
 use crate::key_path;
-use crate::layout::{FIRST_LAYOUT, QUOTA_LAYOUT};
+use crate::layout::{ACL_LAYOUT, FIRST_LAYOUT, QUOTA_LAYOUT};
 use crate::namespace;
 use crate::operation::{
     Access, ContentAccess, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
@@ -168,6 +168,8 @@ pub fn put(
         None => inherit(&mut row)?,
     }
     new_objects::add_requested(&mut row, &requested)?;
+    let overwritten = old.as_ref().filter(|_| apply.command.layout >= ACL_LAYOUT);
+    row.first_object_id = overwritten.map_or(0, |old| namespace::first_id(&old.row));
     if let Some(old) = old {
         unlink::drop_name(apply, &dir, name, old, args.holders.as_ref())?;
     }

@@ -31,6 +31,8 @@ pub struct Settings {
     pub rename_allowed: bool,
     /// Maximum number of diff entries in one reply.
     pub diff_page: usize,
+    /// The time after which clients should ask for the report of a running diff.
+    pub diff_wait_ms: i64,
 }
 
 /// Name of the directory in a bucket's root that shows its snapshots.

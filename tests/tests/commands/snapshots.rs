@@ -282,18 +282,21 @@ fn a_diff_reports_creates_deletes_modifications_and_renames() {
                     -\t./dir/link\n\
                     R\t./dir/large -> ./dir/renamed\n\
                     +\t./new\n\
-                    M\t./dir/deep/kept\n";
+                    M\t./dir/deep/kept\n\n";
     assert_eq!(report, expected);
     let first = cluster.sh("snapshot diff vol/bucket from to1 -r -p 3");
-    assert!(first.ends_with("Next token: 3\n"), "{first}");
-    let rest = cluster.sh("snapshot diff vol/bucket from to1 -r -p 3 -t 3 --json");
+    let token = first.split_once("Next token: ").unwrap().1.trim();
+    let rest = cluster.sh(&format!(
+        "snapshot diff vol/bucket from to1 -r -p 3 -t {token} --json"
+    ));
+    assert!(rest.contains("\"diffType\" : \"M\""), "{rest}");
     assert!(rest.contains("\"jobStatus\" : \"DONE\""), "{rest}");
     assert!(
         rest.contains("\"sourcePath\" : \"./dir/deep/kept\""),
         "{rest}"
     );
     assert!(!rest.contains("nextToken"), "{rest}");
-    let jobs = cluster.sh("snapshot listDiff vol/bucket --job-status done");
+    let jobs = cluster.sh("snapshot listDiff vol/bucket --job-status done --verbose");
     assert!(jobs.contains("\"totalDiffEntries\" : 4"), "{jobs}");
 }
 
@@ -317,7 +320,6 @@ fn invalid_snapshot_requests_return_specific_errors() {
         ("snapshot info vol/bucket nothing", "FILE_NOT_FOUND"),
         ("snapshot delete vol/bucket nothing", "FILE_NOT_FOUND"),
         ("snapshot diff vol/bucket taken elsewhere", "FILE_NOT_FOUND"),
-        ("snapshot diff vol/bucket later taken", "should be older"),
         (
             "snapshot rename vol/bucket taken new",
             "ozone.om.snapshot.rename.allowed",

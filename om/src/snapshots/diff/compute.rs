@@ -13,12 +13,15 @@ use super::store::{ENTRY, LOCATION, MOVED, Report, Writer};
 use crate::error::{OmError, Result};
 use crate::file_id::FileId;
 use crate::namespace;
+use crate::reads::listing;
 use crate::rows::{Row, Rows};
 use crate::snapshots::change_log::{ChangeLogEntry, Changes};
 use crate::tables;
 
 /// No path within the kernel's length limit is deeper.
 const MAX_DEPTH: usize = 4096;
+/// Directory entries per scan.
+const PAGE: usize = 1000;
 /// Capacity of the cache of directory paths.
 const MAX_CACHED_PATHS: usize = 10_000;
 
@@ -26,10 +29,10 @@ const MAX_CACHED_PATHS: usize = 10_000;
 pub struct Comparison<'a, L, R> {
     /// The change log between the snapshots. A recursive deletion logs only its top directory.
     pub changes: Changes<'a, L>,
-    /// The older snapshot.
     pub from: &'a R,
-    /// The newer snapshot.
     pub to: &'a R,
+    /// Whether `to` is the older snapshot.
+    pub backwards: bool,
     /// The bucket's root.
     pub root: DirRef,
 }
@@ -37,20 +40,23 @@ pub struct Comparison<'a, L, R> {
 impl<L: Rows, R: Rows> Comparison<'_, L, R> {
     /// Fills the report. Stops and returns false as soon as `wanted` returns false.
     pub fn compute(mut self, report: &mut Report, wanted: impl Fn() -> bool) -> Result<bool> {
+        let mut sides = (
+            Side::new(self.from, self.root),
+            Side::new(self.to, self.root),
+        );
         let mut writer = report.writer();
         while let Some(changes) = self.changes.next_page()? {
             if !wanted() {
                 return Ok(false);
             }
             for change in changes {
+                if self.backwards {
+                    add_deleted_tree(&change, &mut sides, &mut writer)?;
+                }
                 self.add_locations(change, &mut writer)?;
             }
         }
         writer.finish()?;
-        let mut sides = (
-            Side::new(self.from, self.root),
-            Side::new(self.to, self.root),
-        );
         let mut locations = report.rows(LOCATION);
         while let Some(page) = locations.next()? {
             if !wanted() {
@@ -81,6 +87,38 @@ impl<L: Rows, R: Rows> Comparison<'_, L, R> {
     }
 }
 
+/// Records the locations below a directory that only the older snapshot has, which the change log may omit.
+fn add_deleted_tree<R: Rows>(
+    change: &ChangeLogEntry,
+    (newer, older): &mut (Side<'_, R>, Side<'_, R>),
+    writer: &mut Writer<'_>,
+) -> Result<()> {
+    let ChangeLogEntry::Name { directory, name } = change else {
+        return Ok(());
+    };
+    let directory_id = |row: &InodeRow| namespace::is_dir(row).then_some(row.object_id);
+    let top = older.lookup(*directory, name)?;
+    let mut pending = Vec::from_iter(top.and_then(|top| directory_id(&top.row)));
+    while let Some(parent_id) = pending.pop() {
+        if newer.path(parent_id)?.is_some() {
+            continue;
+        }
+        let dir = DirRef {
+            parent_id,
+            ..older.root
+        };
+        let mut after = Vec::new();
+        while let page @ [_, ..] = &listing::children(older.rows, &dir, &after, PAGE)?[..] {
+            for child in page {
+                after = namespace::ref_of(child.r#ref.as_ref())?.0.name.to_vec();
+                put_location(writer, parent_id, &after)?;
+                pending.extend(child.row.as_ref().and_then(directory_id));
+            }
+        }
+    }
+    Ok(())
+}
+
 fn add_links(rows: &impl Rows, file: FileId, writer: &mut Writer<'_>) -> Result<()> {
     let prefix = file.prefix();
     for (key, _) in rows.scan(tables::LINK, &prefix, None, usize::MAX)? {
@@ -109,7 +147,9 @@ fn compare_location<R: Rows>(
     let (directory, name) = location.split_first_chunk().ok_or_else(bad_row)?;
     let directory = u64::from_be_bytes(*directory);
     match (from.lookup(directory, name)?, to.lookup(directory, name)?) {
-        (Some(old), Some(new)) if old.row.object_id == new.row.object_id => {
+        (Some(old), Some(new))
+            if namespace::first_id(&old.row) == namespace::first_id(&new.row) =>
+        {
             if differs(&old.row, &new.row) {
                 put_entry(writer, &DiffEntry::Modified(old.path))?;
             }
@@ -117,7 +157,7 @@ fn compare_location<R: Rows>(
         (old, new) => {
             for (side, resolved) in [(LOST, old), (GAINED, new)] {
                 let Some(resolved) = resolved else { continue };
-                let object = resolved.row.object_id.to_be_bytes();
+                let object = namespace::first_id(&resolved.row).to_be_bytes();
                 let key = [&object, [side].as_slice(), location].concat();
                 writer.put(MOVED, &key, resolved.encode())?;
             }
@@ -126,9 +166,9 @@ fn compare_location<R: Rows>(
     Ok(())
 }
 
-/// Marks a name that the inode has only in the older snapshot.
+/// Marks a name that the inode has only in `from`.
 const LOST: u8 = 0;
-/// Marks a name that the inode has only in the newer snapshot.
+/// Marks a name that the inode has only in `to`.
 const GAINED: u8 = 1;
 
 /// The names that one inode has lost and gained.
@@ -203,7 +243,13 @@ fn differs(old: &InodeRow, new: &InodeRow) -> bool {
     };
     let content = |row: &InodeRow| {
         let target = row.symlink_target.clone();
-        (row.size, row.data_version, row.mtime_ns, target)
+        (
+            row.object_id,
+            row.size,
+            row.data_version,
+            row.mtime_ns,
+            target,
+        )
     };
     attributes(old) != attributes(new) || !namespace::is_dir(old) && content(old) != content(new)
 }

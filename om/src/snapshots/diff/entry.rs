@@ -6,13 +6,13 @@ use ozone_proto::om::diff_report_entry_proto::DiffTypeProto;
 /// A changed path. Reports list the variants in this order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiffEntry {
-    /// Exists only in the older snapshot.
+    /// Exists only in the first snapshot.
     Deleted(Vec<u8>),
     /// The old and the new path.
     Renamed(Vec<u8>, Vec<u8>),
-    /// Exists only in the newer snapshot.
+    /// Exists only in the second snapshot.
     Created(Vec<u8>),
-    /// The content or attributes differ. The path is from the older snapshot.
+    /// The content or attributes differ. The path is from the first snapshot.
     Modified(Vec<u8>),
 }
 

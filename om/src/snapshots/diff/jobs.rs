@@ -15,7 +15,7 @@ use crate::error::Result;
 /// Capacity of the table. The oldest job is evicted first.
 const MAX_JOBS: usize = 64;
 
-/// Bucket id, and the indexes of the older and the newer snapshot.
+/// Bucket id, and the indexes of the snapshots `from` and `to`.
 pub type JobKey = (u64, u64, u64);
 
 /// A snapshot diff job.

@@ -22,8 +22,8 @@ use crate::snapshots::diff::jobs::{Job, JobKey, JobState, Submission};
 use crate::snapshots::diff::store::Report;
 use crate::store::Store;
 
-/// Polling interval suggested to clients, in ms.
-const WAIT_MS: i64 = 500;
+/// Length of a continuation token. An offset or a page number in its place is refused.
+const TOKEN_DIGITS: usize = 20;
 
 /// The two snapshots that a request names.
 struct SnapshotPair {
@@ -37,13 +37,6 @@ impl SnapshotPair {
         let find = move |rows: &Store| {
             let from = snapshots::find(rows, &volume, &bucket, &from)?;
             let to = snapshots::find(rows, &volume, &bucket, &to)?;
-            if from.index > to.index {
-                let message = format!(
-                    "fromSnapshot:{} should be older than toSnapshot:{}: swap them",
-                    from.name, to.name
-                );
-                return Err(refuse::invalid(message));
-            }
             Ok(Self { from, to })
         };
         leader.read(find).await
@@ -65,6 +58,10 @@ pub(crate) async fn submit(
         request.to_snapshot(),
     ];
     let pair = SnapshotPair::find(leader, names).await?;
+    if pair.from.index == pair.to.index {
+        let response = Some("Cannot submit diff between same snapshots.".to_owned());
+        return Ok(SubmitSnapshotDiffResponse { response });
+    }
     let description = SnapshotDiffJobProto {
         creation_time: Some(leader.clock.wall_ms()),
         volume: request.volume_name.clone(),
@@ -77,15 +74,16 @@ pub(crate) async fn submit(
     let job_key = pair.job_key();
     let response = match leader.diffs.begin(job_key, description, &*leader.rng) {
         Submission::Existing(outcome) => format!(
-            "Previous snapshot diff attempt found. Status: {} . Please get the report using \
-             --get-report option.",
+            "Previous snapshot diff attempt found. Status: {}.\nPlease get the report using \
+             --get-report option.\n",
             outcome.status().as_str_name()
         ),
         Submission::New(id) => {
             tokio::spawn(run(leader.clone(), pair, id));
             format!(
-                "Submitting a new job. Please retry after {WAIT_MS} ms using --get-report option to get \
-                 the report."
+                "Submitting a new job. Please retry after {} ms using --get-report option to get \
+                 the report.\n",
+                leader.snapshots.diff_wait_ms
             )
         }
     };
@@ -119,7 +117,8 @@ async fn compute(leader: Arc<Leader>, pair: SnapshotPair, id: String) -> Result<
             .open(&snapshots::at(&live, bucket, last)?)?;
         let (volume, name) = (&pair.from.volume, &pair.from.bucket);
         let comparison = Comparison {
-            changes: Changes::between(&live, bucket, first, last),
+            changes: Changes::between(&live, bucket, first.min(last), first.max(last)),
+            backwards: first > last,
             root: namespace::bucket_root(&namespace::bucket(&from, volume, name)?),
             from: &from,
             to: &to,
@@ -154,7 +153,7 @@ pub(crate) async fn report(
         ..Default::default()
     };
     match job.outcome {
-        JobState::Running => response.wait_time_in_ms = Some(WAIT_MS),
+        JobState::Running => response.wait_time_in_ms = Some(leader.snapshots.diff_wait_ms),
         JobState::Cancelled => {}
         JobState::Failed(reason) => response.reason = Some(reason),
         JobState::Done(found) => {
@@ -184,7 +183,7 @@ impl Page {
             false => token
                 .parse()
                 .ok()
-                .filter(|at| *at <= entries)
+                .filter(|at| token.len() == TOKEN_DIGITS && *at <= entries)
                 .ok_or_else(|| {
                     refuse::invalid(format!(
                         "invalid snapshot diff token {token:?}: use the token of the previous page"
@@ -199,7 +198,7 @@ impl Page {
         Ok(Self {
             from,
             size,
-            next: (next < entries).then(|| next.to_string()),
+            next: (next < entries).then(|| format!("{next:0TOKEN_DIGITS$}")),
         })
     }
 
@@ -242,6 +241,7 @@ pub(crate) async fn cancel(
             leader.diffs.end(pair.job_key(), id, JobState::Cancelled);
             "Snapshot diff job has been cancelled.".to_owned()
         }
+        Some(JobState::Done(_)) => "Snapshot diff job has already completed.".to_owned(),
         Some(other) => format!(
             "Snapshot diff job is {}: there is nothing to cancel.",
             other.status().as_str_name()

@@ -130,7 +130,7 @@ fn a_snapshot_diff_continues_at_the_next_leader() {
         )
     };
     diff(&cluster, &[]);
-    let second_page = ["--get-report", "--token", "2"];
+    let second_page = ["--get-report", "--token", "00000000000000000002"];
     let expected = diff(&cluster, &second_page);
     assert!(expected.contains("./new/4"), "{expected}");
     cluster.kill9(Daemon::OmNode(cluster.om_leader()));
