@@ -66,7 +66,7 @@ fn rate(cluster: &Cluster, args: &str, round: usize, keys: usize) -> Result<f64>
         ]
         .concat(),
     );
-    let report = String::from_utf8_lossy(&output.stdout);
+    let report = String::from_utf8_lossy(&output.stderr);
     let rate = report
         .split_once("mean rate = ")
         .and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());

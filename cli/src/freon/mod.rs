@@ -3,10 +3,14 @@
 //! A generator runs one operation `-n` times on `-t` workers. Objects are named `<prefix>/<number>`, so that a later
 //! run can find and validate them.
 
+mod content;
+mod dfsg;
 mod ockg;
 mod ockv;
+mod ombg;
 mod omkg;
 mod ommg;
+mod random_keys;
 mod report;
 mod runner;
 
@@ -49,6 +53,15 @@ enum Generator {
     /// Look up or list existing keys in the OM
     #[command(visible_alias = "om-metadata-generator")]
     Ommg(ommg::Ommg),
+    /// Create buckets
+    #[command(visible_alias = "om-bucket-generator")]
+    Ombg(ombg::Ombg),
+    /// Create volumes, buckets and keys with random names
+    #[command(name = "randomkeys", visible_alias = "rk")]
+    RandomKeys(random_keys::RandomKeys),
+    /// Write files by their `ofs://` paths
+    #[command(visible_alias = "dfs-file-generator")]
+    Dfsg(dfsg::Dfsg),
 }
 
 /// The bucket that a load test uses.
@@ -83,7 +96,7 @@ impl TargetBucket {
     }
 }
 
-/// Runs a load test. Prints the summary to stdout and errors to stderr. The exit code is 0 on success, 2 for an invalid
+/// Runs a load test. Prints the summary and errors to stderr, as Apache Ozone does. The exit code is 0 on success, 2 for an invalid
 /// command line, and 255 if any operation failed.
 pub fn run_freon(args: FreonArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
     Box::pin(async move {
@@ -93,6 +106,9 @@ pub fn run_freon(args: FreonArgs, config: &Config) -> LocalBoxFuture<'_, ExitCod
             Some(Generator::Ockv(ockv)) => ockv.run(&shell).await,
             Some(Generator::Omkg(omkg)) => omkg.run(&shell).await,
             Some(Generator::Ommg(ommg)) => ommg.run(&shell).await,
+            Some(Generator::Ombg(ombg)) => ombg.run(&shell).await,
+            Some(Generator::RandomKeys(keys)) => keys.run(&shell).await,
+            Some(Generator::Dfsg(dfsg)) => dfsg.run(&shell).await,
             None => Err(missing::<FreonArgs>(None)),
         };
         shell.close().await;

@@ -1,21 +1,16 @@
 //! `ozone freon ockg`: writes keys.
 
-use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use ozone_client::objects::{NewBucket, NewKey, Objects};
 use ozone_client::wire::om::Status;
 use ozone_client::{Client, ClientError};
-use ozone_common::rng::{OsRng, Rng};
 use ozone_common::units::parse_size;
-use tokio::io::{AsyncRead, ReadBuf};
 
 use super::TargetBucket;
+use super::content::{Repeated, TEXT_LENGTH};
 use super::runner::RunOptions;
 use crate::error::Result;
-use crate::output::print_line;
 use crate::replication::ReplicationOptions;
 use crate::shell::Shell;
 
@@ -29,7 +24,7 @@ pub(super) struct Ockg {
     #[arg(short, long, default_value = "10KB", value_parser = parse_size)]
     size: u64,
     /// Size of the random text that is repeated to fill each key
-    #[arg(long, default_value = "4096", value_parser = buffer_size)]
+    #[arg(long, default_value_t = TEXT_LENGTH, value_parser = buffer_size)]
     buffer: usize,
     /// Replication factor: ONE or THREE
     #[arg(short, long, visible_short_alias = 'F', visible_alias = "factor")]
@@ -55,8 +50,7 @@ impl Ockg {
             client,
             target: self.target,
             prefix,
-            text: text(self.buffer),
-            size: self.size,
+            content: Repeated::random(self.buffer, self.size),
             new: NewKey {
                 replication,
                 ..Default::default()
@@ -67,8 +61,7 @@ impl Ockg {
             async move { work.create(number).await }
         };
         let report = self.run.run("key-create", create).await?;
-        print_line(&report.to_string()).await?;
-        report.check()
+        report.conclude()
     }
 }
 
@@ -77,22 +70,18 @@ struct Work {
     client: Client,
     target: TargetBucket,
     prefix: String,
-    text: Arc<[u8]>,
-    size: u64,
+    content: Repeated,
     new: NewKey,
 }
 
 impl Work {
     async fn create(&self, number: u64) -> Result<u64> {
         let key = format!("{}/{number}", self.prefix);
-        let content = Repeated {
-            text: self.text.clone(),
-            at: 0,
-            left: self.size,
-        };
         let objects = self.client.objects();
         let name = self.target.key(&key);
-        Ok(objects.put_key(name, content, self.new.clone()).await?)
+        Ok(objects
+            .put_key(name, self.content.clone(), self.new.clone())
+            .await?)
     }
 }
 
@@ -103,82 +92,23 @@ pub(super) async fn ensure_bucket(objects: &Objects, target: &TargetBucket) -> R
     if objects.info_bucket(volume, bucket).await.is_ok() {
         return Ok(());
     }
-    if objects.info_volume(volume).await.is_err() {
-        ignore_status(
-            Status::VolumeAlreadyExists,
-            objects.create_volume(volume, None).await,
-        )?;
-    }
+    ensure_volume(objects, volume).await?;
     let new = NewBucket::default();
     let created = objects.create_bucket(volume, bucket, new).await;
     ignore_status(Status::BucketAlreadyExists, created)
+}
+
+pub(super) async fn ensure_volume(objects: &Objects, volume: &str) -> Result<()> {
+    if objects.info_volume(volume).await.is_ok() {
+        return Ok(());
+    }
+    let created = objects.create_volume(volume, None).await;
+    ignore_status(Status::VolumeAlreadyExists, created)
 }
 
 fn ignore_status(ignored: Status, created: Result<(), ClientError>) -> Result<()> {
     match created {
         Err(ClientError::Om { status, .. }) if status == ignored => Ok(()),
         created => Ok(created?),
-    }
-}
-
-/// Random printable text.
-fn text(length: usize) -> Arc<[u8]> {
-    let printable = |byte: u8| b' ' + byte % (b'~' - b' ' + 1);
-    let mut bytes = vec![0; length];
-    OsRng.fill(&mut bytes);
-    bytes.into_iter().map(printable).collect()
-}
-
-/// A reader that repeats `text` until `left` bytes have been read.
-struct Repeated {
-    text: Arc<[u8]>,
-    at: usize,
-    left: u64,
-}
-
-impl AsyncRead for Repeated {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-        out: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        while self.left > 0 && out.remaining() > 0 {
-            let left = usize::try_from(self.left).unwrap_or(usize::MAX);
-            let count = (self.text.len() - self.at).min(out.remaining()).min(left);
-            out.put_slice(&self.text[self.at..self.at + count]);
-            self.at = (self.at + count) % self.text.len();
-            self.left -= count as u64;
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use tokio::io::AsyncReadExt;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn content_repeats_the_text() {
-        for size in [0, 1, 3, 10, 3 * 4096 + 1] {
-            let mut content = Repeated {
-                text: Arc::from(&b"abc"[..]),
-                at: 0,
-                left: size,
-            };
-            let mut all = Vec::new();
-            content.read_to_end(&mut all).await.unwrap();
-            let expected: Vec<u8> = b"abc".iter().copied().cycle().take(size as usize).collect();
-            assert!(all == expected, "{size} bytes");
-        }
-    }
-
-    #[test]
-    fn text_is_printable() {
-        let text = text(10_000);
-        assert!(text.iter().all(|byte| (b' '..=b'~').contains(byte)));
-        assert!(text.iter().any(|byte| *byte != text[0]));
     }
 }

@@ -9,7 +9,6 @@ use super::TargetBucket;
 use super::runner::RunOptions;
 use crate::content::Content;
 use crate::error::{CliError, Result};
-use crate::output::print_line;
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -36,8 +35,7 @@ impl Ockv {
             async move { work.validate(number).await }
         };
         let report = self.run.run("key-validate", validate).await?;
-        print_line(&report.to_string()).await?;
-        report.check()
+        report.conclude()
     }
 }
 

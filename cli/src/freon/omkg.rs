@@ -11,7 +11,6 @@ use super::TargetBucket;
 use super::ockg::ensure_bucket;
 use super::runner::RunOptions;
 use crate::error::Result;
-use crate::output::print_line;
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -38,8 +37,7 @@ impl Omkg {
             async move { create(&client, key).await.map(|()| 0) }
         };
         let report = self.run.run("key-create", create).await?;
-        print_line(&report.to_string()).await?;
-        report.check()
+        report.conclude()
     }
 }
 

@@ -9,7 +9,6 @@ use ozone_client::objects::Page;
 use super::TargetBucket;
 use super::runner::RunOptions;
 use crate::error::Result;
-use crate::output::print_line;
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -46,8 +45,7 @@ impl Ommg {
             }
         };
         let report = options.run("om-metadata", read).await?;
-        print_line(&report.to_string()).await?;
-        report.check()
+        report.conclude()
     }
 
     async fn read(&self, client: &Client, prefix: &str, number: u64) -> Result<()> {

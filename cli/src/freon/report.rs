@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::error::{CliError, Result};
+use crate::sh::print_stderr;
 
 /// Latency quantiles and their labels in Ozone's output.
 const QUANTILES: [(f64, &str); 6] = [
@@ -53,6 +54,12 @@ impl Report {
 
     pub(super) fn successes(&self) -> usize {
         self.times.len()
+    }
+
+    /// Prints the summary, and fails if any operation failed.
+    pub(super) fn conclude(&self) -> Result<()> {
+        print_stderr(&self.to_string());
+        self.check()
     }
 
     /// Fails if any operation failed.

@@ -60,17 +60,31 @@ struct WorkerResult {
     failures: u64,
 }
 
+pub(super) fn random_name() -> String {
+    let letter = |_| {
+        let at = OsRng.below(PREFIX_LETTERS.len() as u64);
+        char::from(PREFIX_LETTERS[usize::try_from(at).unwrap_or_default()])
+    };
+    (0..PREFIX_LENGTH).map(letter).collect()
+}
+
 impl RunOptions {
+    pub(super) fn new(number_of_tests: u64, threads: u16) -> Self {
+        Self {
+            number_of_tests,
+            threads,
+            prefix: String::new(),
+            duration: None,
+            fail_at_end: false,
+        }
+    }
+
     /// Returns the configured key prefix, or a new random one.
     pub(super) fn prefix(&self) -> String {
         if !self.prefix.is_empty() {
             return self.prefix.clone();
         }
-        let letter = |_| {
-            let at = OsRng.below(PREFIX_LETTERS.len() as u64);
-            char::from(PREFIX_LETTERS[usize::try_from(at).unwrap_or_default()])
-        };
-        (0..PREFIX_LENGTH).map(letter).collect()
+        random_name()
     }
 
     /// Runs `task` for each object number. Task errors are printed to stderr immediately and counted in the report.
@@ -135,11 +149,8 @@ mod tests {
 
     fn options(number_of_tests: u64, fail_at_end: bool) -> RunOptions {
         RunOptions {
-            number_of_tests,
-            threads: 3,
-            prefix: String::new(),
-            duration: None,
             fail_at_end,
+            ..RunOptions::new(number_of_tests, 3)
         }
     }
 

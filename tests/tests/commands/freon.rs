@@ -3,13 +3,10 @@
 use std::fs;
 use std::process::Output;
 
+use ozone_tests::ozone_fs::ok;
 use ozone_tests::{Cluster, ClusterOptions};
 
-fn text(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn errors(output: &Output) -> String {
+fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
@@ -30,12 +27,12 @@ fn generated_keys_have_identical_content() {
             prefix,
             &["-n", "40", "-t", "4", "-s", size],
         );
-        assert!(created.status.success(), "{}", errors(&created));
+        assert!(created.status.success(), "{}", stderr(&created));
         for line in ["key-create", "Failures: 0", "Successful executions: 40"] {
             assert!(
-                text(&created).lines().any(|l| l == line),
+                stderr(&created).lines().any(|l| l == line),
                 "{}",
-                text(&created)
+                stderr(&created)
             );
         }
         let dir = cluster.mountpoint().join("load/keys").join(prefix);
@@ -47,8 +44,8 @@ fn generated_keys_have_identical_content() {
             assert!(key == first, "{prefix}/{n} differs from {prefix}/0");
         }
         let checked = freon(&cluster, "ockv", prefix, &["-n", "40"]);
-        assert!(checked.status.success(), "{}", errors(&checked));
-        assert!(text(&checked).contains("Successful executions: 40"));
+        assert!(checked.status.success(), "{}", stderr(&checked));
+        assert!(stderr(&checked).contains("Successful executions: 40"));
     }
 }
 
@@ -57,14 +54,14 @@ fn validation_detects_modified_and_missing_keys() {
     let cluster = Cluster::start(ClusterOptions::default());
     let options = ["-n", "8", "-t", "2", "-s", "100KB"];
     let created = freon(&cluster, "ozone-client-key-generator", "p", &options);
-    assert!(created.status.success(), "{}", errors(&created));
+    assert!(created.status.success(), "{}", stderr(&created));
     let dir = cluster.mountpoint().join("load/keys/p");
     let mut content = fs::read(dir.join("5")).unwrap();
     content[60_000] ^= 1;
     fs::write(dir.join("5"), content).unwrap();
     let checked = freon(&cluster, "ockv", "p", &["-n", "9", "-f"]);
     assert_eq!(checked.status.code(), Some(255));
-    let stderr = errors(&checked);
+    let stderr = stderr(&checked);
     assert!(stderr.contains("digest of p/5"), "{stderr}");
     assert!(
         stderr.contains("key-validate 8 failed: KEY_NOT_FOUND"),
@@ -74,5 +71,22 @@ fn validation_detects_modified_and_missing_keys() {
         stderr.contains("One or more freon test is failed."),
         "{stderr}"
     );
-    assert!(text(&checked).contains("Failures: 2\nSuccessful executions: 7"));
+    assert!(stderr.contains("Failures: 2\nSuccessful executions: 7"));
+}
+
+#[test]
+fn generators_create_the_requested_buckets_keys_and_files() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    for line in [
+        "freon ombg -n 3 -v load -p bucket",
+        "freon dfsg -n 2 -s 7 -p run --path ofs:///load/bucket2/dir",
+        "freon rk --num-of-volumes 1 --num-of-buckets 2 --num-of-keys 3",
+    ] {
+        let output = cluster.ozone(&line.split(' ').collect::<Vec<_>>());
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+    let count = |pattern| ok(&cluster, &["-stat", "%n", pattern]).lines().count();
+    assert_eq!(count("/load/bucket[0-2]"), 3);
+    assert_eq!(count("/load/bucket2/dir/run/*"), 2);
+    assert_eq!(count("/vol-0-*/bucket-[01]-*/key-[0-2]-*"), 6);
 }
