@@ -44,6 +44,23 @@ pub(crate) enum Class {
     Other,
 }
 
+/// The subject of an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Tag {
+    /// The file's owner.
+    Owner,
+    /// The user with this uid.
+    User(u32),
+    /// The file's group.
+    OwningGroup,
+    /// The group with this gid.
+    Group(u32),
+    /// The limit for named users and all groups.
+    Mask,
+    /// All other users.
+    Other,
+}
+
 /// The `rwx` bits of each class, after the mask.
 pub(crate) type ClassBits = BTreeMap<Class, u32>;
 
@@ -93,6 +110,27 @@ impl Acl {
             entries.insert(entries.len() - 1, entry(MASK, NO_ID, mask));
         }
         Self(entries)
+    }
+
+    /// The minimal ACL with these permission bits.
+    pub fn of_mode(mode: u32) -> Self {
+        let classes = [(Class::OwningGroup, mode >> 3 & 7), (Class::Other, mode)];
+        Self::from_classes(mode >> 6, &classes.into(), 0)
+    }
+
+    /// The entries with their `rwx` bits, before the mask.
+    pub fn entries(&self) -> impl Iterator<Item = (Tag, u32)> {
+        self.0.iter().map(|entry| {
+            let tag = match entry.tag {
+                OWNER => Tag::Owner,
+                USER => Tag::User(entry.id),
+                OWNING_GROUP => Tag::OwningGroup,
+                GROUP => Tag::Group(entry.id),
+                MASK => Tag::Mask,
+                _ => Tag::Other,
+            };
+            (tag, u32::from(entry.permissions))
+        })
     }
 
     pub(crate) fn class_bits(&self) -> ClassBits {

@@ -35,7 +35,7 @@ pub(super) async fn chmod(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     let wrong = || format!("chmod : mode '{text}' does not match the expected pattern.");
     let mode = parse_mode(&text).ok_or_else(|| FsError::Argument(wrong()))?;
     let recursive = args.has("R");
-    let change = async |item: &Item| {
+    let change = async |_: &mut Run<'_>, item: &Item| {
         let status = item.status()?;
         let new = mode.apply(status.mode, status.is_directory());
         if new == status.mode {
@@ -87,7 +87,7 @@ async fn change_owner(
 ) -> Result<()> {
     let some = |name: &String| Some(name.clone()).filter(|name| !name.is_empty());
     let (owner, group) = (some(&owner), some(&group));
-    let change = async |item: &Item| {
+    let change = async |_: &mut Run<'_>, item: &Item| {
         let status = item.status()?;
         let same = |new: &Option<String>, old: &String| new.as_ref().is_none_or(|new| new == old);
         if same(&owner, &status.owner) && same(&group, &status.group) {
@@ -111,11 +111,11 @@ fn failed(attribute: &str, item: &Item, error: &BackendError) -> FsError {
     FsError::Other(format!("changing {attribute} of '{}': {error}", item.text))
 }
 
-/// Fails for every path: Ozone fixes a file's replication when the file is written.
+/// Fails for each file with another replication: Ozone fixes a file's replication when the file is written.
 pub(super) async fn setrep(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     let args = SETREP.parse(words)?;
-    match args.arguments[0].parse::<i64>() {
-        Ok(1..) => {}
+    let wanted = match args.arguments[0].parse::<i64>() {
+        Ok(wanted @ 1..) => wanted,
         Ok(_) => {
             let text = "replication must be >= 1".to_owned();
             return Err(FsError::Argument(text));
@@ -124,23 +124,30 @@ pub(super) async fn setrep(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
             let text = "Illegal replication, a positive integer expected".to_owned();
             return Err(FsError::Argument(text));
         }
-    }
-    run.each(&args.arguments[1..], async |_, item| {
-        let text = format!("Could not set replication for: {}", item.text);
-        Err(FsError::Other(text))
-    })
-    .await
+    };
+    let check = async |run: &mut Run<'_>, item: &Item| {
+        if item.is_directory() {
+            return Ok(());
+        }
+        if i64::from(item.status()?.replication) != wanted {
+            let text = format!("Could not set replication for: {}", item.text);
+            return Err(FsError::Other(text));
+        }
+        run.line(&format!("Replication {wanted} set: {}", item.text))
+            .await
+    };
+    apply_to_all(run, &args.arguments[1..], true, check).await
 }
 
 /// Applies `change` to each argument and, if `recursive`, to its descendants.
-async fn apply_to_all(
+pub(super) async fn apply_to_all(
     run: &mut Run<'_>,
     arguments: &[String],
     recursive: bool,
-    change: impl AsyncFn(&Item) -> Result<()>,
+    change: impl AsyncFn(&mut Run<'_>, &Item) -> Result<()>,
 ) -> Result<()> {
     run.each(arguments, async |run, item| {
-        change(&item).await?;
+        change(run, &item).await?;
         if !recursive || !item.is_directory() {
             return Ok(());
         }
@@ -156,7 +163,7 @@ async fn apply_to_all(
                     continue;
                 }
             };
-            if let Err(error) = change(&item).await {
+            if let Err(error) = change(run, &item).await {
                 run.report_error(error).await?;
             }
             if item.is_directory()

@@ -3,8 +3,8 @@
 use super::error::Result;
 use super::run::Run;
 use super::{
-    attributes, copy, create, disk_usage, find, help, list, merge, remove, show, snapshots, stat,
-    text,
+    acl, attributes, copy, create, disk_usage, find, help, list, merge, remove, show, snapshots,
+    stat, text,
 };
 
 #[derive(Debug)]
@@ -52,6 +52,11 @@ pub(super) const COMMANDS: &[Command] = &[
         "chown",
         "[-R] [OWNER][:[GROUP]] PATH...",
         "Changes owner and group of a file. -R modifies the files recursively. If only the owner or group is specified then only the owner or group is modified.",
+    ),
+    command(
+        "concat",
+        "<target path> <src path> <src path> ...",
+        "Not supported: use -getmerge or -appendToFile.",
     ),
     command(
         "copyFromLocal",
@@ -109,6 +114,11 @@ pub(super) const COMMANDS: &[Command] = &[
         "Copy files that match the file pattern <src> to the local name. When copying multiple files, the destination must be a directory. -f overwrites the destination if it exists, -p preserves timestamps, ownership and the mode.",
     ),
     command(
+        "getfacl",
+        "[-R] <path>",
+        "Displays the POSIX ACL of a file or directory, and the default ACL of a directory. -R includes all files and directories below it.",
+    ),
+    command(
         "getmerge",
         "[-nl] [-skip-empty-file] <src> <localdst>",
         "Get all the files in the directories that match the source file pattern and merge them to only one file on local fs. -nl adds a newline character at the end of each file, -skip-empty-file leaves empty ones out.",
@@ -163,7 +173,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command(
         "setrep",
         "[-R] [-w] <rep> <path> ...",
-        "Set the replication level of a file. Not supported: replication is fixed when a file is written.",
+        "Set the replication level of a file. Replication is fixed when a file is written, so this fails for a file with another level: use `ozone sh key rewrite`.",
     ),
     command(
         "stat",
@@ -216,6 +226,7 @@ pub(super) async fn run(command: &Command, run: &mut Run<'_>, words: Vec<String>
         "chgrp" => attributes::chgrp(run, words).await,
         "chmod" => attributes::chmod(run, words).await,
         "chown" => attributes::chown(run, words).await,
+        "concat" => merge::concat(),
         "copyFromLocal" | "put" => copy::put(run, words).await,
         "copyToLocal" | "get" => copy::get(run, words).await,
         "count" => disk_usage::count(run, words).await,
@@ -226,6 +237,7 @@ pub(super) async fn run(command: &Command, run: &mut Run<'_>, words: Vec<String>
         "du" => disk_usage::du(run, words).await,
         "expunge" => remove::expunge(run, words).await,
         "find" => find::find(run, words).await,
+        "getfacl" => acl::getfacl(run, words).await,
         "getmerge" => merge::getmerge(run, words).await,
         "head" => show::head(run, words).await,
         "help" => help::help(run, words).await,

@@ -163,6 +163,12 @@ pub(super) async fn count(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
             let names = ["DIR_COUNT", "FILE_COUNT", "CONTENT_SIZE"];
             head.push_str(&columns(names.map(str::to_owned)));
         }
+        if args.has("s") {
+            let names = ["LENGTH", "FILE_COUNT", "DIR_COUNT", "SPACE_CONSUMED"];
+            head.push_str(&snapshot_columns(
+                names.map(|name| format!("SNAPSHOT_{name}")),
+            ));
+        }
         run.line(&format!("{head}PATHNAME")).await?;
     }
     run.each(&args.arguments, async |run, item| {
@@ -175,6 +181,10 @@ pub(super) async fn count(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
             let numbers = [sum.directories, sum.files, sum.length];
             line.push_str(&columns(numbers.map(|n| size(n, human))));
         }
+        if args.has("s") {
+            // The counts never include snapshots.
+            line.push_str(&snapshot_columns([0; 4].map(|n| size(n, human))));
+        }
         run.line(&format!("{line}{}", item.text)).await
     })
     .await
@@ -182,6 +192,10 @@ pub(super) async fn count(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
 
 fn columns([directories, files, length]: [String; 3]) -> String {
     format!("{directories:>12} {files:>12} {length:>18} ")
+}
+
+fn snapshot_columns([length, files, directories, space]: [String; 4]) -> String {
+    format!("{length:>18} {files:>24} {directories:>24} {space:>28} ")
 }
 
 fn quota_columns([names, names_left, space, space_left]: [String; 4]) -> String {

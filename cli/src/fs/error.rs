@@ -55,6 +55,14 @@ impl FsError {
         Self::path(path, OfsError::Exists.to_string())
     }
 
+    /// An object-store bucket is a usage error as an argument, but an ordinary error during a traversal.
+    pub(super) fn of_argument(self) -> Self {
+        match self {
+            Self::Layout(text) => Self::Argument(text),
+            other => other,
+        }
+    }
+
     /// Whether the error aborts the whole command.
     pub(super) fn is_fatal(&self) -> bool {
         matches!(self, Self::Argument(_) | Self::Output(_))

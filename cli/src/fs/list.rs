@@ -155,16 +155,14 @@ impl List {
         items.sort_by(|a, b| {
             let largest_first = |key| status(b, key).cmp(&status(a, key));
             let first = match self.order {
-                Order::Name => std::cmp::Ordering::Equal,
+                Order::Name => a.path.cmp(&b.path),
                 Order::Time if self.by_access => largest_first(|s| s.accessed_ms),
                 Order::Time => largest_first(|s| s.modified_ms),
                 Order::Size => largest_first(|s| s.length),
             };
+            let first = if self.reverse { first.reverse() } else { first };
             first.then_with(|| a.path.cmp(&b.path))
         });
-        if self.reverse {
-            items.reverse();
-        }
         Ok(items)
     }
 

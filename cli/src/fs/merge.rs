@@ -66,6 +66,12 @@ pub(super) async fn append(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
     }
 }
 
+/// Always fails, as in Apache Ozone.
+pub(super) fn concat() -> Result<()> {
+    let text = "Dest filesystem 'ofs' doesn't support concat: use -appendToFile";
+    Err(FsError::Other(text.to_owned()))
+}
+
 async fn next(text: &str, source: &mut Source) -> Result<Option<BytesMut>> {
     let mut data = BytesMut::with_capacity(BUFFER_SIZE);
     let got = source.read_buf(&mut data).await;

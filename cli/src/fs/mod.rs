@@ -7,6 +7,7 @@
 //! [`commands`] lists the commands; each group of commands has its own module. File content is streamed, and
 //! directories are read page by page.
 
+mod acl;
 mod attributes;
 mod commands;
 mod copy;
@@ -121,7 +122,7 @@ async fn run(word: &str, words: Vec<String>, config: &Config) -> Result<u8> {
     let mut run = Run::new(command.name, Resolver::new(config)?);
     let done = commands::run(command, &mut run, words).await;
     let reported = match done {
-        Err(error) => run.report_error(error).await,
+        Err(error) => run.report_error(error.of_argument()).await,
         Ok(()) => Ok(()),
     };
     let flushed = run.flush().await;

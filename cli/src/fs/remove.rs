@@ -34,7 +34,7 @@ pub(super) async fn rm(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
                 run.report_error(FsError::missing(text)).await?
             }
             Ok(mut found) => items.append(&mut found),
-            Err(error) => run.report_error(error).await?,
+            Err(error) => run.report_error(error.of_argument()).await?,
         }
     }
     for item in items {
@@ -63,7 +63,8 @@ fn protect_volumes_and_buckets(item: &Item, skip_trash: bool) -> Result<()> {
     }
     let path = path_of(cluster, item)?;
     match path.level() {
-        Level::Volume | Level::Bucket => Err(contains_trash(item)),
+        Level::Volume => Err(FsError::Argument(contains_trash(item).to_string())),
+        Level::Bucket => Err(contains_trash(item)),
         _ => Ok(()),
     }
 }
@@ -103,7 +104,7 @@ async fn remove(
     run.line(&format!("Deleted {}", item.text)).await
 }
 
-/// Moves an item to the trash and returns its new path, or `None` if it is already in the trash.
+/// Moves an item to the trash and returns its new path, or `None` if it is the trash or already in it.
 async fn move_to_trash(
     cluster: &Cluster,
     item: &Item,
@@ -116,6 +117,7 @@ async fn move_to_trash(
     {
         Ok(TrashOutcome::To(path)) => Ok(Some(path)),
         Ok(TrashOutcome::InTrash) => Ok(None),
+        Ok(TrashOutcome::ContainsTrash) if path.level() == Level::Key => Ok(None),
         Ok(TrashOutcome::ContainsTrash) => Err(contains_trash(item)),
         Err(error @ OfsError::NotFound) => Err(BackendError::from(error).at(&item.text)),
         Err(error) => {

@@ -99,7 +99,7 @@ impl<'a> Run<'a> {
             match self.resolver.expand(text).await {
                 Ok(found) if found.is_empty() => self.report_error(FsError::missing(text)).await?,
                 Ok(mut found) => items.append(&mut found),
-                Err(error) => self.report_error(error).await?,
+                Err(error) => self.report_error(error.of_argument()).await?,
             }
         }
         Ok(items)
@@ -116,11 +116,8 @@ impl<'a> Run<'a> {
                 true => work(self, item).await,
                 false => Err(item.missing()),
             };
-            match done {
-                // An object-store bucket is a usage error as an argument, but an ordinary error during a traversal.
-                Err(FsError::Layout(text)) => return Err(FsError::Argument(text)),
-                Err(error) => self.report_error(error).await?,
-                Ok(()) => {}
+            if let Err(error) = done {
+                self.report_error(error.of_argument()).await?;
             }
         }
         Ok(())

@@ -4,9 +4,10 @@ use ozone_proto::namespace::DirRef;
 
 use super::Ofs;
 use super::error::Result;
-use super::status::{FileStatus, Kind, StatusBuilder};
-use crate::Namespace;
+use super::path::OfsPath;
+use super::status::{FileStatus, Kind};
 use crate::namespace::location_of;
+use crate::objects::BucketName;
 
 /// Entries per request.
 const PAGE_SIZE: u32 = 1000;
@@ -14,18 +15,18 @@ const PAGE_SIZE: u32 = 1000;
 /// The entries of a directory, sorted by name.
 #[derive(Debug)]
 pub struct Listing {
-    namespace: Namespace,
-    status_builder: StatusBuilder,
+    ofs: Ofs,
+    path: OfsPath,
     dir: DirRef,
     after: Vec<u8>,
     more: bool,
 }
 
 impl Listing {
-    pub(super) fn new(ofs: &Ofs, dir: DirRef) -> Self {
+    pub(super) fn new(ofs: &Ofs, path: &OfsPath, dir: DirRef) -> Self {
         Self {
-            namespace: ofs.client.namespace().clone(),
-            status_builder: ofs.status_builder.clone(),
+            ofs: ofs.clone(),
+            path: path.clone(),
             dir,
             after: Vec::new(),
             more: true,
@@ -37,7 +38,11 @@ impl Listing {
         if !self.more {
             return Ok(Vec::new());
         }
-        let read = self.namespace.read_dir(self.dir, &self.after, PAGE_SIZE);
+        let read = self
+            .ofs
+            .client
+            .namespace()
+            .read_dir(self.dir, &self.after, PAGE_SIZE);
         let (entries, more) = read.await?;
         self.more = more && !entries.is_empty();
         if let Some(last) = entries.last() {
@@ -46,13 +51,26 @@ impl Listing {
         let in_volume = self.dir.volume_id != 0 && self.dir.bucket_id == 0;
         let mut page = Vec::with_capacity(entries.len());
         for entry in entries {
-            let mut status = self.status_builder.inode(entry).await?;
+            let mut status = self.ofs.status_builder.inode(entry).await?;
             if in_volume && status.kind == Kind::Symlink {
                 // Paths follow bucket links, so a link is listed as a directory.
                 (status.kind, status.length) = (Kind::Directory, 0);
             }
+            if self.path.is_snapshot_dir() {
+                status.length = self.snapshot_size(&status.name).await;
+            }
             page.push(status);
         }
         Ok(page)
+    }
+
+    /// Returns the bytes that a snapshot references, or 0 if it was deleted meanwhile or the caller may not know.
+    async fn snapshot_size(&self, name: &str) -> u64 {
+        let bucket = BucketName {
+            volume: self.path.volume(),
+            bucket: self.path.bucket(),
+        };
+        let info = self.ofs.client.objects().info_snapshot(bucket, name).await;
+        info.map_or(0, |info| info.referenced_size())
     }
 }

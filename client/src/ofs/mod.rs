@@ -102,7 +102,7 @@ impl Ofs {
     /// Lists a directory.
     pub async fn list(&self, path: &OfsPath) -> Result<Listing> {
         let dir = self.dir(path).await?;
-        Ok(Listing::new(self, dir))
+        Ok(Listing::new(self, path, dir))
     }
 
     /// Returns a reader for a file, and the file's length in bytes.

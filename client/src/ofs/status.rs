@@ -33,11 +33,11 @@ pub struct FileStatus {
     pub name: String,
     /// File type.
     pub kind: Kind,
-    /// Bytes of content; 0 for directories.
+    /// Bytes of content; 0 for directories, except for the entries of `.snapshot`.
     pub length: u64,
-    /// Replication factor; 0 for directories.
+    /// Replication factor; 0 for the root and a volume.
     pub replication: u32,
-    /// Block size in bytes; 0 for directories.
+    /// Block size in bytes; 0 for the root, a volume and a bucket.
     pub block_size: u64,
     /// Modification time in milliseconds since the epoch.
     pub modified_ms: u64,
@@ -106,11 +106,18 @@ impl StatusBuilder {
         };
         let mut status = self.row(row).await;
         status.name = name;
+        let parent = location_of(&inode)?.dir.unwrap_or_default();
+        if parent.volume_id != 0 {
+            status.replication = replication_factor(row);
+        }
+        if parent.bucket_id != 0 {
+            status.block_size = self.block_size;
+        }
         status.inode = Some(inode);
         Ok(status)
     }
 
-    /// Returns a status without name and inode.
+    /// Returns a status without name, replication, block size and inode.
     pub(super) async fn row(&self, row: &InodeRow) -> FileStatus {
         let kind = match row.kind() {
             InodeKind::Directory => Kind::Directory,
@@ -123,12 +130,8 @@ impl StatusBuilder {
             name: String::new(),
             kind,
             length: if directory { 0 } else { row.size },
-            replication: if directory {
-                0
-            } else {
-                replication_factor(row)
-            },
-            block_size: if directory { 0 } else { self.block_size },
+            replication: 0,
+            block_size: 0,
             modified_ms: row.mtime_ns / 1_000_000,
             accessed_ms: row.atime_ns / 1_000_000,
             mode: row.mode & 0o7777,

@@ -87,15 +87,6 @@ fn removed_files_stay_in_the_trash_until_expunged() {
     assert!(!current.exists());
     fs::write(bucket.join("x"), "x").unwrap();
     ok(&cluster, &with_trash(&["-rm", "/vol/bucket/x"]));
-    let contains = refused(
-        &cluster,
-        1,
-        &with_trash(&["-rm", "-r", "/vol/bucket/.Trash"]),
-    );
-    assert!(
-        contains.contains("to the trash, as it contains the trash"),
-        "{contains}"
-    );
     // Removing a file from the trash deletes it permanently.
     let path = format!("/vol/bucket/{trash}/Current/x");
     assert_eq!(
@@ -104,6 +95,8 @@ fn removed_files_stay_in_the_trash_until_expunged() {
     );
     refused(&cluster, 0, &with_trash(&["-expunge", "-immediate"]));
     assert_eq!(fs::read_dir(bucket.join(&trash)).unwrap().count(), 0);
+    ok(&cluster, &with_trash(&["-rm", "-r", "/vol/bucket/.Trash"]));
+    assert!(!bucket.join(".Trash").exists());
 }
 
 #[test]
@@ -300,4 +293,44 @@ fn the_om_checkpoints_and_expires_the_trash_of_all_users() {
     assert_eq!(mine, "mine");
     let kept = trash.join("frodo").join(checkpoint).join("file");
     assert_eq!(fs::read(kept).unwrap(), b"new");
+}
+
+#[test]
+fn getfacl_prints_named_entries_with_their_effective_rights() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let dir = cluster.bucket("vol", "bucket").join("dir");
+    fs::create_dir(&dir).unwrap();
+    let (no_id, mut acl) = (u32::MAX, 2_u32.to_le_bytes().to_vec());
+    for (tag, bits, id) in [
+        (1_u16, 7_u16, no_id),
+        (2, 6, 54321),
+        (4, 4, no_id),
+        (0x10, 4, no_id),
+        (0x20, 0, no_id),
+    ] {
+        acl.extend(
+            [
+                &tag.to_le_bytes()[..],
+                &bits.to_le_bytes(),
+                &id.to_le_bytes(),
+            ]
+            .concat(),
+        );
+    }
+    for name in ["system.posix_acl_access", "system.posix_acl_default"] {
+        rustix::fs::setxattr(&dir, name, &acl, rustix::fs::XattrFlags::empty()).unwrap();
+    }
+    let entries = [
+        "user::rwx",
+        "user:54321:rw-\t#effective:r--",
+        "group::r--",
+        "mask::r--",
+        "other::---",
+    ];
+    let lines = |scope| entries.map(|entry| format!("{scope}{entry}\n")).concat();
+    let head = "# file: /vol/bucket/dir\n# owner: root\n# group: root\n";
+    assert_eq!(
+        ok(&cluster, &["-getfacl", "/vol/bucket/dir"]),
+        format!("{head}{}{}\n", lines(""), lines("default:"))
+    );
 }
