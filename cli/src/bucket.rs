@@ -103,6 +103,9 @@ pub(crate) struct Create {
     replication: ReplicationOptions,
     #[command(flatten)]
     quota: QuotaOptions,
+    /// Print the new bucket as JSON
+    #[arg(long)]
+    verbose: bool,
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -175,7 +178,11 @@ impl Create {
             default_replication_config: replication.map(replication_config),
             ..Default::default()
         };
-        Ok(client.objects().create_bucket_with(info).await?)
+        client.objects().create_bucket_with(info).await?;
+        match self.verbose {
+            true => self.target.info(shell).await,
+            false => Ok(()),
+        }
     }
 }
 

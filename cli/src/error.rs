@@ -53,6 +53,10 @@ pub(crate) enum CliError {
     ShortRead { key: String, got: u64, size: u64 },
     #[error("Reference (=first) message digest doesn't match with digest of {key}")]
     DigestMismatch { key: String },
+    #[error(
+        "FEATURE_NOT_ENABLED S3 multi-tenancy is not supported: use `ozone s3` for keys and bucket policies"
+    )]
+    NoTenants,
     /// Some operations of a load test failed. Their errors are already on stderr.
     #[error("One or more freon test is failed.")]
     LoadTest,

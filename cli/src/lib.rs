@@ -30,6 +30,7 @@ mod sh;
 mod shell;
 mod snapshot;
 mod table;
+mod tenant;
 mod usage;
 mod volume;
 
@@ -43,3 +44,4 @@ pub use replication::ReplicationView;
 pub use s3::{S3Args, run_s3};
 pub use sh::{ShArgs, run_sh};
 pub use table::format_table;
+pub use tenant::TenantArgs;

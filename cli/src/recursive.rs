@@ -28,9 +28,13 @@ impl RecursiveOptions {
         if !self.recursive || self.yes {
             return Ok(Some(self.recursive));
         }
+        let warning = match kind {
+            "volume" => "no trash for FSO buckets.\nDelay is expected running this command.",
+            _ => "deleted keys won't move to trash.",
+        };
         let prompt = format!(
             "This command will delete {kind} recursively.\nThere is no recovery option after using \
-             this command, and deleted keys won't move to trash.\nEnter 'yes' to proceed': "
+             this command, and {warning}\nEnter 'yes' to proceed': "
         );
         print(prompt.as_bytes()).await?;
         let answer = tokio::task::spawn_blocking(|| {
@@ -39,6 +43,10 @@ impl RecursiveOptions {
         });
         let answer = answer.await.map_err(|_| CliError::Panicked)?;
         let answer = answer.map_err(CliError::Input)?;
+        if answer.is_empty() {
+            let remedy = "no answer on standard input: confirm with --yes";
+            return Err(CliError::Argument(remedy.to_owned()));
+        }
         if answer.trim().eq_ignore_ascii_case("yes") {
             return Ok(Some(true));
         }

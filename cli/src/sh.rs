@@ -16,6 +16,7 @@ use crate::key::KeyCommand;
 use crate::script;
 use crate::shell::Shell;
 use crate::snapshot::SnapshotCommand;
+use crate::tenant::TenantArgs;
 use crate::volume::VolumeCommand;
 
 /// The arguments of `ozone sh`.
@@ -59,6 +60,9 @@ enum Noun {
         #[command(subcommand)]
         command: Option<KeyCommand>,
     },
+    /// Fails: multi-tenancy is not supported
+    #[command(hide = true)]
+    User(TenantArgs),
     /// Show and change the ACLs of key prefixes
     #[command(disable_help_subcommand = true)]
     Prefix {
@@ -136,6 +140,7 @@ async fn run(args: ShArgs, shell: &Shell<'_>) -> Result<()> {
         }) => command.run(shell, ObjectType::Prefix).await,
         Some(Noun::Prefix { command: None }) => Err(missing::<ShArgs>(Some("prefix"))),
         Some(Noun::Snapshot { command: None }) => Err(missing::<ShArgs>(Some("snapshot"))),
+        Some(Noun::User(user)) => user.refuse(),
         Some(Noun::Volume { command: None }) => Err(missing::<ShArgs>(Some("volume"))),
         Some(Noun::Bucket { command: None }) => Err(missing::<ShArgs>(Some("bucket"))),
         Some(Noun::Key { command: None }) => Err(missing::<ShArgs>(Some("key"))),

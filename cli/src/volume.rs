@@ -68,6 +68,9 @@ pub(crate) struct Create {
     user: Option<String>,
     #[command(flatten)]
     quota: QuotaOptions,
+    /// Print the new volume as JSON
+    #[arg(long)]
+    verbose: bool,
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -111,7 +114,11 @@ impl Create {
             quota_in_namespace: Some(namespace.unwrap_or(-1)),
             ..Default::default()
         };
-        Ok(client.objects().create_volume_with(info).await?)
+        client.objects().create_volume_with(info).await?;
+        match self.verbose {
+            true => self.target.info(shell).await,
+            false => Ok(()),
+        }
     }
 }
 

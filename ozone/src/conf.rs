@@ -1,5 +1,8 @@
-//! `ozone getconf`.
+//! `ozone getconf` and `ozone genconf`.
 
+use std::fs::File;
+use std::io::{ErrorKind, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -7,6 +10,15 @@ use ozone_common::config::{Config, ServiceNode, om_nodes, scm_nodes};
 
 use crate::daemon::text;
 use crate::output;
+
+const TEMPLATE: &str = "\
+<configuration>
+  <property><name>ozone.metadata.dirs</name><value>/var/lib/ozone</value></property>
+  <property><name>ozone.om.address</name><value>localhost</value></property>
+  <property><name>ozone.scm.client.address</name><value>localhost</value></property>
+  <property><name>ozone.scm.names</name><value>localhost</value></property>
+</configuration>
+";
 
 /// Arguments of `ozone getconf`.
 #[derive(Args)]
@@ -60,4 +72,17 @@ pub(crate) fn run(args: &GetconfArgs, config: &Config) -> ExitCode {
 fn print_hosts(nodes: Vec<ServiceNode>) -> Result<(), String> {
     let hosts: Vec<_> = nodes.into_iter().map(|node| node.address.host).collect();
     output::line(hosts.join(" "))
+}
+
+/// Writes [`TEMPLATE`] to `dir`, unless the directory has a configuration.
+pub(crate) fn generate(dir: &Path) -> Result<(), String> {
+    let created = File::create_new(dir.join("ozone-site.xml"));
+    let dir = dir.display();
+    match created.and_then(|mut file| file.write_all(TEMPLATE.as_bytes())) {
+        Ok(()) => output::line(format_args!("ozone-site.xml has been generated at {dir}")),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => output::line(format_args!(
+            "ozone-site.xml already exists at {dir} and will not be overwritten"
+        )),
+        Err(error) => Err(format!("cannot write {dir}/ozone-site.xml: {error}")),
+    }
 }

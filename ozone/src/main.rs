@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use ozone_cli::{FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs};
+use ozone_cli::{FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs, TenantArgs};
 use ozone_common::config::{Config, ConfigSources};
 use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
 
@@ -105,6 +105,14 @@ enum Command {
     Freon(FreonArgs),
     /// Prints configuration values.
     Getconf(conf::GetconfArgs),
+    /// Writes an ozone-site.xml with the keys that a cluster of separate servers needs.
+    Genconf {
+        /// An existing directory.
+        dir: PathBuf,
+    },
+    /// Fails: multi-tenancy is not supported.
+    #[command(hide = true)]
+    Tenant(TenantArgs),
     /// Prints the version.
     Version,
 }
@@ -233,6 +241,8 @@ async fn run(mut args: Args) -> Result<ExitCode, String> {
         Command::Admin(admin) => return Ok(admin::run(admin, config).await),
         Command::Repair(repair) => return Ok(ozone_cli::run_repair(repair, &config).await),
         Command::Getconf(getconf) => return Ok(conf::run(&getconf, &config)),
+        Command::Genconf { dir } => conf::generate(&dir),
+        Command::Tenant(tenant) => return Ok(tenant.run()),
         Command::Version => version::print(),
         daemon => match log(None) {
             Ok(()) => match daemon {

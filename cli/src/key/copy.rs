@@ -1,19 +1,16 @@
-//! `ozone sh key cp`, `rewrite` and `checksum`, which read a whole key.
+//! `ozone sh key cp` and `rewrite`, which read a whole key.
 
 use std::io;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use ozone_client::Client;
 use ozone_client::objects::{KeyName, NewKey};
-use ozone_common::checksum::RunningCrc;
-use serde_json::json;
 use tokio_util::io::StreamReader;
 
 use super::Target;
 use crate::address::Address;
 use crate::content::Content;
 use crate::error::{CliError, Result};
-use crate::output::print_json;
 use crate::progress;
 use crate::replication::ReplicationOptions;
 use crate::sh::print_stderr;
@@ -38,15 +35,6 @@ pub(crate) struct Rewrite {
     target: Target,
     #[command(flatten)]
     replication: ReplicationOptions,
-}
-
-#[derive(Debug, Clone, clap::Args)]
-pub(crate) struct Checksum {
-    #[command(flatten)]
-    target: Target,
-    /// How the checksums of blocks are combined
-    #[arg(short, long, default_value = "COMPOSITE_CRC", value_parser = ["COMPOSITE_CRC"])]
-    combine_mode: String,
 }
 
 /// Stores `content` as `to`, with its metadata and tags.
@@ -131,27 +119,5 @@ impl Rewrite {
             ..NewKey::default()
         };
         store(client, content, key, new).await
-    }
-}
-
-impl Checksum {
-    pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.target.uri)?;
-        let key = address.key()?;
-        let mut content =
-            Content::open(shell.client(&address).await?, key, self.target.uri.clone()).await?;
-        let mut crc = RunningCrc::ieee();
-        while let pieces @ [_, ..] = &content.next().await?[..] {
-            pieces.iter().for_each(|piece| crc.update(piece));
-        }
-        print_json(&json!({
-            "volumeName": key.volume,
-            "bucketName": key.bucket,
-            "name": key.key,
-            "dataSize": content.info.data_size,
-            "algorithm": "COMPOSITE-CRC32",
-            "checksum": format!("{:08X}", crc.value()),
-        }))
-        .await
     }
 }

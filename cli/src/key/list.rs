@@ -31,7 +31,6 @@ struct Walk<'a> {
     left: u64,
     /// Whether more keys exist beyond the limit.
     truncated: bool,
-    listing: Listing,
 }
 
 impl List {
@@ -45,13 +44,11 @@ impl List {
             snapshot_prefix,
             left: limit,
             truncated: false,
-            listing: Listing::default(),
         };
         match bucket {
             Some(bucket) => walk.bucket(volume, bucket).await?,
             None => walk.volume(volume).await?,
         }
-        walk.listing.end().await?;
         if walk.truncated {
             print_stderr(&format!(
                 "Listing first {limit} entries of the result. Use --length (-l) to override max \
@@ -81,8 +78,18 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Lists one bucket. If the limit is already reached, only checks whether the bucket has a matching key.
+    /// Prints one array for the bucket, as Apache Ozone does, unless earlier buckets have reached the limit.
     async fn bucket(&mut self, volume: &str, bucket: &str) -> Result<()> {
+        let (mut listing, is_within_limit) = (Listing::default(), self.left > 0);
+        self.keys(volume, bucket, &mut listing).await?;
+        match is_within_limit {
+            true => listing.end().await,
+            false => Ok(()),
+        }
+    }
+
+    /// If the limit is already reached, only checks whether the bucket has a matching key.
+    async fn keys(&mut self, volume: &str, bucket: &str, listing: &mut Listing) -> Result<()> {
         let mut start = match self.options.start.as_str() {
             "" => String::new(),
             start => format!("{}{start}", self.snapshot_prefix),
@@ -103,9 +110,7 @@ impl Walk<'_> {
             }
             start = last.key_name.clone();
             self.left = self.left.saturating_sub(keys.len() as u64);
-            self.listing
-                .print(keys.into_iter().map(KeyView::from))
-                .await?;
+            listing.print(keys.into_iter().map(KeyView::from)).await?;
             self.truncated = more && self.left == 0;
             if !more || self.truncated {
                 return Ok(());

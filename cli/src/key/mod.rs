@@ -1,5 +1,6 @@
 //! `ozone sh key`.
 
+mod checksum;
 mod copy;
 mod delete;
 mod list;
@@ -10,6 +11,8 @@ mod view;
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use ozone_client::objects::{KeyName, Objects};
+use ozone_client::proto::InodeKind;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 
 use crate::acl::AclCommand;
@@ -32,7 +35,7 @@ pub(crate) enum KeyCommand {
     Cat(Target),
     /// Show a key as JSON
     Info(Target),
-    /// List the keys of a bucket, or of all buckets of a volume, as JSON
+    /// List the keys of a bucket, or of each bucket of a volume, as a JSON array
     #[command(visible_alias = "ls")]
     List(list::List),
     /// Delete a key, or move it to the trash if the trash is enabled
@@ -44,7 +47,7 @@ pub(crate) enum KeyCommand {
     /// Store a key again with another replication, unless it changes meanwhile
     Rewrite(copy::Rewrite),
     /// Read a key and print its checksum as JSON
-    Checksum(copy::Checksum),
+    Checksum(checksum::Checksum),
     #[command(flatten)]
     Quota(QuotaCommand),
     #[command(flatten)]
@@ -92,7 +95,7 @@ pub(crate) struct Rename {
     uri: String,
     /// Current key name
     from: String,
-    /// New key name
+    /// New key name, or a directory to move the key into
     to: String,
 }
 
@@ -130,6 +133,39 @@ impl Rename {
         let address = Address::parse(&self.uri)?;
         let from = address.key_in_bucket(&self.from)?;
         let objects = shell.client(&address).await?.objects();
+        if self.to.is_empty()
+            || is_directory(
+                objects,
+                KeyName {
+                    key: &self.to,
+                    ..from
+                },
+            )
+            .await
+        {
+            return self.move_into_directory(objects, from).await;
+        }
         Ok(objects.rename_key(from, &self.to).await?)
     }
+
+    /// The empty name stands for the bucket's root. A key that is already in the directory stays there.
+    async fn move_into_directory(&self, objects: &Objects, from: KeyName<'_>) -> Result<()> {
+        let path = self.from.trim_matches('/');
+        let name = path.rsplit('/').next().unwrap_or(path);
+        let to = format!("{}/{name}", self.to.trim_matches('/'));
+        match to.trim_start_matches('/') {
+            to if to == path => Ok(objects.key_info(from).await.map(drop)?),
+            to => Ok(objects.rename_key(from, to).await?),
+        }
+    }
+}
+
+/// If the lookup fails, so does the rename, or it finds the name free.
+async fn is_directory(objects: &Objects, key: KeyName<'_>) -> bool {
+    let row = objects
+        .key_info(key)
+        .await
+        .ok()
+        .and_then(|info| info.inode?.row);
+    row.is_some_and(|row| row.kind() == InodeKind::Directory)
 }

@@ -24,6 +24,7 @@ pub(super) async fn put(put: Put, shell: &Shell<'_>) -> Result<()> {
     let new = NewKey {
         replication,
         if_generation: put.expected_generation,
+        in_blocks: true,
         ..Default::default()
     };
     objects

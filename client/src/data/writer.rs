@@ -91,6 +91,11 @@ impl FileWriter {
         })
     }
 
+    /// Makes the next flush write a block, however little data is buffered.
+    pub fn avoid_inline(&mut self) {
+        self.seal_chunk();
+    }
+
     /// Makes all written data durable on a quorum of datanodes, and returns the new extents to commit. A small flush
     /// returns inline extents instead. After an error, the data stays buffered and the next flush retries it.
     pub fn flush(&mut self) -> BoxFuture<'_, Result<Vec<Extent>>> {

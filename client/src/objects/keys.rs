@@ -45,6 +45,8 @@ pub struct NewKey {
     /// With `if_generation`: the key must also be this object, and not another that was renamed onto it.
     pub if_object: Option<u64>,
     pub tags: Vec<KeyValue>,
+    /// Stores even a small key in a block, so that the key has a location from the start.
+    pub in_blocks: bool,
 }
 
 /// Written data that is ready to be committed.
@@ -97,7 +99,8 @@ impl Objects {
         };
         let opened = call!(self, CreateKeyRequest, CreateKeyResponse, request)?;
         let first = read_up_to(&mut source, BUFFER_SIZE).await?;
-        let content = match first.len() <= self.inline_limit {
+        let inline_limit = if new.in_blocks { 0 } else { self.inline_limit };
+        let content = match first.len() <= inline_limit {
             true => Content::inline(first),
             false => self.write_blocks(name, first, source, &new).await?,
         };
@@ -203,7 +206,7 @@ impl Objects {
             .await?;
         let session = own_session(&self.session, &self.namespace).await?;
         let mut writer = self.data.writer_with(dir, &session, new.replication);
-        match copy(&mut writer, first, &mut source).await {
+        match copy(&mut writer, first, &mut source, new).await {
             Ok((size, extents)) => Ok(Content {
                 size,
                 extents,
@@ -236,6 +239,7 @@ async fn copy(
     writer: &mut FileWriter,
     first: Bytes,
     source: &mut (impl AsyncRead + Unpin),
+    new: &NewKey,
 ) -> Result<(u64, Vec<Extent>)> {
     let mut size = 0;
     let mut data = first;
@@ -244,6 +248,9 @@ async fn copy(
         writer.write(size, data).await?;
         size += length;
         data = read_up_to(source, BUFFER_SIZE).await?;
+    }
+    if new.in_blocks {
+        writer.avoid_inline();
     }
     Ok((size, writer.flush().await?))
 }

@@ -4,7 +4,7 @@
 //! An object-store bucket is listed in byte order.
 
 use ozone_proto::namespace::GetExtentsRequest;
-use ozone_proto::namespace::{DirRef, Inode};
+use ozone_proto::namespace::{BucketRow, DirRef, Inode};
 use ozone_proto::om::{
     KeyArgs, KeyInfo, ListKeysRequest, ListKeysResponse, ReadKeyRequest, ReadKeyResponse,
 };
@@ -93,16 +93,17 @@ pub fn read(request: &ReadKeyRequest, rows: &impl Rows) -> Result<ReadKeyRespons
     })
 }
 
-/// ListKeys: directories (with a trailing `/`) and files, in the order of the walk.
+/// ListKeys: directories (with a trailing `/`) and files, in the order of the walk. The keys of a link name its source.
 pub fn list(request: &ListKeysRequest, rows: &impl Rows) -> Result<ListKeysResponse> {
-    let root = root_of(&request.volume_name, &request.bucket_name, rows)?;
+    let bucket = namespace::bucket(rows, &request.volume_name, &request.bucket_name)?;
+    let root = root_of(&bucket.volume, &bucket.name, rows)?;
     let limit = match usize::try_from(request.count()).unwrap_or(0) {
         0 => MAX_PAGE,
         count => count.min(MAX_PAGE),
     };
     let mut walk = PageBuilder {
         rows,
-        request,
+        bucket: &bucket,
         start: request.start_key().as_bytes(),
         prefix: request.prefix().as_bytes(),
         limit,
@@ -120,7 +121,7 @@ pub fn list(request: &ListKeysRequest, rows: &impl Rows) -> Result<ListKeysRespo
 /// Builds one page of ListKeys.
 pub struct PageBuilder<'a> {
     rows: &'a dyn Rows,
-    request: &'a ListKeysRequest,
+    bucket: &'a BucketRow,
     start: &'a [u8],
     prefix: &'a [u8],
     limit: usize,
@@ -266,8 +267,8 @@ impl PageBuilder<'_> {
 
     fn push(&mut self, path: &[u8], inode: Inode) {
         let names = Names {
-            volume: &self.request.volume_name,
-            bucket: &self.request.bucket_name,
+            volume: &self.bucket.volume,
+            bucket: &self.bucket.name,
             key: &String::from_utf8_lossy(path),
         };
         let row = inode.row.clone().unwrap_or_default();

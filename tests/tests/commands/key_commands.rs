@@ -101,3 +101,16 @@ fn a_script_runs_as_the_named_user_and_stops_at_its_first_failure() {
         "two"
     );
 }
+
+#[test]
+fn a_rename_onto_a_directory_moves_the_key_into_it_and_replaces_nothing() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    fs::create_dir(bucket.join("dir")).unwrap();
+    fs::write(bucket.join("key"), "first").unwrap();
+    cluster.sh("key rename vol/bucket key dir");
+    fs::write(bucket.join("key"), "second").unwrap();
+    let refusal = cluster.sh_refused("key rename vol/bucket key dir/");
+    assert!(refusal.contains("KEY_ALREADY_EXISTS"), "{refusal}");
+    assert_eq!(cluster.sh("key cat vol/bucket/dir/key"), "first");
+}

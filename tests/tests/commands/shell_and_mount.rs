@@ -116,7 +116,9 @@ fn buckets_and_volumes_are_deleted_recursively() {
     let delete = ["sh", "bucket", "delete", "vol/one"];
     assert_eq!(cluster.ozone(&delete).status.code(), Some(255));
     let recursive = [&delete[..], &["-r"]].concat();
-    for answer in ["", "no\n"] {
+    let unanswered = run_with_answer(&cluster, &recursive, "");
+    assert_eq!(unanswered.status.code(), Some(255));
+    for answer in ["\n", "no\n"] {
         let output = run_with_answer(&cluster, &recursive, answer);
         assert_eq!(output.status.code(), Some(0));
         let text = String::from_utf8(output.stdout).unwrap();
