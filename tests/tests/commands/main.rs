@@ -5,6 +5,7 @@
 mod bad_input;
 mod bench;
 mod bucket_links;
+mod conformance;
 mod examples;
 mod freon;
 mod key_commands;
@@ -14,6 +15,7 @@ mod ozone_fs_tools;
 mod packages;
 mod rights;
 mod shell_and_mount;
+mod snapshot_diffs;
 mod snapshot_model;
 mod snapshot_refusals;
 mod snapshots;
