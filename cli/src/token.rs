@@ -47,7 +47,8 @@ struct View {
     kind: &'static str,
     service: String,
     owner: String,
-    sequence_number: u64,
+    /// As text: JSON numbers have 53 bits.
+    id: String,
     max_date: Instant,
 }
 
@@ -130,7 +131,7 @@ async fn print(token: TokenFile) -> Result<()> {
         kind: "OzoneToken",
         service: token.cluster_id,
         owner: token.owner,
-        sequence_number: token.id,
+        id: token.id.to_string(),
         max_date: Instant(token.max_ms),
     })
     .await

@@ -116,7 +116,7 @@ pub const SNAPSHOTS_KEY: &[u8] = b"#SNAPSHOTS";
 /// Prefix in [`META`] of the index of temporary S3 keys.
 pub const S3_EXPIRY_PREFIX: &[u8] = b"#S3EXPIRY/";
 
-/// Prefix in [`META`] of the delegation tokens, of which the oldest comes first.
+/// Prefix in [`META`] of the delegation tokens, in the order of the hours of their creation.
 pub const TOKEN_PREFIX: &[u8] = b"#TOKEN/";
 
 /// Key in [`META`] of a DelegationToken.

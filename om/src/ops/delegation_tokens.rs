@@ -14,7 +14,7 @@ use ozone_proto::om::{OmRequest, Status};
 use ozone_security::identity::Subject;
 
 use crate::apply::Apply;
-use crate::error::{OmError, Result};
+use crate::error::{OmError, Result, refuse};
 use crate::layout::OWNER_LAYOUT;
 use crate::leader::Leader;
 use crate::operation::{Access, Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
@@ -23,6 +23,10 @@ use crate::{limits, tables};
 
 /// Ended tokens that each new token removes.
 const ENDED_PER_TOKEN: usize = 8;
+/// The random bits of an id, below the hour of its creation. SCM signs any id for its caller, so a thief of short-lived
+/// credentials must not guess one.
+const RANDOM_BITS: u32 = 43;
+const HOUR_MS: u64 = 3_600_000;
 
 /// How long tokens last, in milliseconds.
 #[derive(Debug, Clone, Copy)]
@@ -139,6 +143,8 @@ impl WriteOperation for GetDelegationTokenRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let periods = ctx.leader.token_periods;
         (self.renewal_ms, self.lifetime_ms) = (periods.renewal_ms, periods.lifetime_ms);
+        let hour = ctx.leader.clock.wall_ms() / HOUR_MS;
+        self.id = hour << RANDOM_BITS | ctx.leader.rng.u64() >> (u64::BITS - RANDOM_BITS);
         Ok(())
     }
 
@@ -148,10 +154,18 @@ impl WriteOperation for GetDelegationTokenRequest {
                 apply.delete(tables::META, &key);
             }
         }
+        if apply
+            .get_raw(tables::META, &tables::token_key(self.id))?
+            .is_some()
+        {
+            return Err(refuse::invalid(
+                "the new token's id is taken: repeat the command",
+            ));
+        }
         let owner = apply.command.caller.user.clone();
         let renewer = Some(&self.renewer).filter(|name| !name.is_empty());
         let token = DelegationToken {
-            id: apply.index,
+            id: self.id,
             renewer: renewer.unwrap_or(&owner).clone(),
             owner,
             issued_ms: apply.time_ms(),
