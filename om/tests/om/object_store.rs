@@ -555,6 +555,7 @@ fn a_snapshot_preserves_keys_and_the_diff_lists_their_changes() {
     let scratch = tempfile::tempdir().unwrap();
     let mut report = ReportStore::new(scratch.path()).unwrap().begin().unwrap();
     let comparison = Comparison {
+        backwards: false,
         changes: Changes::between(&*store, model.root.bucket_id, first, second),
         from: &from,
         to: &to,
@@ -566,11 +567,10 @@ fn a_snapshot_preserves_keys_and_the_diff_lists_their_changes() {
     assert_eq!(
         found,
         [
-            DiffEntry::Deleted(path("a//b")),
             DiffEntry::Deleted(path("gone")),
             DiffEntry::Renamed(path("old"), path("new/er")),
-            DiffEntry::Created(path("a//b")),
             DiffEntry::Created(path("made/")),
+            DiffEntry::Modified(path("a//b")),
         ]
     );
     let delete = DeleteBucketRequest {

@@ -25,6 +25,7 @@ impl Model {
         let store = self.om.state.store().unwrap();
         let mut report = reports.begin().unwrap();
         let comparison = Comparison {
+            backwards: false,
             changes: Changes::between(&*store, self.root.bucket_id, first, last),
             from,
             to,
