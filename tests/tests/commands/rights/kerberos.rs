@@ -135,13 +135,16 @@ fn a_login_passes_over_an_scm_that_is_stopped_or_dead() {
         .set("ozone.security.join.certificate.file", &join);
     cluster.join(2);
     cluster.join(3);
-    let log_in = |cluster: &Scms| {
-        let mut command = cluster.daemons.command(&["admin", "safemode", "status"]);
-        let output = command.envs(kdc.environment(ADMIN)).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
+    let admin = |cluster: &Scms, line: &str| {
+        let mut command = cluster.daemons.command(&["admin"]);
+        command.args(line.split(' ')).envs(kdc.environment(ADMIN));
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
     };
+    // The quorum needs the first SCM until the third has finished joining.
+    admin(&cluster, "scm transfer -n scm3");
     cluster.signal(1, Signal::SIGSTOP);
-    log_in(&cluster);
+    admin(&cluster, "safemode status");
     cluster.kill9(1);
-    log_in(&cluster);
+    admin(&cluster, "safemode status");
 }

@@ -19,12 +19,12 @@ const READS: [&str; 3] = [
 ];
 
 /// The key keeps an entry for a further user, so that the changes leave its mode alone.
-fn start(oms: usize) -> Daemons {
+fn start() -> Daemons {
     let options = DaemonOptions {
         properties: vec![("ozone.acl.enabled", "true")],
         ..DaemonOptions::single_replica()
     };
-    let mut cluster = Daemons::with_oms(options, oms);
+    let mut cluster = Daemons::with_oms(options, 3);
     fs::set_permissions(cluster.dir(), Permissions::from_mode(0o755)).unwrap();
     cluster.start_one(Daemon::Mount);
     let key = cluster.bucket("vol", "bucket").join("key");
@@ -61,7 +61,7 @@ fn await_blocked(reader: &mut Child) {
 
 #[test]
 fn a_mount_that_was_stopped_during_a_change_enforces_the_new_acl() {
-    let cluster = start(1);
+    let cluster = start();
     for script in READS {
         for (verb, may_read) in [("addacl", true), ("removeacl", false)] {
             assert_eq!(succeeds(begin(&cluster, script)), !may_read, "{script}");
@@ -77,7 +77,7 @@ fn a_mount_that_was_stopped_during_a_change_enforces_the_new_acl() {
 
 #[test]
 fn a_right_that_a_new_leader_revokes_is_not_granted_by_the_stopped_one() {
-    let cluster = start(3);
+    let cluster = start();
     let may_read = || {
         let mut shell = cluster.command(&["sh", "key", "cat", "vol/bucket/key"]);
         let on_mount = succeeds(begin(&cluster, READS[0]));

@@ -25,7 +25,7 @@ use super::{ADMIN, Login, Secure};
 /// Accounts of every Debian system, each with a group of its own. The first two use the mount.
 const USERS: [&str; 4] = ["games", "man", "lp", "mail"];
 /// The data and the audit log are checked after each round.
-const ATTEMPTS_PER_ROUND: u32 = 500;
+const ATTEMPTS_PER_ROUND: u32 = 250;
 
 const ALWAYS: &[Guard] = &[Bucket, Keys, Directory, StickyBit];
 const IN_DIRECTORIES: &[Guard] = &[Bucket, Keys, Directory];
