@@ -108,6 +108,7 @@ const DENIED: [&str; 2] = ["EACCES", "EPERM"];
 /// The errors of calls that no user could make: across buckets, in a read-only place, or with an unsupported attribute.
 const INVALID: [&str; 3] = ["EXDEV", "EROFS", "ENOTSUP"];
 
+const NOT_IN_OBJECT_STORES: [&str; 3] = ["os.link", "os.symlink", "os.mkfifo"];
 /// The kernel reserves these attributes to root or to the owner on every filesystem, and does not ask a mount.
 const BY_KERNEL: [&str; 3] = ["'trusted.", "'security.", "'system.posix_acl"];
 
@@ -195,8 +196,12 @@ impl Process {
             "number": rng.random::<u32>(),
         }]);
         match self.evaluate(&call).as_str() {
-            // An object store has no hard links.
-            "EPERM" if self.is_audited && expression.starts_with("os.link") => {
+            "EPERM"
+                if self.is_audited
+                    && NOT_IN_OBJECT_STORES
+                        .iter()
+                        .any(|call| expression.starts_with(call)) =>
+            {
                 Outcome::InvalidOnMount
             }
             errno if DENIED.contains(&errno) => {
