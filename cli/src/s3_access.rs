@@ -44,7 +44,7 @@ pub(crate) enum AccessCommand {
         user: User,
         access_id: String,
     },
-    /// Make a bucket or a key public or private; `ozone sh bucket addacl` grants rights to single users
+    /// Replace the grants on a bucket or key by a canned ACL; `ozone sh bucket addacl` adds single grants
     #[command(name = "setacl", visible_alias = "set-acl")]
     SetAcl {
         #[command(flatten)]
@@ -114,6 +114,11 @@ async fn set_acl(
     key: Option<&str>,
     acl: &str,
 ) -> Result<()> {
+    if bucket.contains('/') {
+        return Err(CliError::Argument(format!(
+            "{bucket} is not a bucket: name a key with --key"
+        )));
+    }
     let unknown = || {
         CliError::Argument(format!(
             "the canned ACL {acl:?} is unknown: see `ozone s3 setacl --help`"

@@ -116,6 +116,15 @@ fn skip(verb: &str) -> Result<()> {
 }
 
 async fn get(shell: &Shell<'_>, target: &Target, renewer: &str) -> Result<()> {
+    let is_taken = tokio::fs::metadata(&target.token_file)
+        .await
+        .is_ok_and(|file| file.len() > 0);
+    if is_taken && target.read().await.is_err() {
+        let file = target.token_file.display();
+        return Err(CliError::Argument(format!(
+            "{file} exists and is not a token file: choose another name"
+        )));
+    }
     let scm = scm_addresses(shell.config(), "ozone.scm.security.service.address")?;
     let client = shell.client(&target.address()?).await?;
     client.get_token(scm, renewer, &target.token_file).await?;

@@ -58,6 +58,13 @@ impl FsError {
         matches!(self, Self::Client(error) if error.om_status() == Some(Status::Fenced))
     }
 
+    /// Whether an ACL or a policy has refused the request. As in Apache Ozone, only the message tells that from other
+    /// refusals, which are EPERM.
+    pub(crate) fn is_missing_right(&self) -> bool {
+        matches!(self, Self::Client(ClientError::Om { status: Status::PermissionDenied, message })
+            if message.contains(" permission to access "))
+    }
+
     /// Whether this error maps to `errno`.
     pub fn is(&self, errno: Errno) -> bool {
         self.errno() == errno as i32

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, ConfigError, HostPort, scm_addresses};
 use ozone_rpc::channel::ClientIdentity;
 
@@ -69,6 +70,11 @@ pub enum ClientIdentityError {
     /// The token file is unreadable or invalid.
     #[error("{TOKEN_VARIABLE}: {0}")]
     Token(CredentialError),
+    /// The token has reached its maximum lifetime.
+    #[error(
+        "{TOKEN_VARIABLE}: the delegation token has expired: get a new one with `ozone sh token get`"
+    )]
+    TokenExpired,
     /// The bundle is unreadable or invalid.
     #[error("{CLIENT_FILE}: {0}")]
     Credentials(#[from] CredentialError),
@@ -85,7 +91,13 @@ pub fn client_identity(
     let load = |path: PathBuf| Credentials::load_bundle(&path).and_then(LiveCredentials::new);
     let token = std::env::var_os(TOKEN_VARIABLE).filter(|path| !path.is_empty());
     let live = match (token, file(config, CLIENT_FILE)) {
-        (Some(path), _) => load(path.into()).map_err(ClientIdentityError::Token)?,
+        (Some(path), _) => {
+            let live = load(path.into()).map_err(ClientIdentityError::Token)?;
+            let expired = live.credentials().expires_ms()? <= SystemClock::new().wall_ms();
+            (!expired)
+                .then_some(live)
+                .ok_or(ClientIdentityError::TokenExpired)?
+        }
         (None, Some(path)) => load(path)?,
         (None, None) if login::is_enabled(config) => Login::from_config(config)?.start()?,
         (None, None) => return Err(ClientIdentityError::Missing),

@@ -58,7 +58,7 @@ pub enum AdminNamespaceCommand {
 /// The path that a command describes.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
-    /// /, /VOLUME, /VOLUME/BUCKET or /VOLUME/BUCKET/DIRECTORY
+    /// /, /VOLUME, /VOLUME/BUCKET or, except for users and groups, /VOLUME/BUCKET/DIRECTORY
     path: String,
     /// Prints JSON
     #[arg(long)]

@@ -67,7 +67,11 @@ refuse!(
 
 /// Replies with the errno of `error`. Logs errors that the application cannot have caused.
 pub(super) fn refuse<R: Refuse>(op: &'static str, reply: R, error: &FsError) {
-    let errno = error.errno();
+    let is_for_owners = matches!(op, "setattr" | "setxattr" | "removexattr");
+    let errno = match error.is_missing_right() && !is_for_owners {
+        true => libc::EACCES,
+        false => error.errno(),
+    };
     if matches!(errno, libc::EIO | libc::ETIMEDOUT | libc::EPROTO) {
         tracing::warn!(op, %error, "request failed with an I/O error");
     }

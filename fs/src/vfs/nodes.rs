@@ -13,6 +13,7 @@ use crate::passthrough::backing_file::BackingRegistry;
 use crate::vfs::lookup::LookupReply;
 use crate::vfs::open::Opened;
 use crate::vfs::{Caller, Name, Vfs};
+use crate::wire::InodeKind;
 
 impl Vfs {
     /// Returns the inode number for a request that names `node`, and retires the alias if it is one.
@@ -43,6 +44,12 @@ impl Vfs {
         else {
             return Ok(LookupReply::Absent(Duration::ZERO));
         };
+        if matches!(attrs.attr.kind, InodeKind::Fifo | InodeKind::Socket) {
+            // The kernel opens these without a further request.
+            let ino = alias::inode_of(attrs.attr.ino);
+            let allowed = self.authorize_open(caller, ino, nix::libc::O_RDWR).await;
+            allowed.inspect_err(|_| self.forget(ino, 1))?;
+        }
         Ok(LookupReply::Inode(AttrReply {
             entry_valid: Duration::ZERO,
             ..attrs

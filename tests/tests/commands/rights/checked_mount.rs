@@ -127,6 +127,10 @@ fn each_refusal_on_a_shared_mount_is_audited_although_the_owner_has_filled_its_c
     ] {
         checked.refused(MEMBER, script);
     }
+    assert!(checked.may(OWNER, "mkfifo -m 640 tree/dir/pipe && true <>tree/dir/pipe"));
+    checked.refused(MEMBER, "true <>tree/dir/pipe");
+    // The search of PATH goes on after EACCES, but not after EPERM.
+    assert!(checked.may(OTHER, "PATH=$PWD/tree/dir:$PATH /usr/bin/env true"));
     checked.refused(OWNER, "chown games tree/dir/key");
     checked.refused(OWNER, "chgrp staff tree/dir/key");
     for bucket in ["tree", "flat"] {

@@ -120,6 +120,9 @@ fn a_token_expires_without_renewal_and_ends_with_its_lifetime() {
     options
         .sets
         .push("ozone.manager.delegation.token.renew-interval=1s".into());
+    options
+        .sets
+        .push("ozone.manager.delegation.token.max-lifetime=10s".into());
     let mut secure = Secure::start_with(options, Login::Certificate);
     secure.ok(OWNER, "sh token get -t short");
     wait_for(TIMEOUT, || {
@@ -133,7 +136,22 @@ fn a_token_expires_without_renewal_and_ends_with_its_lifetime() {
         "has expired",
     );
 
+    wait_for(TIMEOUT, || {
+        match outcome(job(&secure, "short", "sh volume list")) {
+            Err(error)
+                if error
+                    .contains("HADOOP_TOKEN_FILE_LOCATION: the delegation token has expired") =>
+            {
+                Ok(())
+            }
+            other => Err(format!("{other:?}")),
+        }
+    });
+
     secure.cluster.stop();
+    secure
+        .cluster
+        .set("ozone.manager.delegation.token.max-lifetime=7d");
     secure
         .cluster
         .set("ozone.manager.delegation.token.renew-interval=3650d");
@@ -152,6 +170,10 @@ fn a_token_expires_without_renewal_and_ends_with_its_lifetime() {
         "{renewed}{printed}"
     );
     secure.ok(ADMIN, "sh token cancel -t long");
+    refused(
+        secure.command(OWNER, "sh token get -t input"),
+        "is not a token file",
+    );
     refused(job(&secure, "long", "sh volume list"), "was cancelled");
     refused(
         secure.command(OWNER, "sh token print -t absent"),
