@@ -113,7 +113,7 @@ pub(crate) async fn authorize(
         _ if context.is_some_and(|context| context.anonymous()) => {
             Err(crate::access::anonymous_refusal())
         }
-        Access::Authenticated => Ok(()),
+        Access::Authenticated | Access::OwnCredentials => Ok(()),
         Access::Internal => Err(internal_only()),
         _ if replica.admins.is_admin_with(user, groups) => Ok(()),
         Access::BucketOwner {

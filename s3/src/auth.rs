@@ -55,6 +55,7 @@ impl Users {
 
     /// Returns a client that acts as the signing user, or as an anonymous one.
     pub(crate) async fn objects<T>(&self, request: &S3Request<T>) -> S3Result<Objects> {
+        crate::query_params::Admission::grant(&request.extensions);
         let mut claims = Claims::default();
         let mut caller = match &request.credentials {
             Some(signed) => {

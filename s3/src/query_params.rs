@@ -39,7 +39,7 @@ pub(crate) fn unsigned() -> S3Error {
     s3_error!(AccessDenied, "Access Denied: the request is not signed")
 }
 
-/// A request extension that records whether an unsigned request has matched a public operation.
+/// A request extension that records whether an unsigned request is a well-formed one for a public operation.
 #[derive(Clone, Default)]
 pub(crate) struct Admission(Arc<AtomicBool>);
 
@@ -73,7 +73,6 @@ impl S3Access for AccessCheck {
             return Err(unsigned());
         }
         check(operation, request.uri())?;
-        Admission::grant(request.extensions_mut());
         if bytes > 0 {
             let reservation = self.0.reservation(bytes).await?;
             request.extensions_mut().insert(reservation);

@@ -228,7 +228,6 @@ impl S3Route for ReadRoute {
             false => "GetObject",
         };
         query_params::check(operation, &request.uri)?;
-        query_params::Admission::grant(&request.extensions);
         self.0.object_read(&request).await
     }
 }

@@ -61,7 +61,7 @@ impl Cluster {
 
 /// The entries of a directory, sorted by name.
 pub(super) enum Entries {
-    Cluster(Listing),
+    Cluster(Box<Listing>),
     Local(Vec<FileStatus>),
 }
 
@@ -111,7 +111,7 @@ impl FileSystem {
         match self {
             Self::Cluster(cluster) => {
                 let listing = cluster.ofs.list(&cluster.path(path)?).await?;
-                Ok(Entries::Cluster(listing))
+                Ok(Entries::Cluster(Box::new(listing)))
             }
             Self::Local => Ok(Entries::Local(local::list(path).await?)),
         }

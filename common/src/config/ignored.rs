@@ -174,7 +174,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.om.snapshot.diff.cleanup.service.run.interval",
     "ozone.om.snapshot.diff.db.dir",
     "ozone.om.snapshot.diff.disable.native.libs",
-    "ozone.om.snapshot.diff.job.default.wait.time",
     "ozone.om.snapshot.diff.job.report.persistent.time",
     "ozone.om.snapshot.diff.max.allowed.keys.changed.per.job",
     "ozone.om.snapshot.diff.thread.pool.size",

@@ -51,6 +51,8 @@ pub(crate) type NeedVisitor<'v> = &'v mut dyn FnMut(Right, Target<'_>);
 pub(crate) enum Access<'a> {
     /// Any authenticated user. As for every request, a target session must belong to the calling client.
     Authenticated,
+    /// Any authenticated user, unless it has only a delegation token.
+    OwnCredentials,
     /// Those with this right on the targets.
     Right(Right),
     /// The bucket's owner or an administrator. `action` completes the error text "Only bucket owners ... can".

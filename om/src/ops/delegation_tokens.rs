@@ -9,7 +9,6 @@ use ozone_proto::namespace::{
     CancelDelegationTokenRequest, DelegationToken, DelegationTokenResponse,
     GetDelegationTokenRequest, RenewDelegationTokenRequest,
 };
-use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
 use ozone_security::identity::Subject;
 
@@ -63,13 +62,8 @@ fn find(rows: &impl Rows, id: u64, now_ms: i64) -> Result<DelegationToken> {
 /// Refuses a request that comes with the certificate of an invalid token, or that would obtain credentials which
 /// outlast the token.
 pub(crate) async fn admit(leader: &Leader, holder: &Subject, request: &OmRequest) -> Result<()> {
-    let obtains_credentials = request.body.as_ref().is_some_and(|body| {
-        matches!(
-            body,
-            Body::GetDelegationToken(_) | Body::RenewDelegationToken(_)
-        ) || matches!(body.access(), Access::SecretOwner(_) | Access::S3Admin)
-    });
-    if obtains_credentials {
+    let access = request.body.as_ref().map(Operation::access);
+    if let Some(Access::OwnCredentials | Access::SecretOwner(_) | Access::S3Admin) = access {
         let message = "Delegation tokens and S3 secrets are issued and renewed only with kerberos or a client \
                        certificate, not with a delegation token: unset HADOOP_TOKEN_FILE_LOCATION";
         return Err(refused(message.to_owned()));
@@ -104,12 +98,12 @@ fn store(apply: &mut Apply<'_>, mut token: DelegationToken) -> DelegationTokenRe
 }
 
 macro_rules! token_operations {
-    ($($request:ty),*) => {$(
+    ($($request:ty => $access:ident),*) => {$(
         impl Operation for $request {
             type Reply = DelegationTokenResponse;
 
             fn access(&self) -> Access<'_> {
-                Access::Authenticated
+                Access::$access
             }
 
             fn targets(&self, _visit: Visitor<'_>) {}
@@ -122,9 +116,9 @@ macro_rules! token_operations {
 }
 
 token_operations!(
-    GetDelegationTokenRequest,
-    RenewDelegationTokenRequest,
-    CancelDelegationTokenRequest
+    GetDelegationTokenRequest => OwnCredentials,
+    RenewDelegationTokenRequest => OwnCredentials,
+    CancelDelegationTokenRequest => Authenticated
 );
 
 impl WriteOperation for GetDelegationTokenRequest {
