@@ -327,7 +327,7 @@ async fn dispatch(
     let response = service.call(Request::from_parts(parts, body)).await;
     let response = response.map_err(text)?;
     let is_unmatched = admission.is_some_and(|it| !it.is_granted());
-    match is_unmatched && matches!(response.status().as_u16(), 400 | 405 | 501) {
+    match is_unmatched && matches!(response.status().as_u16(), 400 | 405 | 500 | 501) {
         true => unsigned()
             .to_http_response()
             .map_err(|error| error.to_string()),

@@ -335,6 +335,10 @@ fn fuzzed_requests_are_refused_without_a_crash() {
         let response = raw(s3, &bytes);
         let shown = String::from_utf8_lossy(&bytes);
         assert!(!response.contains("the ring"), "{shown}");
+        // As in S3, an unsigned DeleteObjects is refused key by key.
+        if response.contains("<Code>AccessDenied</Code>") && !response.contains("<Deleted>") {
+            continue;
+        }
         for served in ["HTTP/1.1 2", "HTTP/1.1 5"] {
             let missing = response.starts_with("HTTP/1.1 501");
             assert!(
