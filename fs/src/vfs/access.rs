@@ -11,6 +11,7 @@ use nix::libc;
 
 use crate::errno::Result;
 use crate::objects::ObjectPath;
+use crate::vfs::create::wanted_access;
 use crate::vfs::{Caller, Vfs};
 use crate::wire::check_access_request::Target;
 use crate::wire::{
@@ -122,11 +123,7 @@ impl Vfs {
         ino: u64,
         flags: i32,
     ) -> Result<()> {
-        let mask = match flags & libc::O_ACCMODE {
-            libc::O_RDONLY if flags & libc::O_TRUNC == 0 => libc::R_OK,
-            libc::O_WRONLY => libc::W_OK,
-            _ => libc::R_OK | libc::W_OK,
-        };
+        let mask = wanted_access(flags).cast_signed();
         self.authorize(caller, ino, mask, ANY_NAME).await
     }
 

@@ -280,7 +280,7 @@ fn inherit(dir: &InodeRow, caller: &Caller, node: &NewNode) -> (u32, u32) {
 }
 
 /// Returns the `rwx` bits that an open with `flags` requires.
-fn wanted_access(flags: i32) -> u32 {
+pub(super) fn wanted_access(flags: i32) -> u32 {
     match flags & libc::O_ACCMODE {
         libc::O_RDONLY if flags & libc::O_TRUNC == 0 => 4,
         libc::O_WRONLY => 2,
