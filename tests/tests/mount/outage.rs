@@ -164,8 +164,9 @@ fn replace_and_expire(daemons: &Daemons, dir: &Path, bytes: &[u8]) {
     let signal = |daemon, signal| kill(Pid::from_raw(daemons.pid(daemon) as i32), signal).unwrap();
     let expiries = || daemons.log(Daemon::Om).matches("session is silent").count();
     let before = expiries();
+    // The mount knows all names of a directory that it creates under the delegation, so no lookup waits for the OM.
+    metrics::await_delegation(daemons.http_port(Daemon::Om), dir.parent().unwrap());
     fs::create_dir(dir).unwrap();
-    metrics::await_delegation(daemons.http_port(Daemon::Om), dir);
     // These allocate blocks.
     for _ in 0..20 {
         write_durably(&dir.join("config"), &bytes[..100 << 10]).unwrap();
