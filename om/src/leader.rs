@@ -198,8 +198,7 @@ impl Leader {
             args.key_name.clone(),
         );
         self.read_cached(move |rows| {
-            let bucket = namespace::bucket(rows, &volume, &bucket)?;
-            let root = namespace::bucket_root(&bucket);
+            let root = namespace::root_of(rows, &volume, &bucket)?;
             let found = key_path::resolve(rows, &root, &key)?;
             Ok(found.map(|(dir, name, found)| InodeRef {
                 dir: Some(dir),

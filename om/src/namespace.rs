@@ -165,6 +165,40 @@ pub fn bucket(rows: &impl Rows, volume_name: &str, name: &str) -> Result<BucketR
     Ok(row)
 }
 
+/// The fields of an encoded [`BucketRow`] that locate its content.
+#[derive(prost::Message)]
+struct BucketIds {
+    #[prost(message, optional, tag = "2")]
+    inode: Option<ObjectId>,
+    #[prost(uint64, tag = "5")]
+    volume_id: u64,
+    #[prost(string, tag = "14")]
+    source_bucket: String,
+}
+
+#[derive(prost::Message)]
+struct ObjectId {
+    #[prost(uint64, tag = "2")]
+    id: u64,
+}
+
+/// Returns the [`bucket_root`] of a [`bucket`], without decoding its ACLs.
+pub fn root_of(rows: &impl Rows, volume: &str, name: &str) -> Result<DirRef> {
+    match rows.get(tables::BUCKET, &tables::bucket_key(volume, name))? {
+        Some(BucketIds {
+            inode: Some(ObjectId { id }),
+            volume_id,
+            source_bucket,
+        }) if source_bucket.is_empty() => Ok(DirRef {
+            volume_id,
+            bucket_id: id,
+            parent_id: id,
+            snapshot: 0,
+        }),
+        _ => Ok(bucket_root(&bucket(rows, volume, name)?)),
+    }
+}
+
 /// Returns whether the row is a link to another bucket.
 pub fn is_link(row: &BucketRow) -> bool {
     !row.source_bucket.is_empty()

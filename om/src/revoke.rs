@@ -41,7 +41,7 @@ impl Leader {
         };
         if anywhere {
             self.leases.wait_grace_period(author.session).await;
-            return self.revoke_and_log(request, author, effects, buckets).await;
+            return Box::pin(self.revoke_and_log(request, author, effects, buckets)).await;
         }
         // Mounts cache nothing inside object stores.
         let cached = buckets.iter().filter(|id| *id & OBJECT_STORE == 0);
@@ -49,7 +49,7 @@ impl Leader {
             .leases
             .begin_unshared(cached.copied().collect(), author)
         else {
-            return self.revoke_and_log(request, author, effects, buckets).await;
+            return Box::pin(self.revoke_and_log(request, author, effects, buckets)).await;
         };
         let response = decode(self.propose_raw(request).await?)?;
         unshared.applied(&response.invalidations);

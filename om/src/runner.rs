@@ -110,9 +110,10 @@ impl Runner {
         let is_repeated =
             || kind == Kind::Write && !matches!(self.leader.state.cached_reply(request), Ok(None));
         let mut repeated = is_repeated();
-        if let Some(principal) = principal.as_ref().filter(|_| {
-            !repeated && (kind != Kind::Read || body.content_access().is_some_and(|it| it.writes()))
-        }) {
+        if let Some(principal) = &principal
+            && !repeated
+            && self.needs_early_check(principal, body)
+        {
             repeated = Box::pin(self.check_early(principal, request, body)).await?;
         }
         let file = match repeated {
@@ -126,7 +127,7 @@ impl Runner {
             session: guard.session(),
         };
         if kind == Kind::Write {
-            let mut response = self.write(request, &guard).await?;
+            let mut response = Box::pin(self.write(request, &guard)).await?;
             if let Some(reply) = response.body.as_mut().filter(|_| !repeated) {
                 body.grant_delegations(reply, &grantor);
             }
@@ -136,7 +137,7 @@ impl Runner {
         loop {
             let read_stamp = self.leader.leases.read_stamp();
             let mut reply = match kind {
-                Kind::Leader => self.serve(body).await?,
+                Kind::Leader => Box::pin(self.serve(body)).await?,
                 _ => self.read(body, principal.clone()).await?,
             };
             self.grant_leases(&guard, read_stamp, body, &mut reply)
@@ -237,11 +238,13 @@ impl Runner {
         }
         crate::incremental::run_steps(&request, &self.leader).await?;
         let read_stamp = self.leader.leases.read_stamp();
-        let applied = self.leader.apply_change(request.clone(), guard.buckets());
         let Applied {
             mut response,
             revoked,
-        } = Box::pin(applied).await?;
+        } = self
+            .leader
+            .apply_change(request.clone(), guard.buckets())
+            .await?;
         drop(preparation);
         self.register_opens(&request, &response);
         if let Some(body) = &request.body {

@@ -11,6 +11,7 @@ use ozone_rpc::server::PeerInfo;
 use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER};
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
+use tokio::task::JoinHandle;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 
@@ -21,7 +22,7 @@ use crate::members::ClientAddresses;
 use crate::operation::Operation;
 use crate::ops::delegation_tokens;
 use crate::replica::Replica;
-use crate::runner::observed;
+use crate::runner::{Runner, observed};
 use crate::state_machine::build_response;
 use crate::tenures::Serving;
 
@@ -117,9 +118,14 @@ impl OmService {
             return Ok(entry.finish(Box::pin(runner.run(request)).await));
         }
         // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
-        let response = tokio::spawn(async move { entry.finish(runner.run(request).await) }).await;
+        let response = spawn_run(runner, request, entry).await;
         response.map_err(|e| Status::internal(format!("the request handler failed: {e}")))
     }
+}
+
+/// A function of its own, so that the large future is no part of its caller's state.
+fn spawn_run(runner: Arc<Runner>, request: OmRequest, entry: Entry) -> JoinHandle<OmResponse> {
+    tokio::spawn(async move { entry.finish(runner.run(request).await) })
 }
 
 /// The gRPC service for other OMs.

@@ -1,8 +1,8 @@
 //! Checks the rights that a request declares against ACLs, modes and policies (docs/rights.md).
 //!
 //! The check is a pure function of the rows and the request. A read is checked in the view that serves it. A write is
-//! checked by the leader, so that a refusal costs no log entry, and again when it is applied, so that it cannot race with
-//! a change of names or rights.
+//! checked when it is applied, so that it cannot race with a change of names or rights. The leader checks most writes
+//! earlier too, so that a refused one disturbs no other user.
 
 mod decision;
 pub(crate) mod new_objects;
@@ -110,6 +110,10 @@ impl Principal {
         let ground = self.decide(right, action, &place)?;
         let is_recursive = right == Right::List && matches!(target, Target::Key(..));
         Ok((is_recursive && ground == Ground::Acl).then(|| Listing { start: place.ids() }))
+    }
+
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.identity.is_anonymous
     }
 
     /// Returns false if only a session policy restricts the caller.

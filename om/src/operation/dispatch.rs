@@ -143,6 +143,13 @@ macro_rules! registry {
                 }
             }
 
+            fn needs_early_check(&self) -> bool {
+                match self {
+                    $(Body::$verb(op) => op.needs_early_check(),)*
+                    _ => true,
+                }
+            }
+
             fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
                 match self {
                     $(Body::$verb(op) => op.restrict(owner),)*

@@ -98,6 +98,12 @@ pub(crate) trait WriteOperation: Operation {
         FIRST_LAYOUT
     }
 
+    /// Whether the leader checks the caller's rights before it prepares the request. `apply` always checks them, which
+    /// suffices if nothing before it disturbs other users.
+    fn needs_early_check(&self) -> bool {
+        true
+    }
+
     /// Replaces or refuses the owners and modes that an ordinary caller may not assign.
     fn restrict(&mut self, _owner: &Owner<'_>) -> Result<()> {
         Ok(())

@@ -51,6 +51,10 @@ impl WriteOperation for CommitKeyRequest {
         Space::Takes
     }
 
+    fn needs_early_check(&self) -> bool {
+        self.content_access().is_some()
+    }
+
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
         owner.restrict_key(&mut self.key_args);
         Ok(())

@@ -48,6 +48,10 @@ impl WriteOperation for CreateKeyRequest {
         new_objects::since_layout(&self.key_args.acls)
     }
 
+    fn needs_early_check(&self) -> bool {
+        false
+    }
+
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
         owner.restrict_key(&mut self.key_args);
         Ok(())

@@ -51,10 +51,9 @@ pub fn info(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
 
 /// Returns the bucket's root, tagged with the snapshot that `rows` belongs to.
 fn root_of(volume: &str, bucket: &str, rows: &impl Rows) -> Result<DirRef> {
-    let bucket = namespace::bucket(rows, volume, bucket)?;
     Ok(DirRef {
         snapshot: rows.snapshot(),
-        ..namespace::bucket_root(&bucket)
+        ..namespace::root_of(rows, volume, bucket)?
     })
 }
 

@@ -9,7 +9,9 @@ use ozone_proto::om::om_request::Body;
 use super::Runner;
 use crate::access::{Principal, new_objects};
 use crate::error::Result;
-use crate::operation::{Operation, WriteOperation};
+use crate::layout::ACL_LAYOUT;
+use crate::operation::{Kind, Operation, WriteOperation};
+use crate::ops;
 use crate::store::View;
 
 /// A request with more targets is checked on a blocking thread.
@@ -18,6 +20,19 @@ const FEW_TARGETS: usize = 4;
 const MAX_WANTED: usize = 64;
 
 impl Runner {
+    /// An anonymous caller must not be able to fill the log, and apply checks nothing under a layout without ACLs.
+    pub(super) fn needs_early_check(&self, principal: &Principal, body: &Body) -> bool {
+        match ops::kind(body) {
+            Kind::Read => body.content_access().is_some_and(|it| it.writes()),
+            Kind::Leader => true,
+            Kind::Write => {
+                body.needs_early_check()
+                    || principal.is_anonymous()
+                    || self.leader.common_layout() < ACL_LAYOUT
+            }
+        }
+    }
+
     /// Refuses a request before it has any effect on others. Returns true instead if its first copy has been applied
     /// meanwhile, which may have changed the rights.
     pub(super) async fn check_early(

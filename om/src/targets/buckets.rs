@@ -58,7 +58,7 @@ fn resolve_one(targets: &ByName, rows: &impl Rows) -> Result<Vec<u64>> {
             child.into_iter().map(|f| f.row.object_id).collect()
         }
         ByName::Bucket(volume, bucket) => {
-            vec![namespace::bucket_root(&namespace::bucket(rows, volume, bucket)?).bucket_id]
+            vec![namespace::root_of(rows, volume, bucket)?.bucket_id]
         }
         ByName::Page(r) => {
             let page = listing::read_dir(r, rows)?;

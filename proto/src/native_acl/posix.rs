@@ -139,7 +139,10 @@ impl InodeRow {
 
     /// Returns whether the caller may reach the entries of this directory.
     pub fn may_search(&self, caller: &Identity) -> bool {
-        self.rights_of(caller) & READ != 0 || (caller.is_anonymous && self.mode & X != 0)
+        // A native entry saves decoding the POSIX ACL.
+        caller.granted_by(&self.acls) & READ != 0
+            || self.rights_of(caller) & READ != 0
+            || (caller.is_anonymous && self.mode & X != 0)
     }
 
     /// Returns whether the caller may remove the entries of all users from this directory.

@@ -156,14 +156,12 @@ impl Group {
     }
 
     async fn stopped(&self) -> RaftError {
-        let mut metrics = self.raft.metrics();
-        loop {
-            if let Some(cause) = fault(&metrics.borrow_watched()) {
-                return RaftError::Fatal(cause);
-            }
-            if metrics.changed().await.is_err() {
-                return std::future::pending().await;
-            }
+        // Both channels close when openraft stops. The one that has the cause changes with every request.
+        let mut rarely_changed = self.raft.server_metrics();
+        while rarely_changed.changed().await.is_ok() {}
+        match self.fault() {
+            Some(cause) => RaftError::Fatal(cause),
+            None => std::future::pending().await,
         }
     }
 
