@@ -84,7 +84,7 @@ root:
 	  '"make check" does not need root.' >&2; exit 1; }
 
 # Only the tests of commands run the benchmark and the examples.
-ONE_BINARIES := $(if $(filter mount servers s3 history,$(TEST)),-p ozone,--workspace --bins --examples)
+ONE_BINARIES := $(if $(filter mount servers s3 history recon doctor console,$(TEST)),-p ozone,--workspace --bins --examples)
 
 .cargo/native.toml: Cargo.lock .cargo/config.toml scripts/native.sh scripts/setup.sh
 	@$(MAKE) --no-print-directory setup && touch -c $@
@@ -119,6 +119,7 @@ soak: root tools test-binaries
 	MINUTES=$${MINUTES:-60} cargo test -p ozone-tests-wire --test wire -- fuzz:: --nocapture
 	CASES=$${CASES:-1000} cargo test -p ozone-tests --test commands -- rights::matrix::each_operation
 	MINUTES=$${MINUTES:-60} RATE=$${RATE:-100} cargo test -p ozone-tests --test commands -- rights::intruders --nocapture
+	RECON_FILES=$${RECON_FILES:-1000000} cargo test -p ozone-tests --test recon -- scale:: --nocapture
 	MEASURE=5 cargo test -p ozone-tests --test servers -- paused_datanode:: --test-threads=1 --nocapture
 	for whole in 0 3; do WHOLE=$$whole MEASURE=5 cargo test -p ozone-tests --test servers -- bad_disks::writers --nocapture || exit 1; done
 	MINUTES=$${MINUTES:-120} cargo test -p ozone-tests --test history -- histories --nocapture

@@ -8,6 +8,7 @@ const FILES: &[&str] = &[
     "OmClientProtocol.proto",
     "DatanodeClientProtocol.proto",
     "ScmServerProtocol.proto",
+    "monitor.proto",
     "scm.proto",
     "local.proto",
 ];

@@ -45,6 +45,10 @@ python3 -c 'import boto3' 2>/dev/null || install python3-boto3
 for client in aws:awscli s3cmd:s3cmd rclone:rclone; do
   command -v "${client%:*}" >/dev/null || install "${client#*:}"
 done
+# The console's tests. Chromium draws no text without a font.
+install chromium fonts-dejavu-core
+command -v npm >/dev/null || install nodejs npm
+(($(node -p 'parseInt(process.versions.node)') >= 20)) || fail "the console's tests need Node.js 20 or later, not $(node -v)"
 if ! cargo deny --version >/dev/null 2>&1; then
   echo "installing cargo-deny"
   # A debug build is enough, because the tool runs for only seconds. Use a separate target directory.

@@ -1,22 +1,12 @@
-//! JSON that is byte-identical to the output of Ozone's tools: two-space indent, `"key" : value`, and array brackets on
-//! the same line as the first and last element.
+//! The parts of JSON output that is byte-identical to that of Ozone's tools.
 
 use std::collections::BTreeMap;
-use std::io;
 
 use ozone_client::wire::hdds::KeyValue;
+pub use ozone_common::json::pretty;
 use serde::{Serialize, Serializer};
-use serde_json::ser::Formatter;
 use time::OffsetDateTime;
 use time::macros::format_description;
-
-/// Serializes a value in Ozone's style, without a trailing newline.
-pub fn pretty(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    let mut serializer = serde_json::Serializer::with_formatter(&mut text, Pretty::default());
-    value.serialize(&mut serializer)?;
-    Ok(text)
-}
 
 /// An array that is serialized incrementally, so that a long listing need not fit in memory.
 #[derive(Debug, Default)]
@@ -77,69 +67,6 @@ pub(crate) fn pairs(list: Vec<KeyValue>) -> Pairs {
     list.into_iter()
         .map(|pair| (pair.key, pair.value.unwrap_or_default()))
         .collect()
-}
-
-#[derive(Debug, Default)]
-struct Pretty {
-    depth: usize,
-    /// Whether the current object has a field.
-    filled: bool,
-}
-
-impl Pretty {
-    fn line<W: ?Sized + io::Write>(&self, out: &mut W) -> io::Result<()> {
-        write!(out, "\n{:width$}", "", width = 2 * self.depth)
-    }
-}
-
-impl Formatter for Pretty {
-    fn begin_array_value<W: ?Sized + io::Write>(
-        &mut self,
-        out: &mut W,
-        first: bool,
-    ) -> io::Result<()> {
-        out.write_all(if first { b" " } else { b", " })
-    }
-
-    fn end_array<W: ?Sized + io::Write>(&mut self, out: &mut W) -> io::Result<()> {
-        out.write_all(b" ]")
-    }
-
-    fn begin_object<W: ?Sized + io::Write>(&mut self, out: &mut W) -> io::Result<()> {
-        self.depth += 1;
-        self.filled = false;
-        out.write_all(b"{")
-    }
-
-    fn begin_object_key<W: ?Sized + io::Write>(
-        &mut self,
-        out: &mut W,
-        first: bool,
-    ) -> io::Result<()> {
-        if !first {
-            out.write_all(b",")?;
-        }
-        self.line(out)
-    }
-
-    fn begin_object_value<W: ?Sized + io::Write>(&mut self, out: &mut W) -> io::Result<()> {
-        out.write_all(b" : ")
-    }
-
-    fn end_object_value<W: ?Sized + io::Write>(&mut self, _: &mut W) -> io::Result<()> {
-        self.filled = true;
-        Ok(())
-    }
-
-    fn end_object<W: ?Sized + io::Write>(&mut self, out: &mut W) -> io::Result<()> {
-        debug_assert!(self.depth > 0, "no JSON object is open");
-        self.depth -= 1;
-        match self.filled {
-            true => self.line(out)?,
-            false => out.write_all(b" ")?,
-        }
-        out.write_all(b"}")
-    }
 }
 
 #[cfg(test)]

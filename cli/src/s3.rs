@@ -88,7 +88,7 @@ pub fn run_s3(args: S3Args, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
             shell.close().await;
             outcome
         };
-        exit(request::begin("s3", work).await)
+        exit(request::begin("sh", work).await)
     })
 }
 

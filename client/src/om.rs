@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ozone_common::caller::Caller;
 use ozone_common::clock::Clock;
-use ozone_common::request::current_id;
+use ozone_common::request::{current_context, current_service};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
@@ -255,7 +255,12 @@ impl OmClient {
     fn request(&self, call: &Call, body: Request) -> OmRequest {
         let caller = &self.caller;
         let client = call.client().uuid();
+        let session = Some(self.session.load(Ordering::Acquire)).filter(|session| *session != 0);
         let context = CallContext {
+            interface: session
+                .map(|_| "mount")
+                .or_else(current_service)
+                .map(str::to_owned),
             client_id: Some(Bytes::copy_from_slice(client.as_bytes())),
             call_id: Some(call.id().get()),
             lowest_pending_call: None,
@@ -263,7 +268,7 @@ impl OmClient {
             gid: Some(caller.gid),
             gids: caller.gids.clone(),
             groups: caller.groups.clone(),
-            session: Some(self.session.load(Ordering::Acquire)).filter(|session| *session != 0),
+            session,
             follower_read: None,
             kernel_checked: self.claims.kernel_checked.then_some(true),
             anonymous: self.claims.anonymous.then_some(true),
@@ -276,7 +281,7 @@ impl OmClient {
         };
         OmRequest {
             cmd_type: body.cmd_type().into(),
-            trace_id: Some(current_id().unwrap_or_else(|| call.request_id())),
+            trace_id: Some(current_context().unwrap_or_else(|| call.request_id())),
             client_id: client.to_string(),
             user_info: Some(user),
             version: Some(ozone_proto::CLIENT_VERSION),

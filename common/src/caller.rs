@@ -123,6 +123,11 @@ pub fn group_id(name: &str) -> Option<u32> {
         .or_else(|| name.parse().ok())
 }
 
+/// Returns the user name of an S3 access id, which may be a Kerberos principal (`user/host@REALM`).
+pub fn short_name(access_id: &str) -> &str {
+    access_id.split(['@', '/']).next().unwrap_or_default()
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {

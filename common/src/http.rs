@@ -1,4 +1,7 @@
-//! The HTTP server of every daemon: `/prom` for Prometheus, `/health` for supervisors, and the daemon's own routes.
+//! The HTTP server of every daemon, and a client for single requests.
+
+mod client;
+mod monitoring;
 
 use std::future::Future;
 use std::io;
@@ -8,15 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::{StatusCode, header};
-use axum::response::IntoResponse;
-use axum::routing::get;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+pub use self::client::{FetchError, fetch};
+pub use self::monitoring::{Monitoring, json_response, query};
 use crate::config::{UnsafeListener, check_listener, listener_hint};
 use crate::net::{BoxStream, Net, NetListener};
-use crate::telemetry::{self, TelemetryError};
+use crate::telemetry::TelemetryError;
 
 /// Delay after a failed accept, for example when file descriptors have run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -79,27 +81,16 @@ impl HttpError {
 }
 
 impl HttpServer {
-    /// Binds the address and serves `/prom`, `/health` and `extra` until shutdown. Unless `secure` is set, the address
-    /// must be loopback.
+    /// Binds the address and serves `router` until shutdown. Unless `secure` is set, the address must be loopback.
     pub async fn start(
         net: &dyn Net,
         (address, secure): (SocketAddr, bool),
-        health: HealthCheck,
-        extra: Router,
+        router: Router,
     ) -> Result<Self, HttpError> {
         check_listener(address, secure)?;
         let bind = |source| HttpError::Bind { address, source };
-        let metrics = telemetry::metrics_handle()?;
         let listener = net.bind(address).await.map_err(bind)?;
         let address = listener.local_addr().map_err(bind)?;
-        let prom = move || async move {
-            let text = telemetry::render_metrics(metrics);
-            ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)
-        };
-        let health = move || async move { health_response(health().await) };
-        let router = extra
-            .route("/prom", get(prom))
-            .route("/health", get(health));
         let gate = CancellationToken::new();
         let stop = gate.clone().cancelled_owned();
         let task = tokio::spawn(async move {
@@ -113,6 +104,15 @@ impl HttpServer {
             gate,
             task: Some(task),
         })
+    }
+
+    /// Like [`start`](Self::start), for a daemon that has only the monitoring routes.
+    pub async fn monitor(
+        net: &dyn Net,
+        address: SocketAddr,
+        daemon: Monitoring,
+    ) -> Result<Self, HttpError> {
+        Self::start(net, (address, daemon.secure), daemon.routes()?).await
     }
 
     /// Returns the bound address, with the actual port.
@@ -134,16 +134,6 @@ impl Drop for HttpServer {
     fn drop(&mut self) {
         self.gate.cancel();
     }
-}
-
-fn health_response(health: Health) -> impl IntoResponse {
-    let status = match health.healthy {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    let body = serde_json::json!({ "healthy": health.healthy, "details": health.details });
-    let json = [(header::CONTENT_TYPE, "application/json")];
-    (status, json, body.to_string())
 }
 
 /// Lets axum accept from any [`Net`].
@@ -190,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn health_follows_the_daemon_and_extras_are_served() {
+    async fn health_follows_the_daemon() {
         let is_healthy = Arc::new(AtomicBool::new(true));
         let seen = is_healthy.clone();
         let check = health_check(move || {
@@ -202,9 +192,14 @@ mod tests {
                 }
             }
         });
-        let extra = Router::new().route("/hello", get(|| async { "hi" }));
-        let any = "127.0.0.1:0".parse().unwrap();
-        let server = HttpServer::start(&TcpNet, (any, false), check, extra)
+        let daemon = Monitoring {
+            names: ("Test", "TestMetrics"),
+            prefix: "http_",
+            config: Default::default(),
+            secure: false,
+            health: check,
+        };
+        let server = HttpServer::monitor(&TcpNet, "127.0.0.1:0".parse().unwrap(), daemon)
             .await
             .unwrap();
         let good = get_path(server.address(), "/health").await;
@@ -215,7 +210,6 @@ mod tests {
         is_healthy.store(false, Ordering::SeqCst);
         let bad = get_path(server.address(), "/health").await;
         assert!(bad.starts_with("HTTP/1.1 503"), "{bad}");
-        assert!(get_path(server.address(), "/hello").await.ends_with("hi"));
         metrics::counter!("http_test_total").increment(1);
         let prom = get_path(server.address(), "/prom").await;
         assert!(prom.contains("http_test_total 1"), "{prom}");
@@ -227,15 +221,7 @@ mod tests {
     #[tokio::test]
     async fn non_loopback_addresses_require_security() {
         let any = "0.0.0.0:0".parse().unwrap();
-        let check = || {
-            health_check(|| async {
-                Health {
-                    healthy: true,
-                    details: serde_json::Value::Null,
-                }
-            })
-        };
-        let refused = HttpServer::start(&TcpNet, (any, false), check(), Router::new()).await;
+        let refused = HttpServer::start(&TcpNet, (any, false), Router::new()).await;
         let text = refused.unwrap_err().hint("ozone.om.http-address");
         for words in [
             "ozone.om.http-address",
@@ -244,7 +230,7 @@ mod tests {
         ] {
             assert!(text.contains(words), "{text}");
         }
-        let secure = HttpServer::start(&TcpNet, (any, true), check(), Router::new()).await;
+        let secure = HttpServer::start(&TcpNet, (any, true), Router::new()).await;
         secure.unwrap().shutdown().await;
     }
 
@@ -253,13 +239,7 @@ mod tests {
         let any = "127.0.0.1:0".parse().unwrap();
         let taken = TcpNet.bind(any).await.unwrap();
         let address = taken.local_addr().unwrap();
-        let check = health_check(|| async {
-            Health {
-                healthy: true,
-                details: serde_json::Value::Null,
-            }
-        });
-        let error = HttpServer::start(&TcpNet, (address, false), check, Router::new())
+        let error = HttpServer::start(&TcpNet, (address, false), Router::new())
             .await
             .unwrap_err();
         assert!(error.to_string().contains(&address.to_string()));

@@ -115,6 +115,14 @@ table! {
         "Comparisons in which this leader found replicas with different checksums. Alert on any increase.";
     RAFT_LOG_FSYNCS = Counter("raft_log_fsyncs_total", "fsyncs", []):
         "Group commits of the Raft logs of this process.";
+    RECON_FINDINGS = Gauge("recon_findings", "findings", [rule, severity]):
+        "Current findings of `ozone doctor`.";
+    RECON_STORAGE_BYTES = Gauge("recon_storage_bytes", "bytes", [kind]):
+        "Space on the disks of all datanodes: capacity, blocks, metadata, logs, reserved and free.";
+    RECON_DATANODES = Gauge("recon_datanodes", "datanodes", [state]):
+        "Datanodes by health.";
+    RECON_LAG_SECONDS = Gauge("recon_lag_seconds", "seconds", []):
+        "Age of Recon's copy of the namespace.";
     RPC_REJECTED_CALLERS = Counter("rpc_rejected_callers_total", "requests", []):
         "Requests rejected because of the caller's certificate.";
     S3_REQUEST_SECONDS = Summary("s3_request_seconds", "seconds", []):
@@ -134,10 +142,12 @@ table! {
 /// Registers the help texts with the installed recorder.
 pub(crate) fn describe() {
     for metric in ALL {
+        // Prometheus's text format has no field for units.
+        let help = format!("{} Unit: {}.", metric.help, metric.unit);
         match metric.kind {
-            Kind::Counter => metrics::describe_counter!(metric.name, metric.help),
-            Kind::Gauge => metrics::describe_gauge!(metric.name, metric.help),
-            Kind::Summary => metrics::describe_histogram!(metric.name, metric.help),
+            Kind::Counter => metrics::describe_counter!(metric.name, help),
+            Kind::Gauge => metrics::describe_gauge!(metric.name, help),
+            Kind::Summary => metrics::describe_histogram!(metric.name, help),
         }
     }
 }

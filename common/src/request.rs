@@ -1,8 +1,9 @@
 //! Request ids, which trace one operation from its frontend through all processes. Logs show them as the span field
 //! `request_id`.
 //!
-//! A frontend starts an operation with [`begin`]. A sender puts [`current_id`] into its messages, and the receiving
-//! server continues with [`proceed`]. [`carry`] propagates the id to a spawned task.
+//! A frontend starts an operation with [`begin`]. A sender puts [`current_context`] into its messages, and the receiving
+//! server continues with [`proceed`]. [`carry`] propagates the id to a spawned task. For a sampled request, each of
+//! these steps is a span of a [trace](crate::trace).
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,101 +14,193 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Instrument, Span};
 
 use crate::telemetry::request_span;
+use crate::trace::{self, OpenSpan};
+
+/// Longer contexts from other processes are not traced, so that they take no memory.
+const MAX_TRACED_CONTEXT: usize = 80;
 
 tokio::task_local! {
-    static CURRENT: Id;
+    /// The task that has begun the step also holds its open span.
+    static CURRENT: (Step, Option<Box<OpenSpan>>);
+}
+
+/// The work of one service for a request.
+#[derive(Clone)]
+struct Step {
+    service: &'static str,
+    op: &'static str,
+    id: Id,
+    /// The id of its span if the request is sampled, or 0.
+    span: u64,
 }
 
 /// A request id, which is formatted only when it is needed.
 #[derive(Clone)]
 enum Id {
-    /// The operation and its number in this process.
-    Own(&'static str, u64),
-    Received(&'static str, Arc<str>),
+    /// The number of the request in this process.
+    Own(u64),
+    Received(Arc<str>),
 }
 
-impl Id {
-    fn next(op: &'static str) -> Self {
-        Self::Own(op, LAST.fetch_add(1, Ordering::Relaxed) + 1)
-    }
-
-    fn text(&self) -> String {
-        match self {
-            Self::Own(_, number) => format!("{}-{number}", *PROCESS),
-            Self::Received(_, id) => id.to_string(),
+impl Step {
+    fn first(service: &'static str, op: &'static str, always_sampled: bool) -> Self {
+        let number = LAST.fetch_add(1, Ordering::Relaxed) + 1;
+        // The offset gives the only request of a command its chance.
+        let sampled = always_sampled || trace::is_sampled(number + u64::from(*PROCESS));
+        let span = if sampled { new_span_id() } else { 0 };
+        Self {
+            service,
+            op,
+            id: Id::Own(number),
+            span,
         }
     }
 
-    fn span(&self) -> Span {
-        match self {
-            Self::Own(op, _) => request_span(op, &self.text()),
-            Self::Received(op, id) => request_span(op, id),
+    fn request_id(&self) -> String {
+        match &self.id {
+            Id::Own(number) => format!("{:08x}-{number}", *PROCESS),
+            Id::Received(id) => id.to_string(),
         }
+    }
+
+    fn log_span(&self) -> Span {
+        match &self.id {
+            Id::Own(_) => request_span(self.op, &self.request_id()),
+            Id::Received(id) => request_span(self.op, id),
+        }
+    }
+
+    fn open(self, parent: &str) -> (Self, Option<Box<OpenSpan>>) {
+        let open = || {
+            OpenSpan::new(
+                self.request_id(),
+                (&format!("{:016x}", self.span), parent),
+                (self.service, self.op),
+            )
+        };
+        let open = (self.span != 0).then(|| Box::new(open()));
+        (self, open)
     }
 }
 
 /// Random prefix that makes ids unique across processes.
-static PROCESS: LazyLock<String> =
-    LazyLock::new(|| uuid::Uuid::new_v4().simple().to_string()[..8].to_owned());
+static PROCESS: LazyLock<u32> = LazyLock::new(rand::random);
 static LAST: AtomicU64 = AtomicU64::new(0);
 
-/// Runs `work` under a new request id.
-pub fn begin<F: Future>(op: &'static str, work: F) -> impl Future<Output = F::Output> {
-    within(Id::next(op), work)
+fn new_span_id() -> u64 {
+    rand::random::<u64>().max(1)
+}
+
+/// Runs `work` under a new request id. `frontend` is the name of the interface, such as `s3`.
+pub fn begin<F: Future>(frontend: &'static str, work: F) -> impl Future<Output = F::Output> {
+    within(Step::first(frontend, frontend, false), "", work)
+}
+
+/// Like [`begin`], for a request that is always sampled.
+pub fn begin_traced<F: Future>(
+    frontend: &'static str,
+    op: &'static str,
+    work: F,
+) -> impl Future<Output = F::Output> {
+    within(Step::first(frontend, op, true), "", work)
 }
 
 /// Like [`begin`], for work that usually ends without waiting, and costs no more than a span. Unless debug logs are
 /// enabled, the span begins only at the first wait.
 pub fn begin_fast<F: Future + Unpin>(
+    frontend: &'static str,
     op: &'static str,
     mut work: F,
 ) -> impl Future<Output = F::Output> {
-    let id = Id::next(op);
-    let mut span = (LevelFilter::current() >= LevelFilter::DEBUG).then(|| id.span());
+    let step = Step::first(frontend, op, false);
+    let mut span = (LevelFilter::current() >= LevelFilter::DEBUG).then(|| step.log_span());
     let traced = std::future::poll_fn(move |context| {
         let entered = span.as_ref().map(Span::enter);
         let polled = Pin::new(&mut work).poll(context);
         drop(entered);
         if polled.is_pending() && span.is_none() {
-            span = Some(CURRENT.with(Id::span));
+            span = Some(CURRENT.with(|(step, _)| step.log_span()));
         }
         polled
     });
-    CURRENT.scope(id, traced)
+    CURRENT.scope(step.open(""), traced)
 }
 
-/// Runs `work` under a request id received from another process, or under a new id if there is none.
-pub async fn proceed<F: Future>(op: &'static str, id: Option<&str>, work: F) -> F::Output {
-    match id.filter(|id| !id.is_empty()) {
-        Some(id) => within(Id::Received(op, id.into()), work).await,
-        None => begin(op, work).await,
-    }
+/// Runs `work` under a [context](current_context) from another process, or under a new id if there is none.
+pub fn proceed<F: Future>(
+    (service, op): (&'static str, &'static str),
+    context: Option<&str>,
+    work: F,
+) -> impl Future<Output = F::Output> + use<F> {
+    let Some(context) = context.filter(|context| !context.is_empty()) else {
+        return within(Step::first(service, op, false), "", work);
+    };
+    let (id, parent) = split(context);
+    let span = if parent.is_empty() { 0 } else { new_span_id() };
+    within(
+        Step {
+            service,
+            op,
+            id: Id::Received(id.into()),
+            span,
+        },
+        parent,
+        work,
+    )
+}
+
+/// Returns the request id in a context, and the span that has sent it, or an empty text.
+pub fn split(context: &str) -> (&str, &str) {
+    let is_span =
+        |span: &str| span.len() == 16 && span.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let parts = context
+        .split_once(':')
+        .filter(|(_, span)| is_span(span) && context.len() <= MAX_TRACED_CONTEXT);
+    parts.unwrap_or((context, ""))
 }
 
 /// Returns the request id of the current task.
 pub fn current_id() -> Option<String> {
-    CURRENT.try_with(Id::text).ok()
+    CURRENT.try_with(|(step, _)| step.request_id()).ok()
+}
+
+/// Returns the text that messages carry: the request id, and for a sampled request a colon and the current span.
+pub fn current_context() -> Option<String> {
+    let context = |(step, _): &(Step, _)| match step.span {
+        0 => step.request_id(),
+        span => format!("{}:{span:016x}", step.request_id()),
+    };
+    CURRENT.try_with(context).ok()
+}
+
+/// Returns the frontend or server for which the current task works.
+pub fn current_service() -> Option<&'static str> {
+    CURRENT.try_with(|(step, _)| step.service).ok()
 }
 
 /// Attaches the current request id and span to `work`, which will run in another task.
 pub fn carry<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    let id = CURRENT.try_with(Id::clone).ok();
-    let work = work.instrument(match (&id, Span::current()) {
-        (Some(id), span) if span.is_none() => id.span(),
+    let step = CURRENT.try_with(|(step, _)| step.clone()).ok();
+    let work = work.instrument(match (&step, Span::current()) {
+        (Some(step), span) if span.is_none() => step.log_span(),
         (_, span) => span,
     });
     async move {
-        match id {
-            Some(id) => CURRENT.scope(id, work).await,
+        match step {
+            Some(step) => CURRENT.scope((step, None), work).await,
             None => work.await,
         }
     }
 }
 
-fn within<F: Future>(id: Id, work: F) -> impl Future<Output = F::Output> {
-    let span = id.span();
+fn within<F: Future>(
+    step: Step,
+    parent: &str,
+    work: F,
+) -> impl Future<Output = F::Output> + use<F> {
+    let span = step.log_span();
     // Boxed, because the future can be kilobytes in size and each wrapper would move it.
-    CURRENT.scope(id, Box::pin(work).instrument(span))
+    CURRENT.scope(step.open(parent), Box::pin(work).instrument(span))
 }
 
 #[cfg(test)]
@@ -116,19 +209,39 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn each_step_of_a_sampled_request_is_a_child_of_its_sender() {
+        let id = begin_traced("console", "upload", async {
+            let context = current_context();
+            proceed(("om", "PutKey"), context.as_deref(), async {
+                current_id().unwrap()
+            })
+            .await
+        })
+        .await;
+        let mut spans = trace::recent();
+        spans.retain(|span| span.request_id == id);
+        let [child, root] = &spans[..] else {
+            panic!("{spans:?}")
+        };
+        assert_eq!((&*root.parent, &*root.op), ("", "upload"));
+        assert_eq!((&child.parent, &*child.service), (&root.id, "om"));
+        assert_eq!(split("a:b"), ("a:b", ""));
+    }
+
+    #[tokio::test]
     async fn an_operation_keeps_its_id_over_messages_and_tasks() {
         assert_eq!(current_id(), None);
         let id = begin("put", async { current_id().unwrap() }).await;
         let other = begin("put", async { current_id().unwrap() }).await;
         assert_ne!(id, other);
-        let there = proceed("PutBlock", Some(&id), async {
+        let there = proceed(("datanode", "PutBlock"), Some(&id), async {
             let plain = tokio::spawn(async { current_id() });
             let carried = tokio::spawn(carry(async { current_id() }));
             (plain.await.unwrap(), carried.await.unwrap())
         });
         assert_eq!(there.await, (None, Some(id)));
         assert!(
-            proceed("PutBlock", None, async { current_id() })
+            proceed(("datanode", "PutBlock"), None, async { current_id() })
                 .await
                 .is_some()
         );

@@ -93,6 +93,29 @@ pub fn format_size(bytes: u64) -> String {
     }
 }
 
+/// Formats a size for people, with at most one decimal: `1.5 GiB`, `12 B`.
+pub fn rounded_size(bytes: u64) -> String {
+    const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    match bytes.checked_ilog2().unwrap_or(0) / 10 {
+        0 => format!("{bytes} B"),
+        unit => format!(
+            "{:.1} {}",
+            bytes as f64 / (1u64 << (10 * unit)) as f64,
+            UNITS[unit as usize]
+        ),
+    }
+}
+
+/// Formats a duration for people, in whole units: `3 s`, `12 min`, `5 days`.
+pub fn rounded_duration(duration: Duration) -> String {
+    match duration.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
 /// Formats a duration in the largest unit that divides it: `30s`, `1500ms`.
 pub fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();

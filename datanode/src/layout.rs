@@ -20,6 +20,8 @@ use crate::error::StartError;
 pub const LAYOUT_VERSION: u32 = 1;
 /// The top-level directory inside a data directory.
 pub const HDDS: &str = "hdds";
+/// The directory of a container that holds its block files.
+pub(crate) const CHUNKS: &str = "chunks";
 
 /// The paths of one volume of one cluster.
 #[derive(Debug, Clone)]
@@ -84,7 +86,7 @@ pub fn descriptor_path(container: &Path, id: i64) -> PathBuf {
 
 /// Returns the directory of the block files in a container directory.
 pub fn chunks_dir(container: &Path) -> PathBuf {
-    container.join("chunks")
+    container.join(CHUNKS)
 }
 
 /// Restricts a directory to its owner. Blocking.

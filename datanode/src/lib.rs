@@ -15,6 +15,7 @@
 pub mod chunk;
 pub mod container;
 mod error;
+mod footprint;
 mod heartbeat;
 mod identity;
 mod io;

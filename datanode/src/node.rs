@@ -1,8 +1,10 @@
 //! State shared by all components of a datanode.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ozone_common::clock::Clock;
+use ozone_common::metric;
 use ozone_common::rng::Rng;
 use ozone_proto::hdds::datanode::Result as Code;
 use tokio::sync::watch;
@@ -17,7 +19,27 @@ use crate::pipeline::Pipelines;
 use crate::tokens::Tokens;
 use crate::volume::VolumeSet;
 
+/// The figures in the report of a datanode, in bytes.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    pub(crate) read: AtomicU64,
+    pub(crate) written: AtomicU64,
+    pub(crate) log_bytes: AtomicU64,
+}
+
+impl Traffic {
+    pub(crate) fn count_read(&self, bytes: u64) {
+        self.read.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_written(&self, bytes: u64) {
+        metrics::counter!(metric::DATANODE_WRITE_BYTES).increment(bytes);
+        self.written.fetch_add(bytes, Ordering::Relaxed);
+    }
+}
+
 pub(crate) struct Node {
+    pub(crate) traffic: Arc<Traffic>,
     pub(crate) uuid: Uuid,
     pub(crate) containers: Arc<ContainerSet>,
     /// Set once the cluster is known and the volumes are formatted and open.

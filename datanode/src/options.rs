@@ -42,6 +42,8 @@ pub struct DatanodeOptions {
     pub scm: Vec<String>,
     /// Time without progress after which a data disk counts as stalled.
     pub stall_after: Duration,
+    /// The source revision of the binary, for reports.
+    pub revision: &'static str,
 }
 
 impl DatanodeOptions {
@@ -55,6 +57,7 @@ impl DatanodeOptions {
             net: TcpNet::shared(),
             scm: Vec::new(),
             stall_after: Duration::from_secs(1),
+            revision: "",
         }
     }
 }
@@ -81,6 +84,7 @@ pub(crate) struct Settings {
     /// Number of log entries by which a pipeline member may lag.
     pub(crate) max_log_lag: u64,
     pub(crate) heartbeat: Duration,
+    pub(crate) fill_rate_window: Duration,
     pub(crate) full_report: Duration,
     pub(crate) replication_limit: usize,
     pub(crate) scan: Option<ScanSettings>,
@@ -131,6 +135,7 @@ impl Settings {
             container_size: size("ozone.scm.container.size")?,
             max_log_lag: config.get_int("hdds.container.ratis.log.purge.gap")?,
             heartbeat: config.get_duration("hdds.heartbeat.interval")?,
+            fill_rate_window: config.get_duration("hdds.datanode.fill.rate.window")?,
             full_report: config.get_duration("hdds.container.report.interval")?,
             replication_limit: usize::try_from(
                 config.get_int("hdds.datanode.replication.streams.limit")?,

@@ -5,9 +5,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use ozone_common::http::{Health, HttpServer, health_check};
+use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_common::worker::Workers;
 use ozone_kv::BlockCache;
+use ozone_proto::address::HTTP_PORT;
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::XceiverClientProtocolServiceServer;
 use ozone_proto::hdds::{DatanodeDetailsProto, Port};
 use ozone_proto::scm::datanode_peer_service_server::DatanodePeerServiceServer;
@@ -25,6 +26,7 @@ use uuid::Uuid;
 
 use crate::container::ContainerSet;
 use crate::error::StartError;
+use crate::footprint::{FootprintMeter, Part};
 use crate::heartbeat::{Heartbeats, Membership};
 use crate::identity;
 use crate::join::{Join, JoinSettings};
@@ -43,8 +45,8 @@ use crate::tokens::Tokens;
 
 /// How long shutdown waits for running requests.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
-/// Name of the port of metrics and health.
-const HTTP_PORT: &str = "HTTP";
+/// The database of the pipelines, in the directory of the datanode's identity.
+const PIPELINE_DB: &str = "pipelines.db";
 
 /// The listen addresses of a datanode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,12 +110,7 @@ impl DatanodeServer {
             if let Some(owner) = blocking(move || prober.probe_dirs(&uuid)).await? {
                 join.join(&node, &owner.cluster_id, owner.c_time).await?;
             }
-            workers.spawn(Repairer { node: node.clone() });
-            workers.spawn(crate::peer::Prober(node.clone()));
-            workers.spawn(Sweeper {
-                containers: node.containers.clone(),
-            });
-            wake_repairer(&node, &workers);
+            start_workers(&options, &settings, &node, &workers);
 
             let membership = watch::Sender::new(Membership::default());
             let http = serve_http(&options, &settings, &node, membership.subscribe()).await?;
@@ -130,7 +127,11 @@ impl DatanodeServer {
                 node: node.clone(),
                 join,
                 channels: Channels::new(options.net.clone(), transport.client.clone()),
+                transport,
                 interval: settings.heartbeat,
+                started_ms: node.clock.wall_ms(),
+                revision: options.revision,
+                fill_rate_window: settings.fill_rate_window,
                 full_report_interval: settings.full_report,
                 replication_limit: settings.replication_limit,
                 membership,
@@ -245,7 +246,7 @@ async fn build_node(
     workers: &Workers,
     (uuid, transport): (Uuid, &Transport),
 ) -> Result<Arc<Node>, StartError> {
-    let (path, cache) = (settings.id_dir.join("pipelines.db"), cache.clone());
+    let (path, cache) = (settings.id_dir.join(PIPELINE_DB), cache.clone());
     let store = blocking(move || PipelineStore::open(&path, &cache)).await?;
     let host = RaftHost::new(HostConfig {
         node_id: uuid,
@@ -254,6 +255,7 @@ async fn build_node(
     let (store, logs) = (Arc::new(store), settings.log_dir.clone());
     let tokens = Arc::new(Tokens::new(options.clock.clone()));
     Ok(Arc::new(Node {
+        traffic: Arc::default(),
         uuid,
         containers: Arc::default(),
         volumes: OnceLock::new(),
@@ -288,10 +290,17 @@ fn build_join(
 ) -> Join {
     let (scan, workers) = (settings.scan, workers.clone());
     let on_joined = move |node: &Arc<Node>| {
-        let (Some(scan), Some(volumes)) = (scan, node.volumes.get()) else {
-            return;
-        };
-        for volume in volumes.iter() {
+        for volume in node
+            .volumes
+            .get()
+            .into_iter()
+            .flat_map(|volumes| volumes.iter())
+        {
+            workers.spawn(FootprintMeter {
+                node: node.clone(),
+                part: Part::Volume(volume.clone()),
+            });
+            let Some(scan) = scan else { continue };
             workers.spawn(Scanner {
                 node: node.clone(),
                 volume: volume.clone(),
@@ -312,6 +321,29 @@ fn build_join(
         cache,
         on_joined: Box::new(on_joined),
     })
+}
+
+fn start_workers(
+    options: &DatanodeOptions,
+    settings: &Settings,
+    node: &Arc<Node>,
+    workers: &Arc<Workers>,
+) {
+    workers.spawn(Repairer { node: node.clone() });
+    workers.spawn(crate::peer::Prober(node.clone()));
+    workers.spawn(Sweeper {
+        containers: node.containers.clone(),
+    });
+    let logs = vec![
+        settings.log_dir.clone(),
+        settings.id_dir.join(PIPELINE_DB),
+        settings.security_dir.clone(),
+    ];
+    workers.spawn(FootprintMeter {
+        node: node.clone(),
+        part: Part::Logs(options.disk.clone(), logs),
+    });
+    wake_repairer(node, workers);
 }
 
 fn wake_repairer(node: &Arc<Node>, workers: &Arc<Workers>) {
@@ -375,12 +407,14 @@ async fn serve_http(
             })
         }
     });
-    let started = HttpServer::start(
-        &*options.net,
-        (settings.http_address, settings.security.tls),
-        check,
-        axum::Router::new(),
-    );
+    let daemon = Monitoring {
+        names: ("HddsDatanode", "StorageContainerMetrics"),
+        prefix: "datanode_",
+        config: options.config.clone(),
+        secure: settings.security.tls,
+        health: check,
+    };
+    let started = HttpServer::monitor(&*options.net, settings.http_address, daemon);
     started
         .await
         .map_err(|error| StartError::Listen(error.hint(HTTP_KEY)))

@@ -12,6 +12,7 @@ use ozone_proto::scm::StorageReport;
 use parking_lot::Mutex;
 
 use crate::error::{OpError, OpResult, StartError};
+use crate::footprint::Footprint;
 use crate::io::{IoLanes, Lane};
 use crate::layout::{LAYOUT_VERSION, VolumeLayout, VolumeVersion};
 use crate::rows::BlockDb;
@@ -40,6 +41,7 @@ pub struct Volume {
     /// Identifies the underlying filesystem across all hosts.
     filesystem: String,
     failure: Mutex<Option<String>>,
+    footprint: Mutex<Footprint>,
 }
 
 impl fmt::Debug for Volume {
@@ -142,6 +144,7 @@ impl Volume {
             min_free: settings.min_free,
             filesystem: filesystem_of(&**disk, dir),
             failure: Mutex::new(None),
+            footprint: Mutex::default(),
         })
     }
 
@@ -231,18 +234,44 @@ impl Volume {
         Err(OpError::new(Code::DiskOutOfSpace, text))
     }
 
+    pub(crate) fn set_footprint(&self, footprint: Footprint) {
+        *self.footprint.lock() = footprint;
+    }
+
+    /// Tells why the `VERSION` file cannot be read. This finds a dead disk that no fsync has reached. Blocking.
+    fn read_error(&self) -> Option<String> {
+        match VolumeVersion::read(&*self.disk, &self.dir) {
+            Ok(Some(_)) => None,
+            Ok(None) => Some("its VERSION file is gone".to_owned()),
+            Err(error) => Some(error.to_string()),
+        }
+    }
+
     /// Returns the storage report for SCM. `used` is the total size of the volume's containers in bytes.
     pub fn report(&self, used: u64) -> StorageReport {
-        let failed = self.failure().is_some();
-        let total = self.disk.space(&self.dir).map_or(0, |space| space.total);
+        let (failure, Footprint { metadata, slack }) = (self.failure(), *self.footprint.lock());
+        let (capacity, available) = self
+            .disk
+            .space(&self.dir)
+            .map_or((0, 0), |space| (space.total, space.available));
+        let reserved = available.min(self.min_free);
         StorageReport {
             storage_uuid: self.storage_id.clone(),
             location: self.dir.display().to_string(),
-            capacity: total,
+            capacity,
             used,
-            remaining: if failed { 0 } else { self.free_space() },
-            failed,
+            remaining: if failure.is_some() {
+                0
+            } else {
+                available - reserved
+            },
+            failed: failure.is_some(),
             filesystem: self.filesystem.clone(),
+            failure: failure.or_else(|| self.read_error()).unwrap_or_default(),
+            reserved,
+            metadata,
+            slack,
+            daily_growth: 0,
         }
     }
 }
@@ -308,7 +337,8 @@ impl VolumeSet {
 
     /// Returns storage reports for the directories that could not be opened.
     pub fn broken_reports(&self) -> Vec<StorageReport> {
-        let report = |(dir, _): &(PathBuf, String)| StorageReport {
+        let report = |(dir, failure): &(PathBuf, String)| StorageReport {
+            failure: failure.clone(),
             location: dir.display().to_string(),
             failed: true,
             ..StorageReport::default()

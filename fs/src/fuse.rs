@@ -66,7 +66,7 @@ impl Filesystem for Fuse {
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move { vfs.lookup_node(&caller, parent.0, &name).await };
-        self.run(req, "lookup", reply, work, reply::lookup);
+        self.run(req, ("lookup", parent.0), reply, work, reply::lookup);
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
@@ -76,7 +76,7 @@ impl Filesystem for Fuse {
     fn getattr(&self, req: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let vfs = self.vfs.clone();
         let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
-        self.run(req, "getattr", reply, work, reply::attr);
+        self.run(req, ("getattr", ino.0), reply, work, reply::attr);
     }
 
     fn statx(
@@ -90,7 +90,7 @@ impl Filesystem for Fuse {
     ) {
         let vfs = self.vfs.clone();
         let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
-        self.run(req, "statx", reply, work, reply::statx);
+        self.run(req, ("statx", ino.0), reply, work, reply::statx);
     }
 
     fn setattr(
@@ -127,13 +127,13 @@ impl Filesystem for Fuse {
             vfs.attributes_of(ino.0, |ino| vfs.set_attr(&caller, ino, changes))
                 .await
         };
-        self.run(req, "setattr", reply, work, reply::attr);
+        self.run(req, ("setattr", ino.0), reply, work, reply::attr);
     }
 
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
         let vfs = self.vfs.clone();
         let work = async move { vfs.read_link(vfs.ino(ino.0)).await };
-        self.run(req, "readlink", reply, work, |reply, target| {
+        self.run(req, ("readlink", ino.0), reply, work, |reply, target| {
             reply.data(&target)
         });
     }
@@ -154,7 +154,7 @@ impl Filesystem for Fuse {
             let node = node_of(mode, rdev)?.with_umask(umask);
             vfs.create_node(&caller, parent.0, &name, node).await
         };
-        self.run(req, "mknod", reply, work, reply::entry);
+        self.run(req, ("mknod", parent.0), reply, work, reply::entry);
     }
 
     fn mkdir(
@@ -170,19 +170,19 @@ impl Filesystem for Fuse {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let node = NewNode::of(InodeKind::Directory, mode & 0o7777).with_umask(umask);
         let work = async move { vfs.create_node(&caller, parent.0, &name, node).await };
-        self.run(req, "mkdir", reply, work, reply::entry);
+        self.run(req, ("mkdir", parent.0), reply, work, reply::entry);
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move { vfs.unlink(&caller, parent.0, &name).await };
-        self.run(req, "unlink", reply, work, done);
+        self.run(req, ("unlink", parent.0), reply, work, done);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move { vfs.rmdir(&caller, parent.0, &name).await };
-        self.run(req, "rmdir", reply, work, done);
+        self.run(req, ("rmdir", parent.0), reply, work, done);
     }
 
     fn symlink(
@@ -200,7 +200,7 @@ impl Filesystem for Fuse {
             ..NewNode::of(InodeKind::Symlink, 0o777)
         };
         let work = async move { vfs.create_node(&caller, parent.0, &name, node).await };
-        self.run(req, "symlink", reply, work, reply::entry);
+        self.run(req, ("symlink", parent.0), reply, work, reply::entry);
     }
 
     fn rename(
@@ -235,7 +235,7 @@ impl Filesystem for Fuse {
             };
             vfs.rename(&caller, from, to, target, whiteout).await
         };
-        self.run(req, "rename", reply, work, done);
+        self.run(req, ("rename", parent.0), reply, work, done);
     }
 
     fn link(
@@ -248,7 +248,7 @@ impl Filesystem for Fuse {
     ) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(newname));
         let work = async move { vfs.link(&caller, vfs.ino(ino.0), newparent.0, &name).await };
-        self.run(req, "link", reply, work, reply::entry);
+        self.run(req, ("link", ino.0), reply, work, reply::entry);
     }
 
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
@@ -262,7 +262,7 @@ impl Filesystem for Fuse {
                 Err(error) => reply::refuse("open", reply, &error),
             }
         };
-        self.start(req, "open", work);
+        self.start(req, ("open", ino.0), work);
     }
 
     fn create(
@@ -280,7 +280,7 @@ impl Filesystem for Fuse {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
         let work = async move { vfs.create(&caller, parent.0, &name, node, flags).await };
-        self.run(req, "create", reply, work, reply::created);
+        self.run(req, ("create", parent.0), reply, work, reply::created);
     }
 
     fn tmpfile(
@@ -297,13 +297,13 @@ impl Filesystem for Fuse {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
         let work = async move { vfs.create_tmpfile(&caller, parent.0, node, flags).await };
-        self.run(req, "tmpfile", reply, work, reply::created);
+        self.run(req, ("tmpfile", parent.0), reply, work, reply::created);
     }
 
     fn read(
         &self,
         req: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         fh: FileHandle,
         offset: u64,
         size: u32,
@@ -320,13 +320,15 @@ impl Filesystem for Fuse {
                 None => vfs.read_pages(fh.0, offset, size as usize).await,
             }
         };
-        self.run(req, "read", reply, work, |reply, data| reply.data(&data));
+        self.run(req, ("read", ino.0), reply, work, |reply, data| {
+            reply.data(&data)
+        });
     }
 
     fn write(
         &self,
         req: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         fh: FileHandle,
         offset: u64,
         data: &[u8],
@@ -336,7 +338,7 @@ impl Filesystem for Fuse {
         reply: ReplyWrite,
     ) {
         let write = write::decode(fh, offset, data, write_flags, flags);
-        self.write_file(req, write, data, reply);
+        self.write_file(req, (ino, write), data, reply);
     }
 
     fn flush(
@@ -418,11 +420,11 @@ impl Filesystem for Fuse {
         Ok(())
     }
 
-    fn fsync(&self, req: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
+    fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
         let vfs = self.vfs.clone();
         self.run(
             req,
-            "fsync",
+            ("fsync", ino.0),
             reply,
             async move { vfs.fsync(fh.0).await },
             done,
@@ -432,7 +434,7 @@ impl Filesystem for Fuse {
     fn opendir(&self, req: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let opened = async move { vfs.open_dir_for(&caller, ino.0).await };
-        self.run(req, "opendir", reply, opened, |reply, handle| {
+        self.run(req, ("opendir", ino.0), reply, opened, |reply, handle| {
             reply.opened(FileHandle(handle), FopenFlags::empty())
         });
     }
@@ -440,53 +442,59 @@ impl Filesystem for Fuse {
     fn readdir(
         &self,
         req: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         fh: FileHandle,
         offset: u64,
         reply: ReplyDirectory,
     ) {
-        self.list(req, fh, offset, reply);
+        self.list(req, (ino, fh), offset, reply);
     }
 
     fn readdirplus(
         &self,
         req: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         fh: FileHandle,
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        self.list_plus(req, fh, offset, reply);
+        self.list_plus(req, (ino, fh), offset, reply);
     }
 
     fn releasedir(
         &self,
         req: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         fh: FileHandle,
         _: OpenFlags,
         reply: ReplyEmpty,
     ) {
         self.vfs.release_dir(fh.0);
-        self.run(req, "releasedir", reply, std::future::ready(Ok(())), done);
+        self.run(
+            req,
+            ("releasedir", ino.0),
+            reply,
+            std::future::ready(Ok(())),
+            done,
+        );
     }
 
-    fn fsyncdir(&self, req: &Request, _: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
+    fn fsyncdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, _: bool, reply: ReplyEmpty) {
         let vfs = self.vfs.clone();
         let work = async move { vfs.fsync_dir(fh.0).await };
-        self.run(req, "fsyncdir", reply, work, done);
+        self.run(req, ("fsyncdir", ino.0), reply, work, done);
     }
 
     fn access(&self, req: &Request, ino: INodeNo, mask: fuser::AccessFlags, reply: ReplyEmpty) {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let work = async move { vfs.access(&caller, vfs.ino(ino.0), mask.bits()).await };
-        self.run(req, "access", reply, work, done);
+        self.run(req, ("access", ino.0), reply, work, done);
     }
 
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
         let vfs = self.vfs.clone();
         let work = async move { vfs.stat_fs(vfs.ino(ino.0)).await };
-        self.run(req, "statfs", reply, work, reply::statfs);
+        self.run(req, ("statfs", ino.0), reply, work, reply::statfs);
     }
 
     fn setxattr(
@@ -508,31 +516,31 @@ impl Filesystem for Fuse {
             vfs.set_xattr(&caller, vfs.ino(ino.0), attribute, flags)
                 .await
         };
-        self.run(req, "setxattr", reply, work, done);
+        self.run(req, ("setxattr", ino.0), reply, work, done);
     }
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move { vfs.get_xattr_for(&caller, vfs.ino(ino.0), &name).await };
-        self.run(req, "getxattr", reply, work, xattr(size));
+        self.run(req, ("getxattr", ino.0), reply, work, xattr(size));
     }
 
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let work = async move { vfs.list_xattrs(&caller, vfs.ino(ino.0)).await };
-        self.run(req, "listxattr", reply, work, xattr(size));
+        self.run(req, ("listxattr", ino.0), reply, work, xattr(size));
     }
 
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (vfs, caller, name) = (self.vfs.clone(), caller_of(req), owned(name));
         let work = async move { vfs.remove_xattr(&caller, vfs.ino(ino.0), name).await };
-        self.run(req, "removexattr", reply, work, done);
+        self.run(req, ("removexattr", ino.0), reply, work, done);
     }
 
     fn fallocate(
         &self,
         req: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         fh: FileHandle,
         offset: u64,
         length: u64,
@@ -546,13 +554,13 @@ impl Filesystem for Fuse {
             length,
         };
         let work = async move { vfs.fallocate(&caller, range, mode).await };
-        self.run(req, "fallocate", reply, work, done);
+        self.run(req, ("fallocate", ino.0), reply, work, done);
     }
 
     fn lseek(
         &self,
         req: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         fh: FileHandle,
         offset: i64,
         whence: i32,
@@ -563,7 +571,7 @@ impl Filesystem for Fuse {
         };
         let vfs = self.vfs.clone();
         let work = async move { vfs.seek(fh.0, from, whence).await };
-        self.run(req, "lseek", reply, work, |reply, found| {
+        self.run(req, ("lseek", ino.0), reply, work, |reply, found| {
             reply.offset(i64::try_from(found).unwrap_or(i64::MAX))
         });
     }

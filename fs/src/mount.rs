@@ -15,6 +15,7 @@ use nix::mount::{MntFlags, umount2};
 use nix::unistd::Uid;
 use ozone_client::Client;
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::errno::FsError;
 use crate::fuse::Fuse;
@@ -24,6 +25,7 @@ use crate::fuse::notify_threads::NotifyThreads;
 use crate::guard::Guard;
 use crate::mountpoint;
 use crate::options::MountOptions;
+use crate::profile;
 use crate::vfs::{Vfs, VfsOptions};
 
 /// The error of a mount or an unmount.
@@ -168,7 +170,11 @@ pub fn mount(
             None => None,
         };
         let (sender, ended) = watch::channel(None);
-        tokio::spawn(supervise((session, guard), vfs.clone(), sender));
+        tokio::spawn(supervise(
+            (session, guard),
+            (vfs.clone(), path.clone()),
+            sender,
+        ));
         tracing::info!(mountpoint = %path.display(), "mounted");
         Ok(MountedFs { path, vfs, ended })
     })
@@ -301,7 +307,7 @@ fn refused(path: &Path, error: io::Error) -> MountError {
 /// Waits for the FUSE session to end, then commits the remaining changes.
 async fn supervise(
     (session, guard): (BackgroundSession, Option<Guard>),
-    vfs: Arc<Vfs>,
+    (vfs, path): (Arc<Vfs>, PathBuf),
     ended: watch::Sender<Option<bool>>,
 ) {
     let joined = tokio::task::spawn_blocking(move || {
@@ -309,7 +315,22 @@ async fn supervise(
         guard.into_iter().for_each(Guard::end);
         ended
     });
+    let profiles = match tokio::task::spawn_blocking(move || profile::listen(&path))
+        .await
+        .map_err(io::Error::other)
+        .flatten()
+    {
+        Ok(listener) => Some(AbortOnDropHandle::new(tokio::spawn(profile::serve(
+            listener,
+            vfs.clone(),
+        )))),
+        Err(error) => {
+            tracing::info!(%error, "`ozone profile` is not available for this mount");
+            None
+        }
+    };
     let joined = joined.await;
+    drop(profiles);
     match joined {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::error!(%error, "the mount ended with an error"),

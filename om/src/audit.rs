@@ -50,7 +50,7 @@ impl Entry {
                 user: shortened(user.unwrap_or(claimed)),
                 ip,
                 op: op_name(body),
-                params: json!({ "targets": targets, "requestId": shortened(request.trace_id()) }),
+                params: json!({ "targets": targets, "requestId": shortened(ozone_common::request::split(request.trace_id()).0) }),
                 failure: None,
             })
         };

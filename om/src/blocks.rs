@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_common::request::current_id;
+use ozone_common::request::current_context;
 use ozone_common::rng::Rng;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
 use ozone_proto::hdds::block::scm_block_location_request::Body;
@@ -178,7 +178,7 @@ impl Blocks {
     ) -> Result<Reply, ScmFailure> {
         let request = ScmBlockLocationRequest {
             cmd_type: kind.into(),
-            trace_id: current_id(),
+            trace_id: current_context(),
             user_info: Some(UserInfo {
                 user_name: Some(self.owner.clone()),
                 remote_address: None,

@@ -19,6 +19,7 @@ use crate::layout::OWNER_LAYOUT;
 use crate::leases::{Leases, Notice};
 use crate::locks::Locks;
 use crate::members::check_layout;
+use crate::monitor::waits::Waits;
 use crate::open_files::OpenFiles;
 use crate::operation::WriteOperation;
 use crate::pending_unlinks::{PendingUnlink, PendingUnlinks};
@@ -43,6 +44,7 @@ pub struct Leader {
     /// Requests that wait for file locks.
     pub locks: Locks,
     pub(crate) comparisons: Comparisons,
+    pub(crate) waits: Waits,
     /// Wakes the worker that recounts buckets.
     pub(crate) recount_due: Notify,
 }
@@ -75,6 +77,7 @@ impl Leader {
             leases: Leases::new(replica.clock.clone()),
             locks: Locks::default(),
             comparisons: Comparisons::default(),
+            waits: Waits::default(),
             recount_due: Notify::new(),
             replica,
         };
@@ -88,7 +91,7 @@ impl Leader {
     }
 
     /// Proposes the request. Returns its reply once no other session caches the old state.
-    pub async fn propose(&self, request: OmRequest) -> Result<OmResponse> {
+    pub async fn propose(&self, mut request: OmRequest) -> Result<OmResponse> {
         let session = session_of(&request);
         let targets = request
             .body
@@ -98,7 +101,7 @@ impl Leader {
         let Applied {
             mut response,
             revoked,
-        } = self.apply_change(request, &targets.buckets).await?;
+        } = self.apply_change(&mut request, &targets.buckets).await?;
         self.send_invalidations(&mut response, session, &revoked)
             .await;
         Ok(response)
@@ -118,8 +121,8 @@ impl Leader {
 
     /// Proposes the request without revoking leases. Returns the encoded reply, which still contains the invalidations
     /// for [`send_invalidations`](Self::send_invalidations).
-    pub async fn propose_raw(&self, mut request: OmRequest) -> Result<Bytes> {
-        let layout = self.decide(&mut request);
+    pub async fn propose_raw(&self, request: &mut OmRequest) -> Result<Bytes> {
+        let layout = self.decide(request);
         if let Some(body) = &request.body {
             check_layout(layout, body.since_layout())?;
         }

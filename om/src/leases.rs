@@ -65,6 +65,15 @@ pub enum Notice {
     Awaited,
 }
 
+/// The leases of one session.
+pub(crate) struct Held {
+    /// Monotonic time at which they were last extended.
+    pub(crate) renewed: Duration,
+    pub(crate) inodes: usize,
+    /// The buckets that are delegated to it.
+    pub(crate) buckets: Vec<u64>,
+}
+
 /// The leases and bucket delegations of all sessions.
 pub struct Leases {
     clock: Arc<dyn Clock>,
@@ -197,6 +206,16 @@ impl Leases {
             ..Default::default()
         };
         self.notify(session, recall);
+    }
+
+    /// Returns `None` if the session has not renewed its leases at this leader.
+    pub(crate) fn held_by(&self, session: u64) -> Option<Held> {
+        let holder = self.holder(session)?;
+        Some(Held {
+            renewed: holder.renewed(),
+            inodes: holder.count(0),
+            buckets: self.delegations.owned(session, None),
+        })
     }
 
     fn holder(&self, session: u64) -> Option<Arc<LeaseHolder>> {

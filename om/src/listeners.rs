@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ozone_common::config::{HostPort, ServiceNode};
-use ozone_common::http::{Health, HttpServer, health_check};
+use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
+use ozone_proto::monitor::om_monitor_service_server::OmMonitorServiceServer;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerServiceServer;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerServiceServer;
 use ozone_raft::{Group, LogPosition, RaftHost};
@@ -16,6 +17,8 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 
 use crate::error::{OmError, Result};
+use crate::monitor::MonitorService;
+use crate::replica::Replica;
 use crate::server::{OmOptions, blocking};
 use crate::service::{OmService, PeerService};
 use crate::tenures::Serving;
@@ -45,11 +48,15 @@ pub(crate) async fn listen(
     bound.map_err(|error| OmError::Start(error.hint(key)))
 }
 
-pub(crate) fn serve_clients(listener: Listener, service: &Arc<OmService>) -> ServerHandle {
+pub(crate) fn serve_clients(
+    listener: Listener,
+    service: &Arc<OmService>,
+    monitor: MonitorService,
+) -> ServerHandle {
     let routes = OzoneManagerServiceServer::from_arc(service.clone())
         .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
         .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
-    listener.serve(Routes::new(routes))
+    listener.serve(Routes::new(routes).add_service(OmMonitorServiceServer::new(monitor)))
 }
 
 /// Serves the requests of the other OMs.
@@ -70,7 +77,7 @@ pub(crate) async fn serve_raft(
 pub(crate) async fn serve_http(
     options: &OmOptions,
     own: &ServiceNode,
-    group: &Arc<Group>,
+    replica: &Replica,
 ) -> Result<HttpServer> {
     let key = "ozone.om.http-address";
     let address = options
@@ -78,13 +85,20 @@ pub(crate) async fn serve_http(
         .get_address(&own.key(&options.config, key))
         .map_err(start)?;
     let secure = tls_enabled(&options.config).map_err(start)?;
-    let address = (resolve(key, address).await?, secure);
-    let group = group.clone();
+    let address = resolve(key, address).await?;
+    let group = replica.group.clone();
     let health = health_check(move || {
         let health = health(&group);
         async move { health }
     });
-    let started = HttpServer::start(&*options.net, address, health, Default::default()).await;
+    let daemon = Monitoring {
+        names: ("OzoneManager", "OMMetrics"),
+        prefix: "om_",
+        config: options.config.clone(),
+        secure,
+        health,
+    };
+    let started = HttpServer::monitor(&*options.net, address, daemon).await;
     started.map_err(|error| OmError::Start(error.hint(key)))
 }
 

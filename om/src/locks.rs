@@ -18,6 +18,7 @@ use self::deadlock::Waiters;
 use self::expiring::Expiring;
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
+use crate::monitor::waits::Wait;
 use crate::ops::lock::{bucket_locks, conflict, file_locks, reply};
 
 /// Longest time that a query waits.
@@ -161,8 +162,11 @@ pub(crate) async fn query(request: &QueryLockRequest, leader: &Leader) -> Result
                 found = locks.waiters.detect(request, leader) => found.map(|()| reply(LockOutcome::Deadlock))?,
             };
             let now = leader.now();
-            if response.outcome() == LockOutcome::Granted && locks.woken.get(file, now).is_none() {
-                locks.woken.insert(file, request.session, now);
+            if response.outcome() == LockOutcome::Granted {
+                leader.waits.end(file, request.session);
+                if locks.woken.get(file, now).is_none() {
+                    locks.woken.insert(file, request.session, now);
+                }
             }
             Ok(response)
         }
@@ -190,7 +194,19 @@ async fn wait_until_free(
             }
             Blockers::Delegate(_) => return Ok(reply(LockOutcome::Granted)),
             Blockers::Locks(held) => match held.into_iter().find(|lock| counts(lock.session)) {
-                Some(lock) => (conflict(lock), until),
+                Some(lock) => {
+                    if request.query() == LockQuery::Wait {
+                        let (file, waiter) = (request.object_id, request.session);
+                        let wait = Wait {
+                            file,
+                            waiter,
+                            holder: lock.session,
+                            lock_pid: Some(lock.pid),
+                        };
+                        leader.waits.note(wait, leader.now());
+                    }
+                    (conflict(lock), until)
+                }
                 None => return Ok(reply(LockOutcome::Granted)),
             },
         };

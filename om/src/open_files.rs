@@ -15,6 +15,8 @@ struct SessionState {
     client: Bytes,
     last_seen: Duration,
     announced: bool,
+    /// The version of its last heartbeat, or 0.
+    protocol: u32,
 }
 
 /// Open inodes and the sessions that hold them.
@@ -39,6 +41,7 @@ impl OpenFiles {
                     client,
                     last_seen: now,
                     announced: false,
+                    protocol: 0,
                 },
             );
         }
@@ -52,6 +55,7 @@ impl OpenFiles {
                 client,
                 last_seen: now,
                 announced: true,
+                protocol: 0,
             },
         );
     }
@@ -83,6 +87,22 @@ impl OpenFiles {
     /// Returns the time since the session's last keepalive, or `None` if it is not active.
     pub fn silence(&self, session: u64, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.sessions.get(&session)?.last_seen))
+    }
+
+    /// Records the protocol version of a heartbeat of the session `own`, which names the sessions `named`.
+    pub(crate) fn set_protocol(&self, own: u64, named: &[u64], version: u32) {
+        for session in std::iter::once(&own).chain(named) {
+            if let Some(mut state) = self.sessions.get_mut(session) {
+                state.protocol = version;
+            }
+        }
+    }
+
+    /// Returns the protocol version of the session's client, or 0 if it is unknown.
+    pub(crate) fn protocol(&self, session: u64) -> u32 {
+        self.sessions
+            .get(&session)
+            .map_or(0, |state| state.protocol)
     }
 
     /// Returns whether the session belongs to another client. False for an unknown or expired session.

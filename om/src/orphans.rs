@@ -79,7 +79,7 @@ impl Leader {
                 session,
                 object_ids: page.to_vec(),
             });
-            self.propose_raw(internal_request(Type::DropOrphans, body))
+            self.propose_raw(&mut internal_request(Type::DropOrphans, body))
                 .await?;
         }
         Ok(())

@@ -39,6 +39,7 @@ pub struct Replica {
     pub rng: Arc<dyn Rng>,
     pub admins: Admins,
     pub users: Users,
+    pub(crate) activity: crate::monitor::activity::Activity,
     pub(crate) token_periods: crate::ops::delegation_tokens::Periods,
 }
 

@@ -31,12 +31,12 @@ impl Leader {
     /// Revokes the leases that contradict the request, then proposes it. `buckets` are those that it touches.
     ///
     /// Fails if this OM stops leading. There is no timeout: no lease may be granted while the command can still apply.
-    pub async fn apply_change(&self, request: OmRequest, buckets: &[u64]) -> Result<Applied> {
+    pub async fn apply_change(&self, request: &mut OmRequest, buckets: &[u64]) -> Result<Applied> {
         let body = request.body.as_ref();
         let effects = body.map_or(LeaseEffects::METADATA, Body::lease_effects);
         let anywhere = effects.beyond_buckets;
         let author = Author {
-            session: session_of(&request),
+            session: session_of(request),
             caches_old_state: !anywhere && effects.system_call,
         };
         if anywhere {
@@ -59,13 +59,13 @@ impl Leader {
 
     async fn revoke_and_log(
         &self,
-        mut request: OmRequest,
+        request: &mut OmRequest,
         author: Author,
         effects: LeaseEffects,
         buckets: &[u64],
     ) -> Result<Applied> {
         metrics::counter!(metric::OM_TRIAL_APPLIES).increment(1);
-        self.decide(&mut request);
+        self.decide(request);
         let tried = request.clone();
         let trial = self.read(move |store| state_machine::trial(&tried, store));
         // The trial has no consistent view, so ignore its errors. Only apply decides the outcome.
@@ -80,7 +80,7 @@ impl Leader {
                 .leader_context
                 .get_or_insert_default()
                 .revoked_digest = Some(digest(&revoked));
-            let response = decode(self.propose_raw(request.clone()).await?)?;
+            let response = decode(self.propose_raw(request).await?)?;
             drop(revocation);
             if !response.mispredicted() {
                 if effects.acl {

@@ -9,6 +9,7 @@ use super::*;
 use crate::operation::WriteOperation;
 
 const CONTEXT: CallContext = CallContext {
+    interface: None,
     client_id: None,
     call_id: None,
     lowest_pending_call: None,

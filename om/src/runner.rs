@@ -43,7 +43,9 @@ impl Runner {
     /// Executes one request. Errors are returned in the response. The end of the tenure abandons the request: its
     /// client repeats it at the next leader.
     pub async fn run(&self, mut request: OmRequest) -> OmResponse {
-        if let Err(error) = self.limit_delegations(&mut request).await {
+        if rights::wants_delegations(&mut request)
+            && let Err(error) = Box::pin(self.limit_delegations(&mut request)).await
+        {
             return build_response(&request, Err(error));
         }
         let work = async {
@@ -55,7 +57,7 @@ impl Runner {
             }
         };
         // By reference: the future takes kilobytes, and each future that it is moved into would hold a copy.
-        observed(&request, std::pin::pin!(work)).await
+        observed(&self.leader, &request, std::pin::pin!(work)).await
     }
 
     async fn execute_confirmed(&self, request: &OmRequest) -> Result<OmResponse> {
@@ -66,7 +68,7 @@ impl Runner {
             .as_ref()
             .is_some_and(|body| ops::kind(body) == Kind::Read);
         if !is_read && response.as_ref().is_err_and(OmError::is_refusal) {
-            self.leader.tenure.read_index().await?;
+            Box::pin(self.leader.tenure.read_index()).await?;
         }
         response
     }
@@ -93,6 +95,13 @@ impl Runner {
         let (kind, access) = (ops::kind(body), body.access());
         let targets = RequestTargets::of(body);
         self.check_sessions(request, &targets)?;
+        if body.is_heartbeat() {
+            self.leader.open_files.set_protocol(
+                session_of(request),
+                &targets.sessions,
+                request.version(),
+            );
+        }
         admins::authorize(request, access, &self.leader).await?;
         let principal = Principal::of(request).map(Arc::new);
         if kind == Kind::Write && targets.snapshot.is_some() {
@@ -116,9 +125,9 @@ impl Runner {
         {
             repeated = Box::pin(self.check_early(principal, request, body)).await?;
         }
-        let file = match repeated {
+        let file = match repeated || body.content_access().is_none() {
             true => None,
-            false => self.leader.access_file(body, guard.session()).await?,
+            false => Box::pin(self.leader.access_file(body, guard.session())).await?,
         };
         repeated |= file.is_some() && is_repeated();
         let grantor = Grantor {
@@ -133,21 +142,33 @@ impl Runner {
             }
             return Ok(response);
         }
+        // Each branch is boxed, so that a request pays for moving only the state of its own.
+        let reply = Box::pin(self.answer(body, principal, &guard, &grantor)).await?;
+        Ok(build_response(request, Ok(reply)))
+    }
+
+    /// Answers a request that changes nothing.
+    async fn answer(
+        &self,
+        body: &Body,
+        principal: Option<Arc<Principal>>,
+        guard: &AccessGuard<'_>,
+        grantor: &Grantor<'_>,
+    ) -> Result<Reply> {
         let mut attempts = 1;
         loop {
             let read_stamp = self.leader.leases.read_stamp();
-            let mut reply = match kind {
+            let mut reply = match ops::kind(body) {
                 Kind::Leader => Box::pin(self.serve(body)).await?,
                 _ => self.read(body, principal.clone()).await?,
             };
-            self.grant_leases(&guard, read_stamp, body, &mut reply)
-                .await;
+            self.grant_leases(guard, read_stamp, body, &mut reply).await;
             let resolved = body.resolved_inode(&reply);
             if attempts == MAX_LOOKUP_ATTEMPTS
                 || resolved.is_none_or(|id| !self.leader.pending_unlinks.is_pending(id))
             {
-                body.grant_delegations(&mut reply, &grantor);
-                return Ok(build_response(request, Ok(reply)));
+                body.grant_delegations(&mut reply, grantor);
+                return Ok(reply);
             }
             // The file is being unlinked, and may not be kept for this caller.
             if let Some(id) = resolved {
@@ -243,7 +264,7 @@ impl Runner {
             revoked,
         } = self
             .leader
-            .apply_change(request.clone(), guard.buckets())
+            .apply_change(&mut request, guard.buckets())
             .await?;
         drop(preparation);
         self.register_opens(&request, &response);

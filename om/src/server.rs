@@ -36,6 +36,7 @@ use crate::follower::Follower;
 use crate::group::{self, GroupOptions, Nodes};
 use crate::layout::{ClusterIdentity, Layout};
 use crate::listeners::{listen, serve_clients, serve_http, serve_raft};
+use crate::monitor::MonitorService;
 use crate::replica::Replica;
 use crate::saved_metrics::SavedMetrics;
 use crate::security::enrolment;
@@ -135,10 +136,15 @@ async fn open_state(
     let (disk, layout) = (options.disk.clone(), layout.clone());
     let cache = BlockCache::new(namespace_cache(&options.config)?);
     let open_snapshots = number(&options.config, "ozone.om.snapshot.cache.max.size")?;
+    let feed_bytes = options
+        .config
+        .get_size("ozone.om.change.feed.size")
+        .map_err(start)?;
+    let feed_bytes = usize::try_from(feed_bytes).unwrap_or(usize::MAX);
     let opened = blocking(move || {
         let version = layout.version(&*disk)?;
         // Open the database first: its lock also protects the diff directory, which is cleared next.
-        let state = OmState::open_with(&layout.data, open_snapshots, cache)?;
+        let state = OmState::open_with(&layout.data, open_snapshots, (cache, feed_bytes))?;
         Ok((version, state, ReportStore::new(&layout.data)?))
     });
     opened.await
@@ -256,7 +262,7 @@ impl OmServer {
         let group = group::open(group_options, &host, state.clone()).await?;
         let is_alone = nodes.is_single() && group.members().len() == 1;
         let replica = Arc::new(replica(&options, (state, reports), group, blocks)?);
-        let http = serve_http(&options, &nodes.own, &replica.group).await?;
+        let http = serve_http(&options, &nodes.own, &replica).await?;
         let (workers, metrics) = start_workers(&options, &layout, &replica)?;
         workers.spawn(keeper);
         workers.spawn(KeyRefresh {
@@ -284,6 +290,11 @@ impl OmServer {
                 }
             }
         }
+        let monitor = MonitorService::new(
+            (&options, transport),
+            (&layout, &version),
+            (&replica, &serving),
+        )?;
         let service = Arc::new(OmService {
             follower: Follower::start(replica.clone(), channels),
             replica,
@@ -293,7 +304,7 @@ impl OmServer {
             guard: guard(&[Role::Client, Role::Token]),
             cluster_id: version.cluster_id.parse().map_err(start)?,
         });
-        let client = serve_clients(listener, &service);
+        let client = serve_clients(listener, &service, monitor);
         Ok(Self {
             service,
             tenures: Mutex::new(Some(tenures)),
@@ -389,6 +400,7 @@ fn replica(
         rng: options.rng.clone(),
         admins: Admins::from_config(&options.config),
         users: Users::new(options.clock.clone()),
+        activity: Default::default(),
         token_periods: crate::ops::delegation_tokens::Periods::from_config(&options.config)
             .map_err(start)?,
     })

@@ -111,7 +111,11 @@ impl OmService {
             }
         }
         let Some(runner) = runner else {
-            let response = Box::pin(observed(&request, self.follower.execute(&request)));
+            let response = Box::pin(observed(
+                &self.replica,
+                &request,
+                self.follower.execute(&request),
+            ));
             return Ok(entry.finish(response.await));
         };
         if request.body.as_ref().is_some_and(Body::is_cancellable) {

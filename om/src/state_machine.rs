@@ -37,6 +37,7 @@ pub struct OmState {
     store: RwLock<Option<Arc<Store>>>,
     dir: PathBuf,
     cache: BlockCache,
+    feed_bytes: usize,
     /// Locked only briefly, because requests query the cache concurrently with apply.
     retry_cache: Mutex<RetryCache>,
     /// The checkpoints of bucket snapshots.
@@ -46,12 +47,16 @@ pub struct OmState {
 impl OmState {
     /// Opens the database `om.db` in `dir`, with at most `checkpoints` of its snapshots open at a time.
     pub fn open(dir: &Path, checkpoints: usize) -> Result<Self> {
-        Self::open_with(dir, checkpoints, DbOptions::default().cache)
+        Self::open_with(dir, checkpoints, (DbOptions::default().cache, 0))
     }
 
-    /// Like [`open`](Self::open), with the given block cache.
-    pub fn open_with(dir: &Path, checkpoints: usize, cache: BlockCache) -> Result<Self> {
-        let store = Arc::new(Store::open(dir, cache.clone())?);
+    /// Like [`open`](Self::open), with the given block cache and size of the change feed.
+    pub fn open_with(
+        dir: &Path,
+        checkpoints: usize,
+        (cache, feed_bytes): (BlockCache, usize),
+    ) -> Result<Self> {
+        let store = Arc::new(Store::open_with_feed(dir, cache.clone(), feed_bytes)?);
         let retry_cache = RetryCache::load(&*store)?;
         let checkpoints = Checkpoints::new(&dir.join(store::NAME), checkpoints);
         complete_last_snapshot(&store, &checkpoints)?;
@@ -61,6 +66,7 @@ impl OmState {
             store: RwLock::new(Some(store)),
             dir: dir.to_owned(),
             cache,
+            feed_bytes,
             retry_cache: Mutex::new(retry_cache),
         })
     }
@@ -102,7 +108,7 @@ impl OmState {
             let key = tables::LAST_COMMAND_KEY.to_vec();
             rows.put(tables::TRANSACTION_INFO.0, key, index);
         }
-        store.write(rows)?;
+        store.write_commands(rows, commands.last().map(|last| last.index))?;
         match commands.last().and_then(snapshot_step) {
             Some(SnapshotStep::Create) => complete_last_snapshot(&store, &self.checkpoints)?,
             Some(SnapshotStep::Reclaim) => self.remove_reclaimed_checkpoints(&store)?,
@@ -162,10 +168,8 @@ impl OmState {
 
 /// Returns whether the log indexes grow strictly, starting above the last applied command.
 fn indexes_grow(store: &Store, commands: &[Command]) -> Result<bool> {
-    let last = store.get_raw(tables::TRANSACTION_INFO, tables::LAST_COMMAND_KEY)?;
-    let last = last.as_deref().and_then(tables::parse_number_key::<1>);
     let new = commands.iter().map(|command| command.index);
-    let indexes = last.into_iter().flatten().chain(new);
+    let indexes = store::last_command(&store.db)?.into_iter().chain(new);
     Ok(indexes.is_sorted_by(|a, b| a < b))
 }
 
@@ -179,8 +183,7 @@ fn snapshot_step(command: &Command) -> Option<SnapshotStep> {
 fn complete_last_snapshot(store: &Store, checkpoints: &Checkpoints) -> Result<()> {
     let last = store.get::<SnapshotRow>(tables::META, tables::LAST_SNAPSHOT_KEY)?;
     let Some(row) = last else { return Ok(()) };
-    let command = store.get_raw(tables::TRANSACTION_INFO, tables::LAST_COMMAND_KEY)?;
-    if command.as_deref() != Some(&row.index.to_be_bytes()) || checkpoints.exists(&row)? {
+    if store::last_command(&store.db)? != Some(row.index) || checkpoints.exists(&row)? {
         return Ok(());
     }
     checkpoints.create(&store.db, &row)
@@ -389,7 +392,8 @@ impl StateMachine for OmState {
         }
         self.checkpoints.close();
         store::swap_in(&self.dir, &dir.join(store::NAME)).map_err(fault)?;
-        let fresh = Store::open(&self.dir, self.cache.clone()).map_err(fault)?;
+        let fresh =
+            Store::open_with_feed(&self.dir, self.cache.clone(), self.feed_bytes).map_err(fault)?;
         *self.retry_cache.lock() = RetryCache::load(&fresh).map_err(fault)?;
         *self.store.write() = Some(Arc::new(fresh));
         Ok(())

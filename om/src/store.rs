@@ -12,6 +12,7 @@ use ozone_kv::{
 
 use crate::apply::BatchOverlay;
 use crate::error::{OmError, Result};
+use crate::monitor::feed::Feed;
 use crate::rows::{Row, Rows};
 use crate::tables::{self, Table};
 
@@ -49,6 +50,7 @@ pub struct Store {
     /// Only [`Store::write`] may change it.
     pub db: Arc<Db>,
     cache: RowCache,
+    pub(crate) feed: Feed,
 }
 
 /// Returns each table with its access pattern.
@@ -70,6 +72,11 @@ pub(crate) fn fault(error: KvError) -> OmError {
 impl Store {
     /// Opens or creates `<dir>/om.db`, with `cache` as its block cache.
     pub fn open(dir: &Path, cache: BlockCache) -> Result<Self> {
+        Self::open_with_feed(dir, cache, 0)
+    }
+
+    /// Like [`open`](Self::open), with a change feed of `feed_bytes`.
+    pub(crate) fn open_with_feed(dir: &Path, cache: BlockCache, feed_bytes: usize) -> Result<Self> {
         let path = dir.join(NAME);
         finish_swap(&RealDisk, &path).map_err(fault)?;
         let options = DbOptions {
@@ -78,6 +85,7 @@ impl Store {
         };
         let db = Db::open(&path, &specs(), options).map_err(fault)?;
         Ok(Self {
+            feed: Feed::new(last_command(&db)?.unwrap_or(0), feed_bytes),
             db: Arc::new(db),
             cache: RowCache::new(CACHED.map(|table| table.0)),
         })
@@ -108,10 +116,19 @@ impl Store {
 
     /// Writes the changes atomically. They are durable only after a flush.
     pub fn write(&self, changes: BatchOverlay) -> Result<()> {
+        self.write_commands(changes, None)
+    }
+
+    /// Like [`write`](Self::write), for the changes of the commands up to the log index `last`.
+    pub(crate) fn write_commands(&self, changes: BatchOverlay, last: Option<u64>) -> Result<()> {
         let batch = changes.into_batch();
         self.cache
             .write(&batch, || self.db.write(&batch, false))
-            .map_err(fault)
+            .map_err(fault)?;
+        if let Some(index) = last {
+            self.feed.publish(index, batch);
+        }
+        Ok(())
     }
 
     /// Returns a view that later writes do not affect.
@@ -212,6 +229,15 @@ impl Rows for Store {
 /// rolls it back.
 pub fn swap_in(dir: &Path, new: &Path) -> Result<()> {
     ozone_kv::swap_in(&RealDisk, &dir.join(NAME), new).map_err(fault)
+}
+
+/// Returns the log index of the last command that was applied.
+pub(crate) fn last_command(db: &Db) -> Result<Option<u64>> {
+    let last = get(db, tables::TRANSACTION_INFO, tables::LAST_COMMAND_KEY)?;
+    Ok(last
+        .as_deref()
+        .and_then(tables::parse_number_key)
+        .map(|[index]| index))
 }
 
 /// Implements [`Rows::get_raw`] for any view.

@@ -54,18 +54,6 @@ pub fn below(rows: &impl Rows, dir: &DirRef, id: u64) -> Result<Usage> {
     Ok(location.and_then(|row| row.usage).unwrap_or_default())
 }
 
-/// Returns the usage of a whole bucket.
-pub fn of_bucket(row: &BucketRow) -> Usage {
-    let signed = |count| i64::try_from(count).unwrap_or(i64::MAX);
-    let state = row.accounting.as_ref();
-    Usage {
-        names: signed(row.used_namespace),
-        space: signed(row.used_bytes),
-        directories: state.map_or(0, |state| state.directories),
-        size: state.map_or(0, |state| state.size),
-    }
-}
-
 impl Apply<'_> {
     /// Adds `change` to the usage of `dir`.
     pub fn account(&mut self, dir: &DirRef, change: Usage) {
@@ -119,7 +107,7 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
         }
         limits::check_bucket(apply, &mut bucket, total)?;
         debug_assert!(
-            apply.is_trial() || !bucket.is_counted() || of_bucket(&bucket).names + total.names >= 0,
+            apply.is_trial() || !bucket.is_counted() || bucket.usage().names + total.names >= 0,
             "the names of bucket {id} underflow"
         );
         bucket.used_namespace = bucket.used_namespace.saturating_add_signed(total.names);

@@ -159,9 +159,16 @@ async fn init_om(options: &OmOptions) -> Result<String, String> {
     })
 }
 
+pub(crate) fn datanode_options(config: Config) -> DatanodeOptions {
+    DatanodeOptions {
+        revision: crate::version::REVISION,
+        ..DatanodeOptions::new(config)
+    }
+}
+
 /// `ozone datanode`.
 pub(crate) async fn datanode(config: Config) -> Result<(), String> {
-    let server = DatanodeServer::start(DatanodeOptions::new(config))
+    let server = DatanodeServer::start(datanode_options(config))
         .await
         .map_err(text)?;
     let registered = server.wait_registered();
@@ -188,5 +195,17 @@ pub(crate) async fn s3g(config: Config) -> Result<(), String> {
     signals::stop().await?;
     server.shutdown().await;
     client.close().await;
+    Ok(())
+}
+
+/// `ozone recon`.
+pub(crate) async fn recon(config: Config) -> Result<(), String> {
+    let mut signals = signals::StopSignals::watch()?;
+    let server = ozone_recon::ReconServer::start(config)
+        .await
+        .map_err(text)?;
+    tracing::info!(address = %server.address(), "Recon is listening");
+    signals.recv().await;
+    server.shutdown().await;
     Ok(())
 }

@@ -3,11 +3,14 @@
 mod admin;
 mod conf;
 mod daemon;
+mod doctor;
 mod generate_docs;
 mod mount;
 mod mount_helper;
 mod output;
+mod profile;
 mod signals;
+mod top;
 mod up;
 mod version;
 
@@ -21,6 +24,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use ozone_cli::{FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs, TenantArgs};
 use ozone_common::config::{Config, ConfigSources};
 use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
+use ozone_common::trace;
 
 /// Large copies allocate and free many MiB-sized buffers, which glibc's allocator does not return to the system.
 #[global_allocator]
@@ -89,6 +93,14 @@ enum Command {
     Datanode,
     /// Runs an S3 gateway.
     S3g,
+    /// Runs Recon, which serves the console and a REST API.
+    Recon,
+    /// Names the problems of a cluster, each with its cause, its effect and the next command.
+    Doctor(doctor::DoctorArgs),
+    /// Shows the throughput, latency, clients and tasks of a cluster.
+    Top(top::TopArgs),
+    /// Shows the calls and files on which a mount spends its time.
+    Profile(profile::ProfileArgs),
     /// Runs administrative commands.
     Admin(admin::AdminArgs),
     /// Manages volumes, buckets, keys and snapshots.
@@ -205,7 +217,12 @@ async fn run(mut args: Args) -> Result<ExitCode, String> {
         args.sets.extend(generic.sets);
     }
     let sources = ConfigSources::of_process(args.conf, args.sets);
-    let config = Config::load(&sources).map_err(|error| error.to_string())?;
+    let loaded = Config::load(&sources).and_then(|config| Ok((trace::start(&config)?, config)));
+    let (exporter, config) = match loaded {
+        Ok(loaded) => loaded,
+        Err(error) if matches!(command, Command::Doctor(_)) => return Ok(doctor::unknown(error)),
+        Err(error) => return Err(error.to_string()),
+    };
     // Scripts take any output of these on stderr for a failure.
     let is_quiet =
         matches!(command, Command::Sh(_) | Command::Fs(_)) && !std::io::stderr().is_terminal();
@@ -217,6 +234,14 @@ async fn run(mut args: Args) -> Result<ExitCode, String> {
     } else {
         LogFormat::Text
     };
+    let outcome = dispatch(command, config, format).await;
+    if let Some(exporter) = exporter {
+        exporter.flush().await;
+    }
+    outcome
+}
+
+async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result<ExitCode, String> {
     let log = |file| {
         init_logging(&LogOptions {
             format,
@@ -239,6 +264,9 @@ async fn run(mut args: Args) -> Result<ExitCode, String> {
         Command::S3(s3) => return Ok(ozone_cli::run_s3(s3, &config).await),
         Command::Freon(freon) => return Ok(ozone_cli::run_freon(freon, &config).await),
         Command::Admin(admin) => return Ok(admin::run(admin, config).await),
+        Command::Doctor(doctor) => return Ok(doctor::run(&doctor, config).await),
+        Command::Top(top) => top::run(&top, config).await,
+        Command::Profile(profile) => profile::run(&profile).await,
         Command::Repair(repair) => return Ok(ozone_cli::run_repair(repair, &config).await),
         Command::Getconf(getconf) => return Ok(conf::run(&getconf, &config)),
         Command::Genconf { dir } => conf::generate(&dir),
@@ -250,6 +278,7 @@ async fn run(mut args: Args) -> Result<ExitCode, String> {
                 Command::Om(om) => daemon::om(om, config).await,
                 Command::Datanode => daemon::datanode(config).await,
                 Command::S3g => daemon::s3g(config).await,
+                Command::Recon => daemon::recon(config).await,
                 Command::Mount(mount) => mount::run(mount, config).await,
                 _ => Ok(()),
             },

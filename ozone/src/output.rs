@@ -20,6 +20,40 @@ pub(crate) fn either(
     }
 }
 
+/// Aligns the cells of `rows` under `header`: the first `numbers` columns to the right, the others to the left.
+/// Control characters are replaced.
+pub(crate) fn table<const N: usize>(
+    header: [&str; N],
+    numbers: usize,
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
+    let rows = rows
+        .into_iter()
+        .map(|row| row.map(|cell| ozone_recon::doctor::printable(&cell)));
+    let rows: Vec<_> = [header.map(str::to_owned)]
+        .into_iter()
+        .chain(rows)
+        .collect();
+    let widths: [usize; N] = std::array::from_fn(|at| {
+        rows.iter()
+            .map(|row| row[at].chars().count())
+            .max()
+            .unwrap_or(0)
+    });
+    let line = |row: &[String; N]| {
+        let cells = row
+            .iter()
+            .zip(widths)
+            .enumerate()
+            .map(|(at, (cell, width))| match at < numbers {
+                true => format!("{cell:>width$}"),
+                false => format!("{cell:<width$}"),
+            });
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
 fn write_line(out: &mut impl Write, text: impl Display) -> Result<(), String> {
     let written = writeln!(out, "{text}").and_then(|()| out.flush());
     written.map_err(|error| format!("standard output: {error}"))

@@ -2,12 +2,14 @@
 
 use crate::output;
 
+pub(crate) const REVISION: &str = env!("OZONE_REVISION");
+
 /// Prints the version and build information.
 pub(crate) fn print() -> Result<(), String> {
     output::line(format_args!(
         "Ozone (Rust) {}\nRevision: {}\nLayout versions: OM {}\nPlatform: {}-{}\nDebug assertions: {}",
         env!("CARGO_PKG_VERSION"),
-        env!("OZONE_REVISION"),
+        REVISION,
         ozone_om::layout::LAYOUT_VERSION,
         std::env::consts::OS,
         std::env::consts::ARCH,

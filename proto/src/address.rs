@@ -7,6 +7,8 @@ use crate::hdds::{self, DatanodeDetailsProto, PipelineId};
 pub const CLIENT_PORT: &str = "STANDALONE";
 /// Name of the datanode port for Raft and other peer requests.
 pub const PEER_PORT: &str = "RATIS_SERVER";
+/// Name of the datanode port for metrics and health.
+pub const HTTP_PORT: &str = "HTTP";
 
 impl DatanodeDetailsProto {
     /// Returns `host:port` for the named port, or `None` if the datanode has no such port.

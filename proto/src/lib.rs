@@ -30,6 +30,9 @@ mod generated {
         pub mod local {
             tonic::include_proto!("ozone.local");
         }
+        pub mod monitor {
+            tonic::include_proto!("ozone.monitor");
+        }
         pub mod namespace {
             tonic::include_proto!("ozone.namespace");
         }
@@ -46,6 +49,7 @@ mod commit;
 mod lock;
 pub mod native_acl;
 mod quota;
+pub mod space;
 mod verbs;
 
 pub use generated::hadoop::hdds;
@@ -53,13 +57,15 @@ pub use generated::hadoop::hdds;
 pub use generated::hadoop::ozone as om;
 /// The short-circuit protocol between a client and a datanode on the same host.
 pub use generated::ozone::local;
+/// The reports of servers, and the OM's change feed.
+pub use generated::ozone::monitor;
 /// The OM's table rows and POSIX operations.
 pub use generated::ozone::namespace;
 /// The internal protocols of SCM and datanodes.
 pub use generated::ozone::scm;
 
 /// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
-pub const CLIENT_VERSION: u32 = 3;
+pub const CLIENT_VERSION: u32 = 4;
 
 /// A fencing token that no stamp voids: that of stores to a shared mapping, which have no quota reserved either.
 pub const UNFENCED: u64 = u64::MAX;

@@ -154,6 +154,23 @@ impl InodeShare {
 }
 
 impl BucketRow {
+    /// Returns the object id.
+    pub fn id(&self) -> u64 {
+        self.inode.as_ref().map_or(0, |inode| inode.object_id)
+    }
+
+    /// Returns the usage of the whole bucket.
+    pub fn usage(&self) -> Usage {
+        let signed = |count| i64::try_from(count).unwrap_or(i64::MAX);
+        let state = self.accounting.as_ref();
+        Usage {
+            names: signed(self.used_namespace),
+            space: signed(self.used_bytes),
+            directories: state.map_or(0, |state| state.directories),
+            size: state.map_or(0, |state| state.size),
+        }
+    }
+
     pub fn quota(&self) -> Quota {
         Quota::from_signed(self.quota_bytes, self.quota_namespace)
     }

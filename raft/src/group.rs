@@ -6,6 +6,7 @@ mod comparison;
 mod consistency;
 mod membership;
 mod open;
+mod report;
 mod service;
 mod status;
 mod tenure;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use http::HeaderMap;
 use ozone_client::wire::om::LookupS3SecretResponse;
 use ozone_client::{Claims, Client, Objects};
-use ozone_common::caller::Caller;
+use ozone_common::caller::{Caller, short_name};
 use parking_lot::Mutex;
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::{S3Request, S3Result, s3_error};
@@ -138,11 +138,6 @@ fn check_session(key: &LookupS3SecretResponse, headers: &HeaderMap) -> S3Result<
         true => Ok(()),
         false => Err(s3_error!(ExpiredToken, "The provided token has expired")),
     }
-}
-
-/// Returns the user name of an access id, which may be a Kerberos principal (`user/host@REALM`).
-pub(crate) fn short_name(access_id: &str) -> &str {
-    access_id.split(['@', '/']).next().unwrap_or_default()
 }
 
 /// Resolves an access id to a user. The user database lookup blocks.

@@ -5,10 +5,10 @@ use ozone_client::objects::{NewBucket, Page};
 use ozone_client::proto::{AclEntry, AclType};
 use ozone_client::wire::om::{Status, VolumeInfo};
 use ozone_client::{ClientError, Objects};
+use ozone_common::caller::short_name;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::auth::short_name;
 use crate::body_digests;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};

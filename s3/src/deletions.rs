@@ -74,7 +74,7 @@ impl Deletions {
             let id = batch.first().and_then(|first| first.request_id.clone());
             let (keys, replies): (_, Vec<_>) = batch.into_iter().map(|d| (d.key, d.reply)).unzip();
             let outcome = objects.delete_objects(&scope.volume, &scope.bucket, keys);
-            let outcome = request::proceed("s3", id.as_deref(), outcome);
+            let outcome = request::proceed(("s3", "s3"), id.as_deref(), outcome);
             // A panic must not leave the scope without a sender.
             let Ok(outcome) = AssertUnwindSafe(outcome).catch_unwind().await else {
                 continue;

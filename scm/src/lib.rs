@@ -51,6 +51,5 @@ pub use issue::{CertificateFor, issue};
 pub use layout::{Identity, LAYOUT_VERSION, Layout};
 #[doc(hidden)]
 pub use lock::enforce_lock_order;
-pub use node::space::Space;
 pub use server::{Addresses, ScmOptions, ScmServer};
 pub use setup::{bootstrap, bootstrap_unless_primary, init, init_if_primary};

@@ -120,7 +120,11 @@ impl Scm {
         let changed = {
             let mut report_sequence = report_sequence.lock();
             match report_sequence.heartbeat(request.incarnation, request.sequence) {
-                ReportOrder::Next => self.apply_reports(id, &request),
+                ReportOrder::Next => {
+                    self.nodes
+                        .set_report(id, request.report.clone(), self.clock.wall_ms());
+                    self.apply_reports(id, &request)
+                }
                 // The datanode no longer waits for this response, so commands in it would be lost.
                 ReportOrder::Late => return Ok(HeartbeatResponse::default()),
                 ReportOrder::OtherIncarnation => return Ok(reregister),
@@ -258,6 +262,6 @@ impl Scm {
     }
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -37,9 +37,18 @@ const PASS_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of containers that a task handles before it yields.
 pub(crate) const CONTAINER_PAGE: usize = 1000;
 
+/// The machine of an SCM, as far as its report describes it.
+pub(crate) struct Host {
+    pub(crate) transport: ozone_security::tls::Transport,
+    pub(crate) disk: Arc<dyn ozone_common::disk::Disk>,
+    /// The directories of the database and the log.
+    pub(crate) directories: Vec<std::path::PathBuf>,
+}
+
 /// A running SCM.
 pub(crate) struct Scm {
     pub(crate) identity: Identity,
+    pub(crate) host: Host,
     /// Connections to the other SCMs.
     pub(crate) channels: Channels,
     pub(crate) settings: Settings,

@@ -11,7 +11,7 @@ use ozone_common::audit::AuditLog;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, HostPort};
 use ozone_common::disk::{Disk, RealDisk};
-use ozone_common::http::{Health, HttpServer, health_check};
+use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
 use ozone_common::worker::Workers;
@@ -214,8 +214,14 @@ impl ScmServer {
         let ratis = ratis.serve(Routes::new(replication));
         let renewal = opened.own.take();
         let members = opened.members.clone();
-        let channels = Channels::new(options.net.clone(), context.transport.client.clone());
-        let scm = Self::assemble(&options, opened, &host, ratis_address, channels).await?;
+        let scm = Self::assemble(
+            &options,
+            opened,
+            &host,
+            ratis_address,
+            context.transport.clone(),
+        )
+        .await?;
         let listeners = Listeners::bind(&context, &options.config, &members).await?;
         let logins = login::bind(&*options.net, &options.config, &members).await?;
         let http = start_http(&options, &scm, &members).await?;
@@ -261,7 +267,7 @@ impl ScmServer {
         opened: StartupState,
         host: &Arc<RaftHost>,
         ratis: SocketAddr,
-        channels: Channels,
+        transport: ozone_security::tls::Transport,
     ) -> Result<Arc<Scm>, StartError> {
         let group = group::open(options, &opened, host, ratis).await?;
         let StartupState {
@@ -269,6 +275,7 @@ impl ScmServer {
             identity,
             store,
             authority,
+            layout,
             ..
         } = opened;
         let clock = options.clock.clone();
@@ -279,7 +286,12 @@ impl ScmServer {
             settings.health_interval + PAUSE_THRESHOLD,
         );
         let scm = Arc::new(Scm {
-            channels,
+            channels: Channels::new(options.net.clone(), transport.client.clone()),
+            host: crate::scm::Host {
+                transport,
+                disk: options.disk.clone(),
+                directories: vec![layout.db, layout.ratis],
+            },
             rng: options.rng.clone(),
             log: Log::new(group),
             nodes: Nodes::new(settings.health_timeouts, first_command, uptime),
@@ -389,12 +401,14 @@ async fn start_http(
         };
         async move { health }
     });
-    let started = HttpServer::start(
-        options.net.as_ref(),
-        (resolved, secure),
+    let daemon = Monitoring {
+        names: ("StorageContainerManager", "SCMMetrics"),
+        prefix: "scm_",
+        config: options.config.clone(),
+        secure,
         health,
-        axum::Router::new(),
-    );
+    };
+    let started = HttpServer::monitor(options.net.as_ref(), resolved, daemon);
     started.await.map_err(|error| StartError::Bind {
         what: WHAT,
         reason: error.hint(&key),

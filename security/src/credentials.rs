@@ -20,6 +20,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ozone_proto::monitor::CertificateReport;
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -91,6 +92,11 @@ impl fmt::Debug for Credentials {
     }
 }
 
+fn end_ms(certificate: &CertificateDer<'_>) -> Result<u64, CredentialError> {
+    let seconds = parse(certificate)?.validity().not_after.timestamp();
+    Ok(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000))
+}
+
 impl Credentials {
     /// Combines a key, its certificate and the CA certificates in any order. Fails if the key does not match or the
     /// chain is incomplete.
@@ -136,8 +142,17 @@ impl Credentials {
 
     /// Returns the certificate's expiry time in ms since the epoch.
     pub fn expires_ms(&self) -> Result<u64, CredentialError> {
-        let seconds = parse(&self.certificate)?.validity().not_after.timestamp();
-        Ok(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000))
+        end_ms(&self.certificate)
+    }
+
+    /// Describes when the certificate and its authorities expire.
+    pub(crate) fn report(&self) -> Result<CertificateReport, CredentialError> {
+        let above: Result<Vec<_>, _> = self.authorities().iter().map(end_ms).collect();
+        Ok(CertificateReport {
+            expires_ms: self.expires_ms()?,
+            lifetime_ms: u64::try_from(self.lifetime()?.as_millis()).unwrap_or(u64::MAX),
+            authority_expires_ms: above?.into_iter().min().unwrap_or(u64::MAX),
+        })
     }
 
     /// Returns the certificate's validity period, without the allowance for clock skew.

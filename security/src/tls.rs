@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use ozone_proto::monitor::ServerReport;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_rpc::server::ListenerIdentity;
 use rustls::client::Resumption;
@@ -29,6 +30,7 @@ pub struct Transport {
     pub client: ClientIdentity,
     /// The cluster id in the certificate. Empty for plaintext.
     pub cluster_id: String,
+    live: Option<Arc<LiveCredentials>>,
 }
 
 impl Transport {
@@ -38,6 +40,7 @@ impl Transport {
             listener: ListenerIdentity::Plaintext,
             client: ClientIdentity::Plaintext,
             cluster_id: String::new(),
+            live: None,
         }
     }
 
@@ -51,7 +54,20 @@ impl Transport {
             listener: ListenerIdentity::Tls(server_config(live)?),
             client: ClientIdentity::Tls(client_config(live)?),
             cluster_id: owner.cluster_id,
+            live: Some(live.clone()),
         })
+    }
+
+    /// Describes the server that has this transport, at its time `wall_ms`.
+    pub fn report(&self, wall_ms: u64) -> ServerReport {
+        ServerReport {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            wall_ms,
+            certificate: self
+                .live
+                .as_ref()
+                .and_then(|live| live.credentials().report().ok()),
+        }
     }
 }
 

@@ -37,6 +37,8 @@ pub struct ClusterOptions {
     pub dir: Option<PathBuf>,
     /// Further environment variables.
     pub environment: Vec<(&'static str, PathBuf)>,
+    /// Whether Recon runs.
+    pub recon: bool,
 }
 
 impl Default for ClusterOptions {
@@ -47,6 +49,7 @@ impl Default for ClusterOptions {
             sets: Vec::new(),
             dir: None,
             environment: Vec::new(),
+            recon: false,
         }
     }
 }
@@ -179,6 +182,7 @@ impl Cluster {
         command
             .arg("--datanodes")
             .arg(self.options.datanodes.to_string());
+        command.args((!self.options.recon).then_some("--no-recon"));
         if let Some(replicas) = self.options.replication {
             command.args(["--replication", replicas]);
         }
@@ -261,6 +265,16 @@ impl Cluster {
     /// The OM's HTTP port, for metrics and health.
     pub fn om_http(&self) -> u16 {
         self.running.as_ref().expect("the cluster runs").om_http
+    }
+
+    /// The port of Recon's console and API.
+    pub fn recon_port(&self) -> u16 {
+        let line = self
+            .summary()
+            .iter()
+            .find(|line| line.starts_with("  console"));
+        let port = line.and_then(|line| line.rsplit(':').next()?.parse().ok());
+        port.unwrap_or_else(|| panic!("Recon does not run: {line:?}"))
     }
 
     /// The lines of the startup summary.

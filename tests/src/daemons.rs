@@ -41,6 +41,8 @@ pub enum Daemon {
     Datanode(usize),
     /// `ozone scm`.
     Scm,
+    /// `ozone recon`, which only [`Daemons::start_one`] starts.
+    Recon,
 }
 
 impl fmt::Display for Daemon {
@@ -51,6 +53,7 @@ impl fmt::Display for Daemon {
             Self::OmNode(n) => write!(f, "om{n}"),
             Self::Datanode(n) => write!(f, "datanode-{n}"),
             Self::Scm => f.write_str("scm"),
+            Self::Recon => f.write_str("recon"),
         }
     }
 }
@@ -152,6 +155,18 @@ impl Daemons {
         }
     }
 
+    /// Formats and starts SCM with security on. Servers that start later can join, and commands run as root.
+    pub fn start_secure_scm(&mut self) {
+        self.succeed(&["scm", "--init"]);
+        self.start_one(Daemon::Scm);
+        let [join, root] =
+            ["join.pem", "shell.pem"].map(|name| self.dir().join(name).display().to_string());
+        self.succeed(&["admin", "cert", "join", &join]);
+        self.succeed(&["admin", "cert", "client", "root", &root]);
+        self.set("ozone.security.join.certificate.file", &join);
+        self.set("ozone.security.client.certificate.file", &root);
+    }
+
     fn write_site(&self) {
         site::write(&self.site_file(), &self.site);
     }
@@ -185,6 +200,12 @@ impl Daemons {
     pub fn set(&mut self, key: &str, value: &str) {
         self.site.insert(key.to_owned(), value.to_owned());
         self.write_site();
+    }
+
+    /// The value of a property of one datanode.
+    pub fn datanode_property(&self, datanode: usize, key: &str) -> &str {
+        let mut own = self.datanodes[datanode - 1].iter();
+        &own.find(|(known, _)| known == key).expect("a property").1
     }
 
     /// Sets a property of one datanode, for its next start.
@@ -238,6 +259,7 @@ impl Daemons {
         match daemon {
             Daemon::Scm => self.command(&["scm"]),
             Daemon::Om => self.command(&["om"]),
+            Daemon::Recon => self.command(&["recon"]),
             Daemon::OmNode(n) => self.om_command(n, &[]),
             Daemon::Datanode(n) => {
                 let mut command = self.command(&["datanode"]);
@@ -267,6 +289,13 @@ impl Daemons {
 
     /// Like [`spawn`](Self::spawn), with further arguments.
     pub fn spawn_with(&mut self, daemon: Daemon, args: &[&str]) {
+        let mut command = self.daemon_command(daemon);
+        command.args(args);
+        self.spawn_command(daemon, command);
+    }
+
+    /// Like [`spawn`](Self::spawn), with a changed [`daemon_command`](Self::daemon_command).
+    pub fn spawn_command(&mut self, daemon: Daemon, mut command: Command) {
         assert!(
             !self.running.contains_key(&daemon),
             "{daemon} is already running"
@@ -279,14 +308,12 @@ impl Daemons {
             .append(true)
             .open(self.log_file(daemon))
             .expect("a log");
-        let mut command = self.daemon_command(daemon);
         if self.options.log_requests {
             command
                 .arg("--log-json")
                 .env("OZONE_LOGLEVEL", REQUEST_LOG_FILTER);
         }
         let child = command
-            .args(args)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -348,6 +375,7 @@ impl Daemons {
         let address = match daemon {
             Daemon::Scm => self.property("ozone.scm.http-address"),
             Daemon::Om => self.property("ozone.om.http-address"),
+            Daemon::Recon => self.property("ozone.recon.http-address"),
             Daemon::OmNode(n) => self.om_property("ozone.om.http-address", n),
             Daemon::Datanode(n) => &self.datanodes[n - 1][0].1,
             Daemon::Mount => panic!("a mount has no HTTP server"),

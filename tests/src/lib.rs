@@ -12,6 +12,7 @@ pub mod content;
 pub mod corrupt;
 pub mod credentials;
 pub mod daemons;
+pub mod doctor;
 pub mod freeze;
 pub mod http;
 pub mod kdc;

@@ -9,6 +9,7 @@ use crate::DaemonOptions;
 pub(crate) const SITE_PORTS: &[(&str, &str)] = &[
     ("ozone.scm.http-address", "127.0.0.1:"),
     ("ozone.om.http-address", "127.0.0.1:"),
+    ("ozone.recon.http-address", "127.0.0.1:"),
     ("ozone.scm.client.address", "127.0.0.1:"),
     ("ozone.scm.datanode.address", "127.0.0.1:"),
     ("ozone.scm.block.client.address", "127.0.0.1:"),

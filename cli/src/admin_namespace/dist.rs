@@ -4,20 +4,12 @@ use ozone_client::Client;
 use ozone_client::namespace::dir_of;
 use ozone_client::objects::KeyName;
 use ozone_client::proto::{DirRef, InodeKind};
+use ozone_common::size_bins::{BINS, bin_of, end_of};
 use serde_json::json;
 
 use super::{directory, size};
 use crate::error::Result;
 use crate::output::{print_json, print_line};
-
-/// The first bin ends at 1 KB and each further one at twice that, as in Recon. The last has no end.
-const BINS: usize = 41;
-const FIRST_END: u64 = 1 << 10;
-
-fn bin_of(size: u64) -> usize {
-    let doublings = (size / FIRST_END).checked_ilog2();
-    doublings.map_or(0, |it| it as usize + 1).min(BINS - 1)
-}
 
 async fn count(client: &Client, top: DirRef) -> Result<[u64; BINS]> {
     let (mut bins, mut pages) = ([0; BINS], vec![(top, Vec::new())]);
@@ -52,7 +44,7 @@ pub(super) async fn print(client: &Client, path: KeyName<'_>, as_json: bool) -> 
     }
     let mut lines = vec!["File Size Distribution".to_owned()];
     for (at, files) in bins.into_iter().enumerate().filter(|(_, files)| *files > 0) {
-        let end = (FIRST_END << at).cast_signed();
+        let end = end_of(at).cast_signed();
         let start = size(if at == 0 { 0 } else { end / 2 });
         let end = if at == BINS - 1 {
             "any".to_owned()
@@ -63,15 +55,4 @@ pub(super) async fn print(client: &Client, path: KeyName<'_>, as_json: bool) -> 
         lines.push(format!("  {start} - {end} : {percent:.2}% ({files})"));
     }
     print_line(&lines.join("\n")).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bin_includes_its_start_and_excludes_its_end() {
-        let sizes = [0, 1023, 1024, 2047, 2048, 1 << 20, u64::MAX];
-        assert_eq!(sizes.map(bin_of), [0, 0, 1, 1, 2, 11, BINS - 1]);
-    }
 }

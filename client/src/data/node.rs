@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dashmap::DashMap;
 use futures::future::join_all;
-use ozone_common::request::current_id;
+use ozone_common::request::current_context;
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_client::XceiverClientProtocolServiceClient;
 use ozone_proto::hdds::datanode::{
     ContainerCommandRequestProto as Request, ContainerCommandResponseProto as Response,
@@ -106,7 +106,7 @@ impl Datanodes {
     ) -> PendingCall {
         let call = self.last_call.fetch_add(1, Ordering::Relaxed) + 1;
         request.call_id = Some(call);
-        request.trace_id = current_id();
+        request.trace_id = current_context();
         request.client_id = Some(self.client_id.clone());
         request.datanode_uuid.clone_from(&to.uuid);
         let (sender, responses) = unbounded_channel();

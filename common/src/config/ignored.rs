@@ -78,7 +78,6 @@ pub const IGNORED: &[&str] = &[
     "hdds.scm.unknown-container.action",
     "hdds.scm.wait.time.after.safemode.exit",
     "hdds.secret.key.algorithm",
-    "hdds.tracing.enabled",
     "hdds.x509.ca.rotation.enabled",
     "hdds.x509.signature.algorithm",
     "hdds.xframe.enabled",
@@ -189,10 +188,8 @@ pub const IGNORED: &[&str] = &[
     "ozone.recon.administrators",
     "ozone.recon.administrators.groups",
     "ozone.recon.datanode.address",
-    "ozone.recon.db.dir",
     "ozone.recon.heatmap.enable",
     "ozone.recon.heatmap.provider",
-    "ozone.recon.http-address",
     "ozone.recon.https-address",
     "ozone.recon.om.db.dir",
     "ozone.recon.om.snapshot.task.initial.delay",
@@ -255,7 +252,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.snapshot.defrag.service.interval",
     "ozone.snapshot.filtering.service.interval",
     "ozone.snapshot.key.deleting.limit.per.task",
-    "ozone.tracing.enabled",
     "recon.om.delta.update.limit",
 ];
 

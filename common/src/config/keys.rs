@@ -148,6 +148,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.decommissioned.nodes", "", Kind::List, "ozone.om.decommissioned.nodes.<service>: node ids that have left that OM service.").per_node(),
     KeySpec::new("ozone.om.ratis.log.purge.gap", "50000", Kind::Int, "Number of entries between purges of the OM's Raft log. An OM that lags by more gets a checkpoint.").above_zero(),
     KeySpec::new("ozone.om.ratis.segment.size", "8MB", Kind::Size, "Size of one file of the OM's Raft log.").above_zero(),
+    KeySpec::new("ozone.om.change.feed.size", "32MB", Kind::Size, "Memory for recent changes. If Recon lags by more, it copies the namespace again."),
     KeySpec::new("ozone.om.checksum.interval", "24h", Kind::Duration, "How often the leader compares the checksums of all OMs. Each OM reads its whole database.").above_zero(),
     KeySpec::new("ozone.om.ratis.port", "9872", Kind::Int, "Port on which OMs replicate to one another.").per_node(),
     KeySpec::new("ozone.om.lease.soft.limit", "60s", Kind::Duration, "After this long without renewal another client may take over an open key.").unused(),
@@ -229,6 +230,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.container.report.interval", "60m", Kind::Duration, "How often a datanode reports all its containers.").above_zero(),
     KeySpec::new("hdds.pipeline.report.interval", "60s", Kind::Duration, "How often a datanode reports its pipelines.").unused(),
     KeySpec::new("hdds.datanode.volume.min.free.space", "1GB", Kind::Size, "Space that stays free on each data disk."),
+    KeySpec::new("hdds.datanode.fill.rate.window", "6h", Kind::Duration, "Time over which a datanode measures how fast its disks fill.").above_zero(),
     KeySpec::new("hdds.datanode.failed.data.volumes.tolerated", "0", Kind::Int, "Number of failed disks that a datanode tolerates."),
     KeySpec::new("hdds.datanode.metadata.rocksdb.cache.size", "64MB", Kind::Size, "Block cache shared by the databases of a datanode."),
     KeySpec::new("hdds.datanode.replication.streams.limit", "10", Kind::Int, "Maximum number of concurrent container transfers.").above_zero(),
@@ -286,6 +288,14 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.administrators.groups", "", Kind::List, "Groups whose members are administrators at the OM."),
     KeySpec::new("ozone.readonly.administrators", "", Kind::List, "Users with read access to everything."),
     KeySpec::new("ozone.readonly.administrators.groups", "", Kind::List, "Groups with read access to everything."),
+
+    // Recon and tracing.
+    KeySpec::address("ozone.recon.http-address", "127.0.0.1:9888", 9888, "Address of Recon's API and console."),
+    KeySpec::dirs("ozone.recon.db.dir", "ozone.metadata.dirs", "recon", "Recon's copy of the namespace. It can be deleted while Recon is stopped."),
+    KeySpec::new("ozone.recon.session.lifetime", "8h", Kind::Duration, "How long a sign-in to the console lasts.").above_zero(),
+    KeySpec::new("ozone.tracing.enabled", "false", Kind::Bool, "Whether sampled traces are exported.").alias(&["hdds.tracing.enabled"]),
+    KeySpec::new("ozone.tracing.endpoint", "http://127.0.0.1:4318", Kind::Text, "Receiver of OTLP over HTTP. Unless it is set, OTEL_EXPORTER_OTLP_ENDPOINT takes precedence."),
+    KeySpec::new("ozone.tracing.sampler", "0.001", Kind::Fraction, "Share of requests that are traced."),
 
     // S3.
     KeySpec::address("ozone.s3g.http-address", "127.0.0.1:9878", 9878, "Address of the S3 gateway."),

@@ -21,6 +21,7 @@ pub use error::{ConfigError, Source};
 pub use ha::{ServiceNode, om_nodes, own_node, scm_addresses, scm_nodes};
 pub use keys::{KEYS, KeySpec, Kind};
 pub use load::ConfigSources;
+pub(crate) use xml::format as format_site_file;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Entry {

@@ -1,33 +1,77 @@
 //! The storage and container reports of a heartbeat.
 
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ozone_proto::monitor::DatanodeReport;
 use ozone_proto::scm::{ContainerReplica, StorageReport};
 
+use super::Heartbeats;
 use crate::container::State;
 use crate::node::{Node, run_blocking};
 
 /// How long a heartbeat waits for disk usage.
 const STORAGE_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+const SECONDS_PER_DAY: f64 = 86_400.0;
+
+/// The free space of a disk at the starts of the last two windows, with their monotonic times.
+struct Trend {
+    older: Option<(Duration, u64)>,
+    newer: (Duration, u64),
+}
+
+impl Trend {
+    /// Returns the daily loss of free space, over one to two windows.
+    fn daily_growth(&mut self, (now, remaining): (Duration, u64), window: Duration) -> u64 {
+        if now >= self.newer.0 + window {
+            self.older = Some(std::mem::replace(&mut self.newer, (now, remaining)));
+        }
+        let rate = |(then, before): (Duration, u64)| {
+            before.saturating_sub(remaining) as f64 / (now - then).as_secs_f64()
+        };
+        (self.older.map_or(0.0, rate) * SECONDS_PER_DAY) as u64
+    }
+}
 
 /// Collects storage reports. While a disk is stalled, the previous reports are sent again.
-#[derive(Default)]
 pub(super) struct StorageReporter {
+    window: Duration,
+    /// By location.
+    trends: HashMap<String, Trend>,
     last: Vec<StorageReport>,
     /// The running query. There is at most one, because each occupies a thread until the disk responds.
     pending: Option<BoxFuture<'static, Vec<StorageReport>>>,
 }
 
 impl StorageReporter {
+    /// `window`: the time over which the rate at which a disk fills is measured.
+    pub(super) fn new(window: Duration) -> Self {
+        Self {
+            window,
+            trends: HashMap::new(),
+            last: Vec::new(),
+            pending: None,
+        }
+    }
+
     pub(super) async fn report(&mut self, node: &Arc<Node>) -> Vec<StorageReport> {
         let query = || storage(node.clone()).boxed();
         let pending = self.pending.get_or_insert_with(query);
         if let Ok(reports) = tokio::time::timeout(STORAGE_REPORT_TIMEOUT, pending).await {
             self.pending = None;
             self.last = reports;
+            for report in &mut self.last {
+                let sample = (node.clock.monotonic(), report.remaining);
+                let trend = self.trends.entry(report.location.clone()).or_insert(Trend {
+                    older: None,
+                    newer: sample,
+                });
+                report.daily_growth = trend.daily_growth(sample, self.window);
+            }
         }
         self.last.clone()
     }
@@ -43,6 +87,35 @@ async fn storage(node: Arc<Node>) -> Vec<StorageReport> {
     });
     // Fails only at shutdown, when no report is needed.
     reports.await.unwrap_or_default()
+}
+
+/// Describes the datanode from memory.
+pub(super) fn datanode(heartbeats: &Heartbeats) -> DatanodeReport {
+    let Heartbeats {
+        node,
+        transport,
+        interval,
+        ..
+    } = heartbeats;
+    let stalled = node
+        .volumes
+        .get()
+        .into_iter()
+        .flat_map(|volumes| volumes.iter())
+        .filter(|volume| volume.is_stalled());
+    DatanodeReport {
+        server: Some(transport.report(node.clock.wall_ms())),
+        heartbeat_interval_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
+        read_bytes: node.traffic.read.load(Ordering::Relaxed),
+        written_bytes: node.traffic.written.load(Ordering::Relaxed),
+        log_bytes: node.traffic.log_bytes.load(Ordering::Relaxed),
+        started_ms: heartbeats.started_ms,
+        revision: heartbeats.revision.to_owned(),
+        layout_version: crate::layout::LAYOUT_VERSION,
+        stalled: stalled
+            .map(|volume| volume.dir().display().to_string())
+            .collect(),
+    }
 }
 
 /// Returns the change counter and reports of all containers.

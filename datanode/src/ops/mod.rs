@@ -97,7 +97,7 @@ pub(crate) async fn handle(
     let name = name(request.cmd_type);
     let id = request.trace_id.clone();
     let work = execute(name, node, request, (turn, responses));
-    proceed(name, id.as_deref(), work).await;
+    proceed(("datanode", name), id.as_deref(), work).await;
 }
 
 async fn execute(

@@ -75,7 +75,7 @@ async fn stage_direct_writes(call: &Call, local: i64, chunks: Vec<Chunk>) -> OpR
         container.stage_direct_writes(local, &chunks)
     });
     let bytes = staged.await?;
-    metrics::counter!(metric::DATANODE_WRITE_BYTES).increment(bytes);
+    call.node.traffic.count_written(bytes);
     metrics::counter!(metric::DATANODE_SHORT_CIRCUIT_WRITE_BYTES).increment(bytes);
     Ok(())
 }

@@ -81,6 +81,7 @@ impl Reader<'_> {
         let prefetch = move |_: &Container| plan.prefetch(index);
         let (length, piece) = on_container(&self.container, Lane::Read, prefetch).await?;
         metrics::counter!(metric::DATANODE_SHORT_CIRCUIT_READ_BYTES).increment(length);
+        self.call.node.traffic.count_read(length);
         Ok(response(piece, last, Some(length)))
     }
 
@@ -97,6 +98,7 @@ impl Reader<'_> {
         match &read {
             Ok(piece) => {
                 metrics::counter!(metric::DATANODE_READ_BYTES).increment(piece.data.len() as u64);
+                self.call.node.traffic.count_read(piece.data.len() as u64);
             }
             Err(_) => self.check_for_damage(index).await?,
         }

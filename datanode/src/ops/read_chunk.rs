@@ -27,6 +27,7 @@ pub(super) async fn run(call: &Call, request: ReadChunkRequestProto) -> OpResult
     let work = move |container: &Container| read(container, local, bcsid, (offset, len));
     let data = on_container(&container, Lane::Read, work).await?;
     metrics::counter!(metric::DATANODE_READ_BYTES).increment(data.len() as u64);
+    call.node.traffic.count_read(data.len() as u64);
     Ok(Response::ReadChunk(ReadChunkResponseProto {
         block_id: block,
         chunk_data: request.chunk_data,

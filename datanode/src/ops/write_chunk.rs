@@ -163,7 +163,7 @@ async fn write(call: &Call, block: DatanodeBlockId, chunk: Chunk, data: Bytes) -
             run_blocking(move || node.get_or_create_container(id, &pipeline, 1)).await?
         }
     };
-    metrics::counter!(metric::DATANODE_WRITE_BYTES).increment(data.len() as u64);
+    call.node.traffic.count_written(data.len() as u64);
     let work = move |container: &Container| container.write_chunk(block.local_id, &chunk, &data);
     on_container(&container, Lane::Write, work).await
 }

@@ -10,7 +10,13 @@ use super::{Fuse, reply};
 use crate::vfs::dir::DirEntry;
 
 impl Fuse {
-    pub(super) fn list(&self, req: &Request, fh: FileHandle, offset: u64, reply: ReplyDirectory) {
+    pub(super) fn list(
+        &self,
+        req: &Request,
+        (ino, fh): (INodeNo, FileHandle),
+        offset: u64,
+        reply: ReplyDirectory,
+    ) {
         let (vfs, caller) = (self.vfs.clone(), caller_of(req));
         let work = async move {
             let mut reply = reply;
@@ -28,13 +34,13 @@ impl Fuse {
                 Err(error) => reply::refuse("readdir", reply, &error),
             }
         };
-        self.start(req, "readdir", work);
+        self.start(req, ("readdir", ino.0), work);
     }
 
     pub(super) fn list_plus(
         &self,
         req: &Request,
-        fh: FileHandle,
+        (ino, fh): (INodeNo, FileHandle),
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
@@ -47,6 +53,6 @@ impl Fuse {
                 Err(error) => reply::refuse("readdirplus", reply, &error),
             }
         };
-        self.start(req, "readdirplus", work);
+        self.start(req, ("readdirplus", ino.0), work);
     }
 }

@@ -96,7 +96,7 @@ impl Fuse {
         };
         self.run(
             request,
-            "getlk",
+            ("getlk", arguments.open.ino),
             reply,
             work,
             |reply, conflict| match conflict {
@@ -120,11 +120,11 @@ impl Fuse {
         let vfs = self.vfs.clone();
         if unlock {
             let work = async move { vfs.unlock(open, lock).await };
-            return self.run(request, "unlock", reply, work, done);
+            return self.run(request, ("unlock", open.ino), reply, work, done);
         }
         let interrupted = self.interrupted(request, blocking);
         let work = async move { vfs.lock(open, lock, blocking, interrupted).await };
-        self.run(request, "setlk", reply, work, done);
+        self.run(request, ("setlk", open.ino), reply, work, done);
     }
 
     pub(super) fn flush_file(
@@ -139,7 +139,7 @@ impl Fuse {
             let flushed = vfs.flush(&caller, open.handle).await;
             flushed.and(vfs.close_locks(open, owner.0).await)
         };
-        self.run(request, "flush", reply, work, done);
+        self.run(request, ("flush", open.ino), reply, work, done);
     }
 
     pub(super) fn release_file(&self, request: &Request, open: OpenFile, reply: ReplyEmpty) {
@@ -148,6 +148,6 @@ impl Fuse {
             let unlocked = vfs.release_locks(open).await;
             vfs.release(open.handle).await.and(unlocked)
         };
-        self.run(request, "release", reply, work, done);
+        self.run(request, ("release", open.ino), reply, work, done);
     }
 }

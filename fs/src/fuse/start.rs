@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
@@ -17,16 +18,17 @@ use tokio::runtime::Handle;
 use super::Fuse;
 use super::reply::{self, Refuse};
 use crate::errno::Result;
+use crate::profile::Profiler;
 
 /// Copying this much takes longer than waking another reader.
 const BULK_BYTES: usize = 128 << 10;
 
 impl Fuse {
-    /// Runs `work` and replies with its result.
+    /// Runs `work`, the call `op` on the kernel's `node`, and replies with its result.
     pub(super) fn run<R, T, W>(
         &self,
         req: &Request,
-        op: &'static str,
+        (op, node): (&'static str, u64),
         reply: R,
         work: W,
         respond: impl FnOnce(R, T) + Send + 'static,
@@ -49,23 +51,28 @@ impl Fuse {
                 }
             }
         };
-        self.start(req, op, task);
+        self.start(req, (op, node), task);
     }
 
     pub(super) fn start(
         &self,
         req: &Request,
-        op: &'static str,
+        call: (&'static str, u64),
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        let started = Instant::now();
-        let is_done = start(&self.runtime, op, async move {
+        let (started, profiler) = (Instant::now(), self.profiler());
+        let is_done = start(&self.runtime, call.0, async move {
             work.await;
-            record_latency(op, started);
+            record_latency(call, started, profiler);
         });
         if is_done {
             self.busy_poll.after_reply(req.pid(), started);
         }
+    }
+
+    /// Returns the profiler if it records.
+    pub(super) fn profiler(&self) -> Option<Arc<Profiler>> {
+        self.vfs.profiler.is_on().then(|| self.vfs.profiler.clone())
     }
 
     /// Called before a read or write of `bytes`.
@@ -76,17 +83,22 @@ impl Fuse {
     }
 }
 
-pub(super) fn record_latency(op: &'static str, started: Instant) {
+pub(super) fn record_latency(
+    (op, node): (&'static str, u64),
+    started: Instant,
+    profiler: Option<Arc<Profiler>>,
+) {
     thread_local! {
         /// Finding a histogram in the registry costs more than many requests.
         static HISTOGRAMS: RefCell<BTreeMap<&'static str, Histogram>> = RefCell::default();
     }
+    let took = started.elapsed();
+    if let Some(profiler) = profiler {
+        profiler.record((op, node), took);
+    }
     HISTOGRAMS.with_borrow_mut(|histograms| {
         let register = || metrics::histogram!(metric::FS_REQUEST_SECONDS, "op" => op);
-        histograms
-            .entry(op)
-            .or_insert_with(register)
-            .record(started.elapsed());
+        histograms.entry(op).or_insert_with(register).record(took);
     });
 }
 
@@ -97,7 +109,7 @@ fn start(
     op: &'static str,
     work: impl Future<Output = ()> + Send + 'static,
 ) -> bool {
-    let mut work = Box::pin(request::begin_fast(op, Box::pin(work)));
+    let mut work = Box::pin(request::begin_fast("mount", op, Box::pin(work)));
     let _runtime = runtime.enter();
     let mut context = Context::from_waker(Waker::noop());
     // A future that has panicked is dropped and never polled again.

@@ -30,15 +30,22 @@ pub(super) fn decode(
 
 impl Fuse {
     /// Buffers `data` on this thread if possible. Only a write that has to wait is copied for a task.
-    pub(super) fn write_file(&self, req: &Request, write: Write, data: &[u8], reply: ReplyWrite) {
+    pub(super) fn write_file(
+        &self,
+        req: &Request,
+        (ino, write): (fuser::INodeNo, Write),
+        data: &[u8],
+        reply: ReplyWrite,
+    ) {
         let size = u32::try_from(data.len()).unwrap_or(u32::MAX);
         let started = Instant::now();
         self.announce_transfer(data.len());
         match self.vfs.admit_write(write) {
             Ok(Some(file)) => {
+                let profiler = self.profiler();
                 self.vfs.buffer_write(file, data, move || {
                     reply.written(size);
-                    super::start::record_latency("write", started);
+                    super::start::record_latency(("write", ino.0), started, profiler);
                 });
                 return self.busy_poll.after_reply(req.pid(), started);
             }
@@ -51,7 +58,7 @@ impl Fuse {
             Bytes::copy_from_slice(data),
         );
         let work = async move { vfs.write(&caller, write, data).await };
-        self.run(req, "write", reply, work, move |reply, ()| {
+        self.run(req, ("write", ino.0), reply, work, move |reply, ()| {
             reply.written(size)
         });
     }

@@ -135,7 +135,7 @@ pub struct Vfs {
     pub(crate) namespace: Namespace,
     callers: Callers,
     sessions: Sessions,
-    inodes: InodeTable,
+    pub(crate) inodes: InodeTable,
     tables: router::Tables,
     handles: HandleTable,
     locks: Locks,
@@ -167,6 +167,7 @@ pub struct Vfs {
     write_back: WriteBackQueue,
     /// Set from a failed upload until datanodes store data again. Meanwhile closes wait for them, and report errors.
     upload_failed: Arc<AtomicBool>,
+    pub(crate) profiler: Arc<crate::profile::Profiler>,
     /// The inodes in passthrough mode.
     pub(crate) passthrough_inodes: DashMap<u64, Arc<Inode>>,
     pub(crate) passthrough_enabled: AtomicBool,
@@ -247,6 +248,7 @@ impl Vfs {
             stop: watch::Sender::new(false),
             write_back: WriteBackQueue::new(clock.clone(), leases.clone()),
             upload_failed: Arc::default(),
+            profiler: Arc::default(),
             leases,
             resetting: AtomicBool::new(false),
             passthrough_inodes: DashMap::new(),

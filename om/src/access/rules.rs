@@ -8,7 +8,7 @@ use crate::apply::Apply;
 use crate::error::{OmError, Result};
 use crate::namespace::ROW_VERSION;
 use crate::rows::Rows;
-use crate::{snapshots, tables};
+use crate::tables;
 
 /// Maximum size of the row in bytes. Every checked request in the bucket reads it.
 const MAX_BYTES: usize = 64 << 10;
@@ -17,10 +17,7 @@ pub(crate) fn of(rows: &impl Rows, bucket: &BucketRow) -> Result<BucketRules> {
     if !bucket.has_rules {
         return Ok(BucketRules::default());
     }
-    let found = rows.get(
-        tables::META,
-        &tables::rules_key(snapshots::bucket_id(bucket)),
-    )?;
+    let found = rows.get(tables::META, &tables::rules_key(bucket.id()))?;
     Ok(found.unwrap_or_default())
 }
 
@@ -37,7 +34,7 @@ pub(crate) fn store(
         );
         return Err(OmError::refused(Status::NoSpace, message));
     }
-    let key = tables::rules_key(snapshots::bucket_id(&bucket));
+    let key = tables::rules_key(bucket.id());
     bucket.has_rules = rules.policy.is_some() || !rules.prefixes.is_empty();
     match bucket.has_rules {
         true => apply.put(tables::META, &key, &rules),

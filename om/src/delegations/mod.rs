@@ -19,6 +19,7 @@ use self::table::Recall;
 pub use self::table::{Delegations, FileGuard};
 use crate::error::Result;
 use crate::leader::Leader;
+use crate::monitor::waits::Wait;
 use crate::operation::{ContentAccess, Operation};
 use crate::runner::internal_request;
 
@@ -112,6 +113,15 @@ impl Leader {
                 break;
             }
             self.leases.notify(held.session, recall.clone());
+            if sent > 0 {
+                let wait = Wait {
+                    file: file.object_id,
+                    waiter: requester,
+                    holder: held.session,
+                    lock_pid: None,
+                };
+                self.waits.note(wait, self.now());
+            }
             tokio::select! {
                 () = self.wait_returned(file.object_id, held, requester) => return Ok(()),
                 () = self.clock.sleep(RECALL_INTERVAL) => {}

@@ -170,6 +170,11 @@ impl LeaseHolder {
         may_cache.then_some(state.epoch)
     }
 
+    /// Returns when the leases were last extended.
+    pub(super) fn renewed(&self) -> Duration {
+        self.state.lock().until.saturating_sub(LEASE_DURATION)
+    }
+
     /// Adds to the number of leased inodes, and returns the total.
     pub(super) fn count(&self, new: usize) -> usize {
         let mut state = self.state.lock();

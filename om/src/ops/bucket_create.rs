@@ -19,7 +19,7 @@ use crate::operation::{
 use crate::rights::Owner;
 use crate::rows::Rows;
 use crate::usage::limits as quotas;
-use crate::{limits, snapshots, tables};
+use crate::{limits, tables};
 
 /// The properties of a new bucket.
 pub struct NewBucket {
@@ -232,16 +232,11 @@ fn insert(apply: &mut Apply<'_>, volume: VolumeRow, bucket: &BucketRow) -> Resul
     apply.put_bucket(bucket);
     apply.put_raw(
         tables::BUCKET_ID,
-        &tables::bucket_id_key(bucket.volume_id, snapshots::bucket_id(bucket)),
+        &tables::bucket_id_key(bucket.volume_id, bucket.id()),
         tables::bucket_key(&bucket.volume, &bucket.name),
     );
     let dir = namespace::inside_volume(bucket.volume_id);
-    namespace::locations::set(
-        apply,
-        snapshots::bucket_id(bucket),
-        &dir,
-        bucket.name.as_bytes(),
-    );
+    namespace::locations::set(apply, bucket.id(), &dir, bucket.name.as_bytes());
     apply.name_changed(&dir, bucket.name.as_bytes());
     adjust_bucket_count(apply, volume, bucket, 1)
 }

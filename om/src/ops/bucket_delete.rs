@@ -54,7 +54,7 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
     if !namespace::is_link(&bucket) {
         check_empty(apply, &bucket)?;
     }
-    let id = snapshots::bucket_id(&bucket);
+    let id = bucket.id();
     if bucket.has_rules {
         apply.delete(tables::META, &tables::rules_key(id));
     }
@@ -87,7 +87,7 @@ fn check_empty(apply: &Apply<'_>, bucket: &BucketRow) -> Result<()> {
         let message = format!("Bucket {name} has multipart uploads that are not completed");
         return Err(OmError::refused(Status::BucketNotEmpty, message));
     }
-    if snapshots::any(apply, snapshots::bucket_id(bucket))? {
+    if snapshots::any(apply, bucket.id())? {
         return Err(OmError::refused(
             Status::ContainsSnapshot,
             format!("Bucket {name} can't be deleted when it has snapshots: delete them first"),

@@ -5,7 +5,7 @@ use ozone_proto::namespace::{ListOwnerUsageRequest, ListOwnerUsageResponse};
 use crate::error::Result;
 use crate::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
 use crate::rows::{Rows, decode};
-use crate::{limits, namespace, snapshots, tables};
+use crate::{limits, namespace, tables};
 
 /// Maximum number of rows in a reply.
 const PAGE: usize = 1000;
@@ -33,7 +33,7 @@ impl Operation for ListOwnerUsageRequest {
 impl ReadOperation for ListOwnerUsageRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         let bucket = namespace::bucket(rows, &self.volume, &self.bucket)?;
-        let id = snapshots::bucket_id(&bucket);
+        let id = bucket.id();
         limits::check_label(self.user())?;
         let prefix = match &self.user {
             Some(user) => tables::owner_prefix(id, user),

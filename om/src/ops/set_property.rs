@@ -23,7 +23,7 @@ use crate::operation::{
     Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::runner::internal_request;
-use crate::usage::{self, limits as quotas};
+use crate::usage::limits as quotas;
 use crate::{key_path, limits, namespace, tables};
 
 /// How long a new quota waits for mounts: less than it takes until a slow mount loses its lease.
@@ -159,7 +159,7 @@ impl WriteOperation for SetBucketPropertyRequest {
         let (volume, name) = (args.volume_name.clone(), args.bucket_name.clone());
         let check = move |rows: &crate::store::Store| {
             let bucket = not_a_link(rows, &volume, &name)?;
-            quotas::changed("bucket", bucket.quota(), usage::of_bucket(&bucket), wanted)
+            quotas::changed("bucket", bucket.quota(), bucket.usage(), wanted)
         };
         ctx.leader.read(check).await?;
         let names = (&*args.volume_name, &*args.bucket_name);
@@ -175,7 +175,7 @@ impl WriteOperation for SetBucketPropertyRequest {
         let args = args_of(self);
         let mut bucket = not_a_link(apply, &args.volume_name, &args.bucket_name)?;
         let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
-        let quota = quotas::changed("bucket", bucket.quota(), usage::of_bucket(&bucket), wanted)?;
+        let quota = quotas::changed("bucket", bucket.quota(), bucket.usage(), wanted)?;
         check_mode(&bucket, wanted, QuotaMode::Bucket)?;
         (bucket.quota_bytes, bucket.quota_namespace) = quota.to_signed();
         quotas::update_mode(&mut bucket, 0);

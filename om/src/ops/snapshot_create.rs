@@ -128,7 +128,7 @@ pub fn apply(
         volume: bucket.volume.clone(),
         bucket: bucket.name.clone(),
         volume_id: bucket.volume_id,
-        bucket_id: snapshots::bucket_id(&bucket),
+        bucket_id: bucket.id(),
         index: apply.index,
         created_ms: apply.time_ms(),
         deleted_ms: 0,

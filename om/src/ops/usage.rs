@@ -75,7 +75,7 @@ impl ReadOperation for GetUsageRequest {
             None => namespace::bucket(rows, &self.volume, &self.bucket)?,
         };
         let (usage, quota) = match self.key.trim_matches('/') {
-            "" => (usage::of_bucket(&bucket), bucket.quota()),
+            "" => (bucket.usage(), bucket.quota()),
             key => {
                 let (_, row) = key_path::directory(rows, &namespace::bucket_root(&bucket), key)?;
                 (row.usage.unwrap_or_default(), row.quota.unwrap_or_default())
@@ -162,7 +162,7 @@ impl WriteOperation for ReserveQuotaRequest {
 }
 
 fn share(bucket: &BucketRow) -> Amount {
-    let taken = usage::of_bucket(bucket).amount() + bucket.reserved();
+    let taken = bucket.usage().amount() + bucket.reserved();
     bucket.quota().free(taken).zip(MIN_SHARE, |free, least| {
         Some(free / SHARE_DIVISOR)
             .filter(|share| *share >= least)

@@ -7,10 +7,12 @@ use ozone_common::request::proceed;
 use ozone_proto::om::{OmRequest, OmResponse, Status, Type};
 
 use crate::error::Result;
+use crate::replica::Replica;
 use crate::state_machine::build_response;
 
 /// Runs `work` for the request, and turns an error into a response.
 pub(crate) async fn observed(
+    replica: &Replica,
     request: &OmRequest,
     work: impl Future<Output = Result<OmResponse>>,
 ) -> OmResponse {
@@ -24,10 +26,14 @@ pub(crate) async fn observed(
         response
     };
     let id = request.trace_id.as_deref();
-    let response = proceed(kind.as_str_name(), id, work).await;
+    let response = proceed(("om", kind.as_str_name()), id, work).await;
+    let took = started.elapsed();
+    replica
+        .activity
+        .record(request, response.status(), (took, replica.now()));
     metrics::counter!(metric::OM_REQUESTS, "op" => kind.as_str_name(), "status" => status_name(&response)).increment(1);
     metrics::histogram!(metric::OM_REQUEST_SECONDS, "op" => kind.as_str_name())
-        .record(started.elapsed().as_secs_f64());
+        .record(took.as_secs_f64());
     response
 }
 

@@ -19,6 +19,12 @@ const FEW_TARGETS: usize = 4;
 /// The most buckets that one list of a renewal is searched for.
 const MAX_WANTED: usize = 64;
 
+/// Whether the request asks for the delegation of a bucket.
+pub(super) fn wants_delegations(request: &mut OmRequest) -> bool {
+    let wants_any = |body: &mut Body| body.wanted_buckets().iter().any(|list| !list.is_empty());
+    request.body.as_mut().is_some_and(wants_any)
+}
+
 impl Runner {
     /// An anonymous caller must not be able to fill the log, and apply checks nothing under a layout without ACLs.
     pub(super) fn needs_early_check(&self, principal: &Principal, body: &Body) -> bool {
@@ -63,10 +69,6 @@ impl Runner {
 
     /// Drops the caller's requests for delegations of buckets in which the OM might refuse a buffered change.
     pub(super) async fn limit_delegations(&self, request: &mut OmRequest) -> Result<()> {
-        let wants_any = |body: &mut Body| body.wanted_buckets().iter().any(|list| !list.is_empty());
-        if !request.body.as_mut().is_some_and(wants_any) {
-            return Ok(());
-        }
         let Some(principal) = Principal::of(request).map(Arc::new) else {
             return Ok(());
         };

@@ -12,7 +12,7 @@ pub(crate) mod reads;
 use std::collections::HashSet;
 
 use ozone_common::names;
-use ozone_proto::namespace::{BucketRow, SnapshotRow};
+use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{SnapshotInfo, SnapshotStatusProto, Status};
 use uuid::Uuid;
 
@@ -48,11 +48,6 @@ pub fn info_key(volume: &str, bucket: &str, name: &str) -> Vec<u8> {
 /// Key in [`tables::SNAPSHOT`].
 pub fn index_key(bucket: u64, index: u64) -> Vec<u8> {
     tables::number_key(&[bucket, u64::MAX - index])
-}
-
-/// Returns the object id of a bucket.
-pub fn bucket_id(bucket: &BucketRow) -> u64 {
-    bucket.inode.as_ref().map_or(0, |inode| inode.object_id)
 }
 
 /// Looks up a snapshot by name, following bucket links. Fails with `FILE_NOT_FOUND`.

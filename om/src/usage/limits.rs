@@ -74,7 +74,7 @@ pub(super) fn check_directory(
 /// Pays for a buffered change from its session's reservation, and checks the rest against the free quota. Fails with
 /// `QUOTA_RESERVED` if the change would fit after mounts have returned their reservations.
 pub(super) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Usage) -> Result<()> {
-    let (quota, used) = (bucket.quota(), super::of_bucket(bucket));
+    let (quota, used) = (bucket.quota(), bucket.usage());
     if quota == Quota::default() || !is_enforced(apply, bucket) {
         return Ok(());
     }
@@ -168,7 +168,7 @@ pub(crate) fn above(rows: &impl Rows, dir: &DirRef) -> Result<Vec<(Quota, Usage)
         );
         id = row.parent_id;
     }
-    found.push((bucket.quota(), super::of_bucket(&bucket)));
+    found.push((bucket.quota(), bucket.usage()));
     Ok(found)
 }
 

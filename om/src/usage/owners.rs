@@ -14,8 +14,8 @@ use crate::error::{OmError, Result};
 use crate::layout::OWNER_LAYOUT;
 use crate::namespace::flat;
 use crate::rows::{Rows, decode};
+use crate::store;
 use crate::tables::{self, Table};
-use crate::{snapshots, store};
 
 /// The tables that have the inodes of a bucket with directories.
 const TREE: [Table; 3] = [tables::FILE, tables::DIRECTORY, tables::INODE];
@@ -80,7 +80,7 @@ fn bucket_of(rows: &impl Rows, table: Table, key: &[u8]) -> Result<u64> {
     let id = match table {
         tables::KEY => rows
             .get::<BucketRow>(tables::BUCKET, bucket_key)?
-            .map(|bucket| snapshots::bucket_id(&bucket)),
+            .map(|bucket| bucket.id()),
         _ => tables::bucket_of_id_key(bucket_key),
     };
     id.ok_or_else(|| OmError::Storage(format!("{}: a row has no bucket", table.0)))

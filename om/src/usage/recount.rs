@@ -142,7 +142,7 @@ pub fn compare(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<()
     )?;
     check(
         root.bucket_id,
-        usage::of_bucket(&bucket) - sum_of_parts(rows, &bucket)?,
+        bucket.usage() - sum_of_parts(rows, &bucket)?,
     )
 }
 

@@ -1,7 +1,7 @@
 //! `ozone admin datanode usageinfo`.
 
 use clap::Args;
-use ozone_scm::Space;
+use ozone_proto::space::Space;
 use serde_json::{Value, json};
 
 use super::datanode::{Node, Selection};

@@ -1,5 +1,5 @@
-//! `ozone up`: SCMs, OMs, datanodes and the S3 gateway in one process. They use the same sockets and disk formats as
-//! standalone servers. The first start formats the directory, and later starts reuse it.
+//! `ozone up`: SCMs, OMs, datanodes, the S3 gateway and Recon in one process. They use the same sockets and disk
+//! formats as standalone servers. The first start formats the directory, and later starts reuse it.
 
 mod plan;
 mod ports;
@@ -17,6 +17,7 @@ use ozone_common::config::Config;
 use ozone_common::telemetry::TelemetryError;
 use ozone_datanode::DatanodeServer;
 use ozone_fs::{MountOptions, MountedFs};
+use ozone_recon::ReconServer;
 use ozone_s3::S3Server;
 
 use self::plan::{Plan, plan, shared_config};
@@ -60,6 +61,9 @@ pub(crate) struct UpArgs {
     /// Picks free ports instead of the default ones. An existing cluster keeps its ports unless they are in use.
     #[arg(long)]
     auto_ports: bool,
+    /// Runs no Recon, and so no console. `ozone doctor` still works.
+    #[arg(long)]
+    no_recon: bool,
 }
 
 /// Creates the cluster directory if it is missing.
@@ -93,6 +97,8 @@ struct Cluster {
     servers: start::Servers,
     client: Client,
     s3: S3Server,
+    /// `None` with `--no-recon`. The cluster also runs if Recon has failed to start.
+    recon: Option<Result<ReconServer, String>>,
     om_address: String,
     /// Shared by the servers and the client.
     config: Config,
@@ -116,7 +122,7 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<(), String> {
     }
     let config = shared_config(&args, &config, &plan)?;
     let mount_target = check_mount(&args).await?;
-    let cluster = start::start(&plan.dir, &config, (&plan.ports, plan.counts)).await?;
+    let mut cluster = start::start(&plan.dir, &config, (&plan.ports, plan.counts)).await?;
     let ReadyState {
         warning,
         mounted,
@@ -128,6 +134,9 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<(), String> {
             return Err(error);
         }
     };
+    if !args.no_recon {
+        cluster.recon = Some(start::start_recon(&plan.dir, &cluster.config).await);
+    }
     print_status(summary::text(&args, &cluster, started.elapsed(), warning));
     let ended = tokio::select! {
         ended = until_stopped(mounted.as_ref(), &mut signals) => ended,
@@ -252,5 +261,8 @@ async fn bring_up(
 async fn stop(cluster: Cluster) {
     cluster.s3.shutdown().await;
     cluster.client.close().await;
+    if let Some(Ok(recon)) = cluster.recon {
+        recon.shutdown().await;
+    }
     cluster.servers.stop().await;
 }

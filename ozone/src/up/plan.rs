@@ -165,6 +165,9 @@ pub(super) fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Resu
         ("ozone.block.deleting.service.interval", "10s".to_owned()),
     ];
     pairs.extend(set.map(|(key, value)| (key.to_owned(), value)));
+    if args.no_recon {
+        pairs.push(("ozone.om.change.feed.size".to_owned(), "0".to_owned()));
+    }
     for ((kind, service), count) in ports::SERVICES
         .into_iter()
         .zip([plan.counts.oms, plan.counts.scms])

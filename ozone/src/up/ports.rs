@@ -14,6 +14,7 @@ use ozone_common::rng::{OsRng, Rng};
 pub(super) type Ports = BTreeMap<String, u16>;
 
 const FILE: &str = "ports.properties";
+const RECON: &str = "ozone.recon.http-address";
 const SERVERS: &[(&str, u16)] = &[
     ("ozone.om.address", 9862),
     ("ozone.om.http-address", 9874),
@@ -26,6 +27,7 @@ const SERVERS: &[(&str, u16)] = &[
     ("ozone.scm.ratis.port", 9894),
     ("ozone.scm.http-address", 9876),
     ("ozone.s3g.http-address", 9878),
+    (RECON, 9888),
 ];
 const DATANODE: &[&str] = &[
     "hdds.container.ipc.port",
@@ -162,11 +164,11 @@ pub(super) fn free(recorded: &Ports, counts: Counts) -> Result<(Ports, PortRange
     Ok((ports, range))
 }
 
-/// Fails if a port is in use. Skips the shared listeners that `config` overrides.
+/// Fails if a port is in use. Skips the shared listeners that `config` overrides, and Recon's, which is optional.
 pub(super) fn check_free(ports: &Ports, config: &Config) -> Result<(), String> {
     for (key, port) in ports {
         let name = key.split_once('/').map_or(key.as_str(), |(_, name)| name);
-        let ours = key.contains('/') || !config.is_set(name);
+        let ours = key.contains('/') || !(config.is_set(name) || name == RECON);
         let Err(error) = TcpListener::bind(("127.0.0.1", *port)) else {
             continue;
         };

@@ -8,16 +8,17 @@ use ozone_client::{Client, ClientConfig, LocalOm};
 use ozone_common::caller::Caller;
 use ozone_common::config::Config;
 use ozone_common::net::TcpNet;
-use ozone_datanode::{DatanodeOptions, DatanodeServer};
+use ozone_datanode::DatanodeServer;
 use ozone_om::OmServer;
 use ozone_om::layout::Layout;
+use ozone_recon::ReconServer;
 use ozone_s3::S3Server;
 use ozone_scm::{CertificateFor, ScmOptions, ScmServer};
 use ozone_security::settings::{CLIENT_FILE, JOIN_FILE, tls_enabled};
 
 use super::Cluster;
 use super::ports::{self, Counts, Ports};
-use crate::daemon::{blocking, om_options};
+use crate::daemon::{blocking, datanode_options, om_options};
 
 /// Validity period of the join certificate.
 const JOIN_LIFETIME: Duration = Duration::from_secs(3600);
@@ -106,6 +107,7 @@ pub(super) async fn start(
             servers,
             client,
             s3,
+            recon: None,
             config,
         }),
         Err(error) => {
@@ -149,6 +151,16 @@ async fn start_gateway(config: &Config, oms: &[OmServer]) -> Result<(Client, S3S
     let client = Client::connect(client).await.map_err(|e| e.to_string())?;
     let s3 = S3Server::start(config, &*TcpNet::shared(), client.clone()).await;
     Ok((client, s3.map_err(|e| e.to_string())?))
+}
+
+/// Starts Recon, with a client of its own.
+pub(super) async fn start_recon(dir: &Path, config: &Config) -> Result<ReconServer, String> {
+    let keys = [
+        ("ozone.recon.db.dir", "data"),
+        ("ozone.metadata.dirs", "ozone-metadata"),
+    ];
+    let config = with_dirs(config, &dir.join("recon"), &keys)?;
+    ReconServer::start(config).await.map_err(|e| e.to_string())
 }
 
 /// Returns the configuration of the OM or SCM with this zero-based index: its node id and its directories.
@@ -258,7 +270,7 @@ async fn start_datanode(
     let config = config
         .with(ports::of_datanode(ports, node))
         .map_err(|e| e.to_string())?;
-    let server = DatanodeServer::start(DatanodeOptions::new(config))
+    let server = DatanodeServer::start(datanode_options(config))
         .await
         .map_err(|e| e.to_string())?;
     server.wait_registered().await.map_err(|e| e.to_string())?;

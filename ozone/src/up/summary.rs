@@ -66,6 +66,10 @@ fn servers(cluster: &Cluster) -> Vec<String> {
     }
     let replication = cluster.config.get("ozone.server.default.replication");
     lines.push(format!("  {:<11} http://{}", "S3", cluster.s3.address()));
+    lines.extend(cluster.recon.as_ref().map(|recon| match recon {
+        Ok(recon) => format!("  {:<11} http://{}", "console", recon.address()),
+        Err(error) => format!("  {:<11} not running: {error}", "console"),
+    }));
     lines.push(format!("  replication {}", replication.unwrap_or_default()));
     lines
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::future::{join, join_all, join4};
+use futures::future::{join, join_all, join5};
 use tokio::sync::{Mutex, RwLock, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -37,6 +37,8 @@ pub(super) struct ServiceState {
     pub(super) diverged: watch::Sender<bool>,
     /// When this member last had a request from a leader.
     last_contact: parking_lot::Mutex<Option<Instant>>,
+    /// Since when this member has entries to apply, and applies none.
+    pub(super) stalled_since: parking_lot::Mutex<Option<Instant>>,
     pub(super) changing_members: Mutex<()>,
     /// Shared by the proposals of a tenure.
     pub(super) proposing: RwLock<()>,
@@ -57,8 +59,9 @@ impl Group {
         let group = self.clone();
         let task = tokio::spawn(async move {
             let comparing = group.compare_periodically(config.checksum_interval);
-            join4(
+            join5(
                 group.step_down_when_stalled(),
+                group.watch_progress(),
                 group.announce_periodically(&config),
                 comparing,
                 group.resync_when_diverged(),

@@ -10,6 +10,7 @@ use ozone_proto::scm as wire;
 use crate::container::replicas::Replica;
 use crate::container::{Container, id_from_wire, id_to_wire};
 use crate::error::ScmError;
+use crate::node::NodeView;
 use crate::ops::{ClosePipeline, Command, DeactivatePipeline, OpenPipeline};
 use crate::pipeline::create::Limits;
 use crate::pipeline::{PipelineState, Replication};
@@ -48,8 +49,15 @@ impl Scm {
         &self,
         id: i64,
     ) -> Result<wire::GetContainerResponse, ScmError> {
-        let container = &*self.known_container(id)?;
-        let (replicas, nodes) = (&self.replicas.of(container), &self.node_views());
+        Ok(self.describe(&*self.known_container(id)?, &self.node_views()))
+    }
+
+    pub(super) fn describe(
+        &self,
+        container: &Container,
+        nodes: &[NodeView],
+    ) -> wire::GetContainerResponse {
+        let (id, replicas) = (id_to_wire(container.id), &self.replicas.of(container));
         let pipeline = self.store.model().pipeline(container.pipeline).cloned();
         let describe = |replica: &Replica| wire::ReplicaInfo {
             datanode: self
@@ -64,7 +72,7 @@ impl Scm {
                 ..Default::default()
             }),
         };
-        Ok(wire::GetContainerResponse {
+        wire::GetContainerResponse {
             container: Some(self.container_to_wire(container)),
             pipeline: pipeline.map(|pipeline| self.pipeline_to_wire(&pipeline)),
             replicas: replicas.iter().map(describe).collect(),
@@ -74,7 +82,7 @@ impl Scm {
                 nodes,
             })
             .to_owned(),
-        })
+        }
     }
 
     /// Groups all containers by lifecycle state, and by health.

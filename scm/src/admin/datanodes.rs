@@ -166,6 +166,22 @@ impl Scm {
         }
     }
 
+    /// Returns the datanodes whose drain cannot end until there are more datanodes.
+    pub(super) async fn blocked_drains(&self) -> Vec<DatanodeId> {
+        let (nodes, mut blocked) = (self.node_views(), Vec::new());
+        for (id, absence) in self.pending_absences() {
+            if absence.goal().is_some()
+                && self
+                    .check_enough_remain(&[id], &nodes, absence.state())
+                    .await
+                    .is_err()
+            {
+                blocked.push(id);
+            }
+        }
+        blocked
+    }
+
     /// Returns the progress of all datanodes that are being drained.
     pub(crate) async fn all_drain_progress(&self) -> DrainProgressResponse {
         let draining = self

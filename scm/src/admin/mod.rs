@@ -4,4 +4,5 @@
 
 mod containers;
 mod datanodes;
+mod report;
 mod services;

@@ -14,10 +14,10 @@ use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::blocking;
 use ozone_proto::scm::{BalancerConfig, BalancerRun};
+use ozone_proto::space::Space;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::ScmError;
-use crate::node::space::Space;
 use crate::ops::{Command, SetBalancer};
 use crate::replication::{self, Move, ReplicationView, is_movable};
 use crate::scm::Scm;

@@ -7,7 +7,6 @@ pub(crate) mod commands;
 pub(crate) mod health;
 pub(crate) mod registry;
 pub(crate) mod report_order;
-pub(crate) mod space;
 pub(crate) mod uptime;
 
 pub(crate) use absence::{Absence, OperationalState, is_decommission, is_maintenance};

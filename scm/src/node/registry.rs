@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use ozone_common::ids::DatanodeId;
 use ozone_proto::hdds::DatanodeDetailsProto;
+use ozone_proto::monitor::DatanodeReport;
 use ozone_proto::scm::{Command, StorageReport};
+use ozone_proto::space::Space;
 
 use super::commands::CommandQueue;
 use super::health::HealthTimeouts;
 use super::report_order::ReportSequence;
-use super::space::Space;
 use super::uptime::Uptime;
 use super::{CommandKey, Health, NodeCommand, OperationalState};
 use crate::lock::{Mutex, Rank, RwLock};
@@ -65,6 +66,11 @@ pub(crate) struct NodeStatus {
     pub(crate) details: Arc<DatanodeDetailsProto>,
     pub(crate) health: Health,
     pub(crate) storage: Vec<StorageReport>,
+    pub(crate) last_heartbeat: Duration,
+    /// Whether the datanode has sent a heartbeat since SCM started.
+    pub(crate) heard: bool,
+    pub(crate) report: Option<DatanodeReport>,
+    pub(crate) clock_offset_ms: i64,
 }
 
 #[derive(Debug)]
@@ -77,6 +83,8 @@ struct Node {
     health: Health,
     layout_version: u32,
     storage: Vec<StorageReport>,
+    /// The report in its last heartbeat, and its time minus SCM's then.
+    report: Option<(Option<DatanodeReport>, i64)>,
     queue: CommandQueue,
     report_sequence: Arc<Mutex<ReportSequence>>,
 }
@@ -153,6 +161,7 @@ impl Nodes {
             health: Health::Healthy,
             layout_version: 0,
             storage: Vec::new(),
+            report: None,
             queue: CommandQueue::default(),
             report_sequence: Arc::new(Mutex::ranked(Rank::Report, ReportSequence::default())),
         });
@@ -211,6 +220,17 @@ impl Nodes {
         let returned = node.health != Health::Healthy;
         node.health = Health::Healthy;
         Some(returned)
+    }
+
+    /// Keeps the report in a heartbeat that has arrived at `wall_ms`. Datanodes of older releases send none.
+    pub(crate) fn set_report(&self, id: DatanodeId, report: Option<DatanodeReport>, wall_ms: u64) {
+        let server = report.as_ref().and_then(|report| report.server.as_ref());
+        let offset = server.map_or(0, |server| {
+            server.wall_ms.wrapping_sub(wall_ms).cast_signed()
+        });
+        if let Some(node) = self.state.write().nodes.get_mut(&id) {
+            node.report = Some((report, offset));
+        }
     }
 
     /// Recomputes the health of all datanodes and returns the changes.
@@ -363,6 +383,10 @@ impl Nodes {
                     details: node.details.clone(),
                     health: node.health,
                     storage: node.storage.clone(),
+                    last_heartbeat: node.last_heartbeat,
+                    heard: node.report.is_some(),
+                    report: node.report.as_ref().and_then(|(report, _)| report.clone()),
+                    clock_offset_ms: node.report.as_ref().map_or(0, |(_, offset)| *offset),
                 };
                 (*id, status)
             })

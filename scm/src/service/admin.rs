@@ -6,20 +6,21 @@ use std::sync::Arc;
 use futures::TryFutureExt;
 use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_common::ids::ContainerId;
+use ozone_proto::monitor::InspectRequest;
 use ozone_proto::scm::scm_admin_service_server::ScmAdminService;
 use ozone_proto::scm::{
     self as wire, CloseContainerRequest, CloseContainerResponse, CompareReplicasRequest,
-    CompareReplicasResponse, DatanodeUsage, DecommissionScmRequest, DecommissionScmResponse,
-    GetRolesRequest, GetRolesResponse, GetSafeModeRequest, GetSafeModeResponse,
-    ListContainersRequest, ListContainersResponse, SetSafeModeRequest, SetSafeModeResponse,
-    StatusRequest, StatusResponse, TransferLeadershipRequest, TransferLeadershipResponse,
+    CompareReplicasResponse, DecommissionScmRequest, DecommissionScmResponse, GetRolesRequest,
+    GetRolesResponse, GetSafeModeRequest, GetSafeModeResponse, ListContainersRequest,
+    ListContainersResponse, SetSafeModeRequest, SetSafeModeResponse, StatusRequest, StatusResponse,
+    TransferLeadershipRequest, TransferLeadershipResponse,
 };
 use ozone_rpc::server::PeerInfo;
 use ozone_security::identity::Role;
 use tonic::{Request, Response, Status};
 
 use super::status;
-use crate::container::{Container, LifeCycleState};
+use crate::container::Container;
 use crate::error::ScmError;
 use crate::ops::{Command, SetSafeMode};
 use crate::scm::Scm;
@@ -33,6 +34,22 @@ pub(crate) struct AdminService(pub(crate) Arc<Scm>, pub(crate) Option<AuditLog>)
 
 #[tonic::async_trait]
 impl ScmAdminService for AdminService {
+    async fn inspect(
+        &self,
+        request: Request<InspectRequest>,
+    ) -> Result<Response<wire::ScmReport>, Status> {
+        self.admit_administrator(&request)?;
+        self.reply(self.0.report().await)
+    }
+
+    async fn describe_containers(
+        &self,
+        request: Request<wire::DescribeContainersRequest>,
+    ) -> Result<Response<wire::DescribeContainersResponse>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(Ok(self.0.describe_containers(request.get_ref()).await))
+    }
+
     async fn status(
         &self,
         request: Request<StatusRequest>,
@@ -41,7 +58,7 @@ impl ScmAdminService for AdminService {
         if request.get_ref().leader_only {
             self.reply(self.0.log.require_leader())?;
         }
-        Ok(Response::new(self.summary()))
+        Ok(Response::new(self.0.status()))
     }
 
     async fn list_containers(
@@ -348,44 +365,5 @@ impl AdminService {
         self.0.work_queue.request_close(id);
         self.0.wait_for_pass().await;
         Ok(())
-    }
-
-    fn summary(&self) -> StatusResponse {
-        let scm = &self.0;
-        let (mut open, mut closed) = (0, 0);
-        let (pipelines, pending): (Vec<_>, _) = {
-            let model = scm.store.model();
-            for container in model.containers_from(ContainerId(0)) {
-                match container.state {
-                    LifeCycleState::Open => open += 1,
-                    LifeCycleState::Closed | LifeCycleState::QuasiClosed => closed += 1,
-                    _ => {}
-                }
-            }
-            (model.pipelines().cloned().collect(), model.deleted().blocks)
-        };
-        let replication_stopped = scm.store.model().services().replication_stopped;
-        let datanodes = scm
-            .nodes
-            .status()
-            .into_iter()
-            .map(|(id, node)| DatanodeUsage {
-                datanode: Some(scm.with_operational_state(id, node.details.as_ref().clone())),
-                health: node.health.to_string(),
-                storage: node.storage,
-                container_count: u32::try_from(scm.replicas.count_of(id)).unwrap_or(u32::MAX),
-            });
-        StatusResponse {
-            leader: scm.log.serving_term().is_some(),
-            safe_mode: scm.in_safe_mode(),
-            safe_mode_reason: scm.safe_mode_reason().unwrap_or_default(),
-            cluster_id: scm.identity.cluster_id.clone(),
-            datanodes: datanodes.collect(),
-            pipelines: pipelines.iter().map(|p| scm.pipeline_to_wire(p)).collect(),
-            pending_deleted_blocks: pending,
-            open_containers: open,
-            closed_containers: closed,
-            replication_stopped,
-        }
     }
 }

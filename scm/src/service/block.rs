@@ -67,7 +67,7 @@ impl ScmBlockLocationProtocolService for BlockService {
             }
             outcome
         };
-        match proceed(op, id.as_deref(), work).await {
+        match proceed(("scm", op), id.as_deref(), work).await {
             Ok(body) => response.body = Some(body),
             Err(error) => {
                 response.success = Some(false);

@@ -5,20 +5,25 @@ use std::process::Command;
 
 use serde_json::Value;
 
-const FOUNDATIONS: &[&str] = &["proto", "common", "kv", "rpc", "raft", "security"];
+const FOUNDATIONS: &[&str] = &["proto", "common", "kv", "rpc", "raft", "security", "tables"];
 const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 
 /// Crates of this workspace that `name` may depend on; `None` when any.
 fn allowed(name: &str) -> Option<&'static [&'static str]> {
     match name {
-        "features" | "proto" | "common" | "lease-model" => Some(&[]),
+        "features" | "proto" | "common" | "tables" | "lease-model" => Some(&[]),
         "kv" => Some(&["common"]),
         "rpc" => Some(&["proto", "common"]),
-        "raft" => Some(&["common", "rpc"]),
+        "raft" => Some(&["proto", "common", "rpc"]),
+
         "security" => Some(&["proto", "common", "rpc"]),
         "om" | "scm" | "datanode" => Some(FOUNDATIONS),
         "client" => Some(&["proto", "common", "rpc", "security"]),
         "fs" | "cli" | "s3" => Some(&["client", "common"]),
+        // Reads the rows of the OM, but none of its code.
+        "recon" => Some(&[
+            "client", "proto", "common", "kv", "rpc", "security", "tables",
+        ]),
         // The end-to-end tests are slow to compile, so changes to other crates must not rebuild them.
         "tests" => Some(&[]),
         // Measures the binary from outside, as the tests do, and the Raft log by itself.

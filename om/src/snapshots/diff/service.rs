@@ -270,7 +270,7 @@ pub(crate) async fn list(
         })?,
     };
     let is_wanted = |job: &Job| request.list_all() || job.outcome.status() == wanted;
-    let jobs = leader.diffs.of_bucket(snapshots::bucket_id(&row));
+    let jobs = leader.diffs.of_bucket(row.id());
     let mut snapshot_diff_job: Vec<_> = jobs
         .into_iter()
         .filter(is_wanted)

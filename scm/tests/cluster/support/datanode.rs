@@ -133,6 +133,7 @@ impl FakeDatanode {
     /// Like [`Self::heartbeat`], with the given sequence number.
     pub(crate) async fn heartbeat_numbered(&mut self, number: u64) -> HeartbeatResponse {
         let request = HeartbeatRequest {
+            report: None,
             datanode_uuid: self.uuid.to_string(),
             cluster_id: self.cluster.0.clone(),
             storage: Vec::new(),

@@ -5,6 +5,7 @@
 
 mod certificates;
 mod diverged_om;
+mod doctor;
 mod expensive_requests;
 mod fuzz;
 mod incremental;

@@ -49,13 +49,7 @@ pub(crate) fn start_with(datanodes: usize, acls: bool) -> Daemons {
         ],
         ..DaemonOptions::default()
     });
-    cluster.succeed(&["scm", "--init"]);
-    cluster.start_one(Daemon::Scm);
-    let (join, root) = (path(&cluster, "join.pem"), path(&cluster, "shell.pem"));
-    cluster.succeed(&["admin", "cert", "join", &join]);
-    cluster.succeed(&["admin", "cert", "client", "root", &root]);
-    cluster.set("ozone.security.join.certificate.file", &join);
-    cluster.set("ozone.security.client.certificate.file", &root);
+    cluster.start_secure_scm();
     cluster.succeed(&["om", "--init"]);
     cluster.start_one(Daemon::Om);
     (1..=datanodes).for_each(|n| cluster.start_one(Daemon::Datanode(n)));

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use ozone_proto::scm::StorageReport;
+use crate::scm::StorageReport;
 
 /// Disk space of one or more datanodes, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -11,6 +11,8 @@ pub struct Space {
     /// Used by containers.
     pub used: u64,
     pub remaining: u64,
+    /// Free, but left unused.
+    pub reserved: u64,
 }
 
 impl Space {
@@ -31,6 +33,7 @@ impl Space {
                 Some(remaining) => *remaining = disk.remaining.min(*remaining),
                 None => {
                     sum.capacity = sum.capacity.saturating_add(disk.capacity);
+                    sum.reserved = sum.reserved.saturating_add(disk.reserved);
                     if shared.is_empty() {
                         sum.remaining = sum.remaining.saturating_add(disk.remaining);
                     } else {
@@ -73,6 +76,7 @@ mod tests {
             capacity: 4000,
             used: 60,
             remaining: 343,
+            reserved: 0,
         };
         assert_eq!(Space::of(disks.iter()), expected);
     }

@@ -99,6 +99,31 @@ tables! {
     REPLY = "replyTable";
 }
 
+/// The tables that observers may copy, each with the prefix of its visible keys. They hold no secret and no file content.
+pub const OBSERVED: &[(Table, &[u8])] = &[
+    (VOLUME, b""),
+    (BUCKET, b""),
+    (BUCKET_ID, b""),
+    (META, OWNER_PREFIX),
+    (SNAPSHOT_INFO, b""),
+    (DIRECTORY_ID, b""),
+    (DIRECTORY, b""),
+    (FILE, b""),
+    (KEY, b""),
+    (INODE, b""),
+    (BLOCK_REF, b""),
+    (SNAPSHOT_BLOCK, b""),
+    (FREED_BLOCK, b""),
+    (DELETED, b""),
+    (DELETED_DIRECTORY, b""),
+    (OPEN_KEY, b""),
+    (MULTIPART_INFO, b""),
+    (MULTIPART_PARTS, b""),
+];
+
+/// Prefix in [`META`] of all OwnerUsage rows.
+pub const OWNER_PREFIX: &[u8] = b"#OWNER/";
+
 /// Key of the Raft position in [`TRANSACTION_INFO`].
 pub const POSITION_KEY: &[u8] = b"#TRANSACTIONINFO";
 /// Key of the object id counter in [`META`].
@@ -126,7 +151,7 @@ pub fn token_key(id: u64) -> Vec<u8> {
 
 /// Prefix in [`META`] of the OwnerUsage rows of a bucket.
 pub fn owners_prefix(bucket: u64) -> Vec<u8> {
-    [b"#OWNER/", &bucket.to_be_bytes()[..]].concat()
+    [OWNER_PREFIX, &bucket.to_be_bytes()[..]].concat()
 }
 
 /// Prefix of the rows of one user among them. No UTF-8 text has the byte that ends the name.

@@ -1,0 +1,104 @@
+//! Measures the disk space that a datanode takes beyond its block data, for accounting (docs/monitoring.md).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ozone_common::disk::Disk;
+use ozone_common::worker::{Next, WorkError, Worker};
+use tokio_util::sync::CancellationToken;
+
+use crate::layout::{CHUNKS, HDDS};
+use crate::node::Node;
+use crate::volume::Volume;
+
+const MIN_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a walk, in multiples of its duration.
+const PAUSE_FACTOR: u32 = 500;
+
+/// Allocated bytes, as `du` counts them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    /// Of everything but block files.
+    pub(crate) metadata: u64,
+    /// Of block files, minus their lengths.
+    pub(crate) slack: i64,
+}
+
+/// Leaves out the directories that cannot be listed: containers and logs come and go meanwhile. Blocking.
+fn measure(disk: &dyn Disk, tops: &[PathBuf], stop: &CancellationToken) -> Footprint {
+    let own = |top: &PathBuf| disk.metadata(top).map_or(0, |info| info.allocated);
+    let mut sum = Footprint {
+        metadata: tops.iter().map(own).sum(),
+        slack: 0,
+    };
+    let mut dirs = tops.to_vec();
+    while let Some(dir) = dirs.pop().filter(|_| !stop.is_cancelled()) {
+        for entry in disk.list(&dir).unwrap_or_default() {
+            match !entry.info.is_dir && dir.ends_with(Path::new(CHUNKS)) {
+                true => {
+                    sum.slack += entry.info.allocated.cast_signed() - entry.info.len.cast_signed()
+                }
+                false => sum.metadata += entry.info.allocated,
+            }
+            dirs.extend(entry.info.is_dir.then_some(entry.path));
+        }
+    }
+    sum
+}
+
+/// The part of a datanode that one worker measures, so that a disk that hangs delays no other.
+pub(crate) enum Part {
+    Volume(Arc<Volume>),
+    /// The directories of the pipelines' logs, of their database, and of the certificates.
+    Logs(Arc<dyn Disk>, Vec<PathBuf>),
+}
+
+pub(crate) struct FootprintMeter {
+    pub(crate) node: Arc<Node>,
+    pub(crate) part: Part,
+}
+
+#[async_trait]
+impl Worker for FootprintMeter {
+    fn name(&self) -> String {
+        match &self.part {
+            Part::Volume(volume) => format!("footprint-{}", volume.storage_id()),
+            Part::Logs(..) => "footprint-logs".to_owned(),
+        }
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let (disk, tops) = match &self.part {
+            Part::Volume(volume) => (volume.disk().clone(), vec![volume.dir().join(HDDS)]),
+            Part::Logs(disk, dirs) => (disk.clone(), dirs.clone()),
+        };
+        let stop = gate.clone();
+        // The time of the thread's start does not count: on a busy host it would delay the next walk for minutes.
+        let clock = self.node.clock.clone();
+        let walk = ozone_kv::blocking(move || {
+            let started = clock.monotonic();
+            (
+                measure(&*disk, &tops, &stop),
+                clock.monotonic().saturating_sub(started),
+            )
+        });
+        let Some(walked) = gate.run_until_cancelled(walk).await else {
+            return Ok(Next::Done);
+        };
+        let (footprint, took) = walked?;
+        match &self.part {
+            Part::Volume(volume) => volume.set_footprint(footprint),
+            Part::Logs(..) => self
+                .node
+                .traffic
+                .log_bytes
+                .store(footprint.metadata, Ordering::Relaxed),
+        }
+        Ok(Next::After(
+            MIN_INTERVAL + took.saturating_sub(Duration::from_millis(100)) * PAUSE_FACTOR,
+        ))
+    }
+}

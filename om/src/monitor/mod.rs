@@ -1,0 +1,193 @@
+//! What an OM tells Recon and `ozone doctor` (docs/monitoring.md). Nothing here recalls a delegation, writes the log or
+//! waits for a mount.
+
+pub(crate) mod activity;
+pub(crate) mod feed;
+mod mounts;
+mod paths;
+mod space;
+pub(crate) mod waits;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::disk::Disk;
+use ozone_common::version_file::VersionFile;
+use ozone_proto::monitor::om_monitor_service_server::OmMonitorService;
+use ozone_proto::monitor::{
+    FollowRequest, FollowResponse, InspectRequest, LeaderReport, OmReport, ReplicaReport,
+    StandingRequest, StandingResponse,
+};
+use ozone_security::guard::Guard;
+use ozone_security::identity::Role;
+use ozone_security::tls::Transport;
+use tonic::{Request, Response, Status};
+
+use crate::error::{OmError, Result};
+use crate::layout::Layout;
+use crate::leader::Leader;
+use crate::replica::Replica;
+use crate::server::OmOptions;
+use crate::tenures::Serving;
+
+/// The gRPC service for observers.
+pub(crate) struct MonitorService {
+    replica: Arc<Replica>,
+    serving: Serving,
+    guard: Guard,
+    transport: Transport,
+    cluster_id: String,
+    disk: Arc<dyn Disk>,
+    /// The directories of the database and the log.
+    directories: Vec<PathBuf>,
+    /// The age from which a multipart upload is reported.
+    stale_upload_age: Duration,
+}
+
+fn unavailable(error: OmError) -> Status {
+    Status::unavailable(error.message())
+}
+
+#[tonic::async_trait]
+impl OmMonitorService for MonitorService {
+    async fn inspect(
+        &self,
+        request: Request<InspectRequest>,
+    ) -> Result<Response<OmReport>, Status> {
+        self.admit(&request).await?;
+        self.report().await.map(Response::new).map_err(unavailable)
+    }
+
+    async fn follow(
+        &self,
+        request: Request<FollowRequest>,
+    ) -> Result<Response<FollowResponse>, Status> {
+        self.admit(&request).await?;
+        // A follower may be behind the reader.
+        let runner = self
+            .serving
+            .runner()
+            .ok_or_else(|| ozone_rpc::failover::not_leader(None))?;
+        let mut request = request.into_inner();
+        request.position = request
+            .position
+            .filter(|_| request.cluster_id == self.cluster_id);
+        let changes = runner
+            .leader
+            .read(move |store| feed::follow(store, &request))
+            .await;
+        let cluster_id = self.cluster_id.clone();
+        Ok(Response::new(FollowResponse {
+            cluster_id,
+            ..changes.map_err(unavailable)?
+        }))
+    }
+
+    async fn get_standing(
+        &self,
+        request: Request<StandingRequest>,
+    ) -> Result<Response<StandingResponse>, Status> {
+        self.admit(&request).await?;
+        self.standing(&request.get_ref().user)
+            .await
+            .map(Response::new)
+    }
+}
+
+impl MonitorService {
+    pub(crate) fn new(
+        (options, transport): (&OmOptions, Transport),
+        (layout, version): (&Layout, &VersionFile),
+        (replica, serving): (&Arc<Replica>, &Serving),
+    ) -> Result<Self> {
+        let expiry = options
+            .config
+            .get_duration("ozone.om.open.mpu.expire.threshold");
+        Ok(Self {
+            replica: replica.clone(),
+            serving: serving.clone(),
+            guard: Guard::new(&version.cluster_id, &[Role::Client]),
+            transport,
+            cluster_id: version.cluster_id.clone(),
+            disk: options.disk.clone(),
+            directories: vec![layout.data.clone(), layout.raft.clone()],
+            stale_upload_age: expiry.map_err(crate::server::start)? / 4,
+        })
+    }
+
+    /// Admits administrators, and all callers on this host while security is off.
+    async fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        match self.guard.admit(request)? {
+            Some(caller) if !self.standing(&caller.id).await?.administrator => {
+                Err(Status::permission_denied(format!(
+                    "user '{}' is not an administrator: see ozone.administrators",
+                    caller.id
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn standing(&self, user: &str) -> Result<StandingResponse, Status> {
+        crate::limits::check_label(user)
+            .map_err(|error| Status::invalid_argument(error.message()))?;
+        let (admins, known) = (
+            &self.replica.admins,
+            self.replica.users.find(user).await.map_err(unavailable)?,
+        );
+        let groups = known.as_ref().map_or(&[][..], |known| &known.groups);
+        let administrator = admins.is_admin_with(user, groups);
+        let reads_all = administrator || !admins.enforces_acls || admins.is_reader(user, groups);
+        Ok(StandingResponse {
+            administrator,
+            reads_all,
+        })
+    }
+
+    async fn report(&self) -> Result<OmReport> {
+        let (group, disk, directories) = (
+            self.replica.group.clone(),
+            self.disk.clone(),
+            self.directories.clone(),
+        );
+        let member =
+            crate::server::blocking(move || Ok(group.report(&*disk, &directories))).await?;
+        let leader = match self.serving.runner() {
+            Some(runner) => Some(self.leader_report(runner.leader.clone()).await?),
+            None => None,
+        };
+        let replica = ReplicaReport {
+            server: Some(self.transport.report(self.replica.clock.wall_ms())),
+            cluster_id: self.cluster_id.clone(),
+            ..member
+        };
+        Ok(OmReport {
+            replica: Some(replica),
+            interfaces: self.replica.activity.interfaces(),
+            leader,
+        })
+    }
+
+    async fn leader_report(&self, leader: Arc<Leader>) -> Result<LeaderReport> {
+        let stale_age = self.stale_upload_age;
+        let report = self.replica.read(move |store| {
+            let (rows, now) = (&store.view(), leader.now());
+            let default_replication = leader.default_replication.factor.cast_unsigned();
+            Ok(LeaderReport {
+                mounts: mounts::report(&leader, rows)?,
+                waits: leader.waits.report(now, rows),
+                slowest: leader.activity.slowest(now, rows),
+                quotas: space::quotas(rows)?,
+                snapshots: space::snapshots(rows, default_replication)?,
+                uploads: space::stale_uploads(rows, leader.clock.wall_ms(), stale_age)?,
+                default_replication,
+            })
+        });
+        report.await
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

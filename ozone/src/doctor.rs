@@ -1,0 +1,87 @@
+//! `ozone doctor`: asks the OMs and SCMs for their reports, and prints the findings. It needs no Recon.
+
+use std::fmt::Display;
+use std::process::ExitCode;
+
+use clap::Args;
+use ozone_client::ClientConfig;
+use ozone_common::config::Config;
+use ozone_recon::cluster::{Observation, Probe};
+use ozone_recon::doctor::{Diagnosis, Finding, Severity};
+
+use crate::daemon::{blocking, text};
+use crate::output;
+
+/// The exit codes of the Monitoring Plugins' guidelines, which Nagios and Icinga read.
+const WARNING: u8 = 1;
+const CRITICAL: u8 = 2;
+const UNKNOWN: u8 = 3;
+
+/// Arguments of `ozone doctor`.
+#[derive(Args)]
+#[command(
+    after_help = "Exit code: 0 healthy or only notices, 1 warning, 2 critical, 3 the check itself has failed."
+)]
+pub(crate) struct DoctorArgs {
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Returns a probe of the configured cluster.
+pub(crate) async fn probe(config: Config) -> Result<Probe, String> {
+    let reading = config.clone();
+    let client = blocking(move || ClientConfig::from_config(&reading)).await?;
+    Probe::new(&config, &client.map_err(text)?).map_err(text)
+}
+
+/// Fails if the servers refuse the caller.
+pub(crate) async fn observe(probe: &Probe) -> Result<Observation, String> {
+    let seen = probe.observe().await;
+    match seen.denial() {
+        Some(denial) => Err(format!(
+            "only administrators may inspect the cluster: {denial}"
+        )),
+        None => Ok(seen),
+    }
+}
+
+/// Reports that the state of the cluster could not be found out.
+pub(crate) fn unknown(error: impl Display) -> ExitCode {
+    eprintln!("ozone: {error}");
+    ExitCode::from(UNKNOWN)
+}
+
+fn paragraph(finding: &Finding) -> String {
+    let Finding {
+        rule,
+        problem,
+        cause,
+        effect,
+        command,
+        ..
+    } = finding;
+    let severity = finding.severity.as_str().to_uppercase();
+    format!(
+        "\n\n{severity:<8}  {problem} [{rule}]\n  Cause:  {cause}\n  Effect: {effect}\n  Next:   {command}"
+    )
+}
+
+pub(crate) async fn run(args: &DoctorArgs, config: Config) -> ExitCode {
+    let diagnosed = async {
+        let diagnosis = Diagnosis::of(&observe(&probe(config).await?).await?);
+        let findings: String = diagnosis.findings.iter().map(paragraph).collect();
+        output::either(
+            args.json,
+            diagnosis.to_json(),
+            format_args!("{}{findings}", diagnosis.summary),
+        )?;
+        Ok::<_, String>(diagnosis.severity())
+    };
+    match diagnosed.await {
+        Ok(None | Some(Severity::Notice)) => ExitCode::SUCCESS,
+        Ok(Some(Severity::Warning)) => ExitCode::from(WARNING),
+        Ok(Some(Severity::Critical)) => ExitCode::from(CRITICAL),
+        Err(error) => unknown(error),
+    }
+}

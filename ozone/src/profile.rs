@@ -1,0 +1,76 @@
+//! `ozone profile`: records the calls that the kernel sends to a running mount.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use ozone_common::units::{format_duration, parse_duration};
+use ozone_fs::profile::{ProfileLine, profile};
+use serde_json::json;
+
+use crate::daemon::text;
+use crate::output::{self, table};
+use crate::signals::StopSignals;
+
+/// Rows of the table of files.
+const FILES: usize = 20;
+
+/// Arguments of `ozone profile`.
+#[derive(Args)]
+pub(crate) struct ProfileArgs {
+    /// The mount point, or a path below it.
+    mount: PathBuf,
+    /// How long to record. Ctrl-C ends it earlier.
+    #[arg(short = 'd', long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
+    duration: Duration,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+fn lines(name: &str, lines: &[ProfileLine]) -> String {
+    let ms = |nanos: u64| format!("{:.3}", nanos as f64 / 1e6);
+    let row = |line: &ProfileLine| {
+        let mean = line.total_nanos / line.calls.max(1);
+        [
+            line.calls.to_string(),
+            ms(line.total_nanos),
+            ms(mean),
+            ms(line.max_nanos),
+            line.name.clone(),
+        ]
+    };
+    table(
+        ["CALLS", "TOTAL MS", "MEAN MS", "MAX MS", name],
+        4,
+        lines.iter().map(row),
+    )
+}
+
+pub(crate) async fn run(args: &ProfileArgs) -> Result<(), String> {
+    let path = std::path::absolute(&args.mount)
+        .map_err(|error| format!("{}: {error}", args.mount.display()))?;
+    let (mut signals, started) = (StopSignals::watch()?, Instant::now());
+    let period = async {
+        eprintln!(
+            "Recording for {}; Ctrl-C ends it earlier.",
+            format_duration(args.duration)
+        );
+        let _ = tokio::time::timeout(args.duration, signals.recv()).await;
+    };
+    let found = profile(&path, period).await.map_err(text)?;
+    let (calls, seconds) = (
+        found.calls.iter().map(|line| line.calls).sum::<u64>(),
+        started.elapsed().as_secs_f64(),
+    );
+    let report = format!(
+        "{calls} calls in {seconds:.1} s. Calls that the kernel's caches answer do not reach the mount.\n\n{}\n\n{}",
+        lines("CALL", &found.calls),
+        lines("FILE", &found.files[..found.files.len().min(FILES)]),
+    );
+    output::either(
+        args.json,
+        json!({ "seconds": seconds, "calls": found.calls, "files": found.files }),
+        report,
+    )
+}

@@ -1,0 +1,158 @@
+//! `ozone top`: the load of a cluster, refreshed in a terminal. It needs no Recon.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::Args;
+use ozone_common::config::Config;
+use ozone_common::units::{parse_duration, rounded_duration, rounded_size};
+use ozone_recon::cluster::{Meter, Observation, Rates, Task};
+use ozone_recon::doctor::Diagnosis;
+
+use crate::doctor::{observe, probe};
+use crate::output::{self, table};
+
+/// Moves the cursor home and clears the screen (ECMA-48).
+const CLEAR: &str = "\x1b[H\x1b[2J";
+/// Rows of each list.
+const ROWS: usize = 8;
+
+/// Arguments of `ozone top`.
+#[derive(Args)]
+pub(crate) struct TopArgs {
+    /// Ends after this many frames. Default: runs until Ctrl-C.
+    #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    iterations: Option<u64>,
+    /// Time between frames, at least 1s.
+    #[arg(short = 'd', long, value_name = "TIME", default_value = "2s", value_parser = parse_duration)]
+    delay: Duration,
+}
+
+fn milliseconds(ms: f64) -> String {
+    format!("{ms:.2} ms")
+}
+
+fn interfaces(rates: &Rates) -> String {
+    let rows = rates.interfaces.iter().chain([&rates.total]).map(|rate| {
+        [
+            format!("{:.0}", rate.requests_per_second),
+            format!("{:.0}", rate.failures_per_second),
+            rate.mean_latency_ms.map_or("-".to_owned(), milliseconds),
+            rate.name.clone(),
+        ]
+    });
+    table(
+        ["REQUESTS/S", "FAILURES/S", "LATENCY", "INTERFACE"],
+        3,
+        rows,
+    )
+}
+
+/// The mounts that block others come first, then those with the most leases.
+fn clients(seen: &Observation) -> Option<String> {
+    let om = seen.om().filter(|om| !om.mounts.is_empty())?;
+    let waiters = |session| {
+        om.waits
+            .iter()
+            .filter(|wait| wait.holder == session)
+            .count()
+    };
+    let mut mounts: Vec<_> = om
+        .mounts
+        .iter()
+        .map(|mount| (waiters(mount.session), mount))
+        .collect();
+    mounts.sort_by_key(|(waiters, mount)| std::cmp::Reverse((*waiters, mount.leases)));
+    let rows = mounts.iter().take(ROWS).map(|(waiters, mount)| {
+        [
+            mount.leases.to_string(),
+            mount.locks.to_string(),
+            waiters.to_string(),
+            mount.description.clone(),
+        ]
+    });
+    Some(table(
+        [
+            "LEASES",
+            "LOCKS",
+            "WAITERS",
+            &format!("CLIENT ({})", mounts.len()),
+        ],
+        3,
+        rows,
+    ))
+}
+
+fn slowest(seen: &Observation) -> Option<String> {
+    let om = seen.om().filter(|om| !om.slowest.is_empty())?;
+    let rows = om.slowest.iter().take(ROWS).map(|slow| {
+        [
+            milliseconds(slow.micros as f64 / 1000.0),
+            slow.op.clone(),
+            slow.interface.clone(),
+            slow.user.clone(),
+            slow.path.clone(),
+        ]
+    });
+    Some(table(
+        ["SLOWEST", "REQUEST", "INTERFACE", "USER", "PATH"],
+        1,
+        rows,
+    ))
+}
+
+fn task_row(task: &Task) -> [String; 5] {
+    let amount = |count: u64| match task.unit {
+        "bytes" => rounded_size(count),
+        unit => format!("{count} {unit}"),
+    };
+    let none = || "-".to_owned();
+    [
+        amount(task.remaining),
+        task.per_second
+            .map_or_else(none, |rate| amount((rate * 60.0) as u64)),
+        task.seconds_left
+            .map_or_else(none, |left| rounded_duration(Duration::from_secs(left))),
+        task.name.clone(),
+        task.obstacle.clone().unwrap_or_else(none),
+    ]
+}
+
+fn frame(seen: &Observation, rates: &Rates) -> String {
+    let head = format!(
+        "{}\nDatanodes read {}/s and write {}/s, copies included.",
+        Diagnosis::of(seen).summary,
+        rounded_size(rates.read_bytes_per_second as u64),
+        rounded_size(rates.written_bytes_per_second as u64),
+    );
+    let header = ["REMAINING", "PER MINUTE", "ENDS IN", "TASK", "OBSTACLE"];
+    let tasks = (!rates.tasks.is_empty())
+        .then(|| table(header, 3, rates.tasks.iter().take(ROWS).map(task_row)));
+    let parts = [
+        Some(head),
+        Some(interfaces(rates)),
+        clients(seen),
+        slowest(seen),
+        tasks,
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
+}
+
+pub(crate) async fn run(args: &TopArgs, config: Config) -> Result<(), String> {
+    let (probe, mut meter) = (probe(config).await?, Meter::default());
+    meter.update(&observe(&probe).await?);
+    let clear = if std::io::stdout().is_terminal() {
+        CLEAR
+    } else {
+        ""
+    };
+    for _ in 0..args.iterations.unwrap_or(u64::MAX) {
+        tokio::time::sleep(args.delay.max(Duration::from_secs(1))).await;
+        let seen = observe(&probe).await?;
+        output::line(format_args!(
+            "{clear}{}\n",
+            frame(&seen, &meter.update(&seen))
+        ))?;
+    }
+    Ok(())
+}

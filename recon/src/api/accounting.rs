@@ -1,0 +1,115 @@
+//! Where the space goes: for the cluster and its disks, for a path, or for a user (docs/monitoring.md).
+
+use std::collections::BTreeMap;
+
+use ozone_proto::hdds::ContainerInfoProto;
+use ozone_proto::namespace::Usage;
+use serde_json::{Value, json};
+
+use super::{ApiError, Call, Result, cluster, containers};
+use crate::cluster::{Datanode, Storage};
+use crate::mirror::{Node, Total};
+
+fn content(usage: Usage) -> Value {
+    json!({ "files": usage.names - usage.directories, "logical": usage.size, "withCopies": usage.space })
+}
+
+pub(super) async fn report(call: Call) -> Result<Value> {
+    let (path, user) = (call.text("path").to_owned(), call.text("user").to_owned());
+    if !user.is_empty() {
+        let owners = call.read(|view| view.owners()).await?;
+        return Ok(content(
+            owners
+                .into_iter()
+                .filter(|it| it.user == user)
+                .filter_map(|it| it.usage)
+                .sum(),
+        ));
+    }
+    match path.trim_matches('/') {
+        "" => of_cluster(&call).await,
+        _ => of_path(&call, path).await,
+    }
+}
+
+/// Snapshots and pending deletions are known by bucket, without their copies.
+async fn of_path(call: &Call, path: String) -> Result<Value> {
+    let missing = ApiError::not_found(&path);
+    let found = call.read(move |view| {
+        let Some(node) = view.resolve(&path)? else {
+            return Ok(None);
+        };
+        let (mut reply, mut sums) = (content(view.usage(&node)?), [Usage::default(); 2]);
+        for bucket in view.buckets(&node)? {
+            sums[0] += view.total(Total::Snapshots {
+                bucket: bucket.id(),
+            })?;
+            sums[1] += view.total(Total::Deleted {
+                bucket: bucket.id(),
+            })?;
+        }
+        if matches!(node, Node::Volume(_) | Node::Bucket(_)) {
+            [reply["snapshots"], reply["pendingDeletion"]] = sums.map(|sum| sum.size.into());
+        }
+        Ok(Some(reply))
+    });
+    found.await?.ok_or(missing)
+}
+
+/// Splits the block data into the shares of files and of snapshots, with their copies. Blocks that several files share
+/// are referred to more than once, so no share exceeds what its container has.
+fn shares(known: &BTreeMap<u64, ContainerInfoProto>, sums: [Vec<(u64, Usage)>; 2]) -> [u64; 2] {
+    let mut left: BTreeMap<u64, u64> = known
+        .iter()
+        .map(|(id, info)| (*id, info.used_bytes))
+        .collect();
+    sums.map(|sums| {
+        let share = |(id, sum): (u64, Usage)| {
+            let left = left.get_mut(&id)?;
+            let bytes = sum.size.unsigned_abs().min(*left);
+            *left -= bytes;
+            Some(bytes * known.get(&id)?.replication_factor() as u64)
+        };
+        sums.into_iter().filter_map(share).sum()
+    })
+}
+
+async fn of_cluster(call: &Call) -> Result<Value> {
+    let read = call.read(|view| {
+        let sums = [
+            view.totals(|container| Total::Referenced { container })?,
+            view.totals(|container| Total::Retained { container })?,
+        ];
+        Ok((view.usage(&Node::Root)?, sums))
+    });
+    let (usage, sums) = read.await?;
+    let ([files, snapshots], seen) = (shares(&containers::all(call).await?, sums), call.seen());
+    cluster::status(&seen)?;
+    let Storage {
+        capacity,
+        blocks,
+        metadata,
+        logs,
+        reserved,
+        free,
+    } = seen.storage();
+    // While copies are missing, fewer bytes are stored than the containers should have.
+    let files = files.min(blocks);
+    let snapshots = snapshots.min(blocks - files);
+    let used = blocks + metadata + logs;
+    let datanode = |node: Datanode<'_>| {
+        let disks = node.0.storage.iter().map(|disk| json!({ "location": disk.location, "storage": Storage::of(std::iter::once(disk), 0) }));
+        let logs = node.0.report.as_ref().map_or(0, |report| report.log_bytes);
+        json!({ "uuid": node.uuid(), "address": node.address(), "logs": logs, "disks": disks.collect::<Vec<_>>() })
+    };
+    Ok(json!({
+        "content": content(usage),
+        "used": { "files": files, "snapshots": snapshots, "pendingDeletion": blocks - files - snapshots, "metadata": metadata, "logs": logs },
+        "usedTotal": used,
+        "reserved": reserved,
+        "free": free,
+        "otherFiles": capacity.saturating_sub(used + reserved + free),
+        "capacity": capacity,
+        "datanodes": seen.datanodes().filter(|node| !node.is_dead()).map(datanode).collect::<Vec<_>>(),
+    }))
+}

@@ -1,0 +1,299 @@
+//! All changes except uploads. The OM checks the visitor's rights; SCM sees only Recon, so Recon checks for it.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::http::StatusCode;
+use axum::response::Response;
+use ozone_client::objects::{BucketName, KeyName, NewBucket, NewKey, NewSnapshot, QuotaChange};
+use ozone_client::ofs::{OfsPath, Trash, TrashOutcome};
+use ozone_client::{Client, Objects, Ofs};
+use ozone_common::audit::{Event, shortened};
+use ozone_common::http::json_response;
+use ozone_common::request::begin_traced;
+use ozone_proto::hdds::NodeOperationalState;
+use ozone_proto::om::CreateS3KeyRequest;
+use ozone_proto::scm::{
+    SetOperationalStateRequest, SetReplicationManagerRequest, SetSafeModeRequest,
+    StopBalancerRequest,
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio_util::io::StreamReader;
+
+use super::{ApiError, Call, Result, files, key_name, parse_body, within_deadline};
+
+/// How long a reply waits until Recon shows the change.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+const HOUR_MS: f64 = 3_600_000.0;
+
+/// The body of a request. A `path` is `/volume/bucket/key`, or a start of that.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "action", rename_all = "camelCase", deny_unknown_fields)]
+enum Action {
+    /// Creates a volume, a bucket or a directory.
+    Create {
+        path: String,
+    },
+    /// `to` is a key in the same bucket.
+    Rename {
+        path: String,
+        to: String,
+    },
+    Trash {
+        path: String,
+    },
+    /// Removes a file, or something empty, for good.
+    Delete {
+        path: String,
+    },
+    Restore {
+        path: String,
+        snapshot: String,
+        #[serde(default)]
+        replace: bool,
+    },
+    CreateSnapshot {
+        path: String,
+        name: String,
+    },
+    DeleteSnapshot {
+        path: String,
+        name: String,
+    },
+    /// An absent limit stays, and -1 clears one.
+    SetQuota {
+        path: String,
+        space: Option<i64>,
+        names: Option<i64>,
+    },
+    /// An empty document removes the policy.
+    SetPolicy {
+        path: String,
+        document: String,
+    },
+    CreateKey {
+        user: String,
+    },
+    DeleteKey {
+        user: String,
+        key: String,
+    },
+    Decommission {
+        datanode: String,
+    },
+    /// Without `hours` it has no end.
+    Maintain {
+        datanode: String,
+        hours: Option<f64>,
+    },
+    Recommission {
+        datanode: String,
+    },
+    LeaveSafeMode {},
+    StartReplication {},
+    StopBalancer {},
+}
+
+pub(super) async fn run(call: Call, body: Bytes) -> Result<Response> {
+    let action: Action = parse_body(&body)?;
+    let line = call.app.audit.as_ref().map(|log| {
+        let (user, params) = (
+            call.visitor.name().unwrap_or_default().to_owned(),
+            json!({ "request": shortened(&format!("{action:?}")) }),
+        );
+        log.begin(Event {
+            user,
+            ip: None,
+            op: "ACTION".to_owned(),
+            params,
+            failure: None,
+        })
+    });
+    let outcome = begin_traced("console", "action", perform(&call, action)).await;
+    line.into_iter()
+        .for_each(|line| line.finish(outcome.as_ref().err().map(ToString::to_string)));
+    let recon = &call.app.recon;
+    // The loops follow anyway.
+    let _ = tokio::time::timeout(REFRESH_TIMEOUT, async {
+        tokio::join!(recon.observe_oms(), recon.observe_scms(), recon.catch_up())
+    })
+    .await;
+    outcome.map(json_response)
+}
+
+async fn perform(call: &Call, action: Action) -> Result<Value> {
+    use NodeOperationalState::{Decommissioning, EnteringMaintenance, InService};
+    let scm = || call.visitor.check_administrator().and_then(|()| call.scm());
+    let set_state = async |datanode, state: NodeOperationalState, hours: Option<f64>| {
+        let duration_ms = (hours.unwrap_or(0.0) * HOUR_MS).ceil() as u64;
+        let request = SetOperationalStateRequest {
+            datanodes: vec![datanode],
+            state: state.into(),
+            duration_ms,
+            ..Default::default()
+        };
+        within_deadline(scm()?.set_operational_state(request))
+            .await
+            .map(drop)
+    };
+    match action {
+        Action::Decommission { datanode } => set_state(datanode, Decommissioning, None).await?,
+        Action::Maintain { datanode, hours } => {
+            set_state(datanode, EnteringMaintenance, hours).await?
+        }
+        Action::Recommission { datanode } => set_state(datanode, InService, None).await?,
+        Action::LeaveSafeMode {} => {
+            within_deadline(scm()?.set_safe_mode(SetSafeModeRequest { on: false }))
+                .await
+                .map(drop)?
+        }
+        Action::StartReplication {} => within_deadline(
+            scm()?.set_replication_manager(SetReplicationManagerRequest { stopped: false }),
+        )
+        .await
+        .map(drop)?,
+        Action::StopBalancer {} => within_deadline(scm()?.stop_balancer(StopBalancerRequest {}))
+            .await
+            .map(drop)?,
+        Action::CreateKey { .. } | Action::DeleteKey { .. } if call.visitor.has_temporary_key() => {
+            return Err(ApiError::new(
+                StatusCode::FORBIDDEN,
+                "a temporary key manages no keys: sign in with a permanent one",
+            ));
+        }
+        action => return at_om(&call.client().await?, action).await,
+    }
+    Ok(json!({}))
+}
+
+fn bucket_of(path: &str) -> BucketName<'_> {
+    let KeyName { volume, bucket, .. } = key_name(path);
+    BucketName { volume, bucket }
+}
+
+async fn at_om(client: &Client, action: Action) -> Result<Value> {
+    let objects = client.objects();
+    match action {
+        Action::Create { path } => create(client, key_name(&path)).await?,
+        Action::Rename { path, to } => objects.rename_key(key_name(&path), &to).await?,
+        Action::Trash { path } => return trash(client, key_name(&path)).await,
+        Action::Delete { path } => match key_name(&path) {
+            KeyName {
+                volume, bucket: "", ..
+            } => objects.delete_volume(volume).await?,
+            KeyName {
+                volume,
+                bucket,
+                key: "",
+            } => objects.delete_bucket(volume, bucket).await?,
+            name => objects.delete_key(name).await?,
+        },
+        Action::Restore {
+            path,
+            snapshot,
+            replace,
+        } => restore(objects, key_name(&path), &snapshot, replace).await?,
+        Action::CreateSnapshot { path, name } => drop(
+            objects
+                .create_snapshot(
+                    bucket_of(&path),
+                    NewSnapshot {
+                        name: &name,
+                        no_flush: false,
+                    },
+                )
+                .await?,
+        ),
+        Action::DeleteSnapshot { path, name } => {
+            objects.delete_snapshot(bucket_of(&path), &name).await?
+        }
+        Action::SetQuota { path, space, names } => {
+            objects
+                .set_quota(key_name(&path), QuotaChange { space, names })
+                .await?
+        }
+        Action::SetPolicy { path, document } => {
+            objects
+                .set_bucket_policy(bucket_of(&path).volume, bucket_of(&path).bucket, &document)
+                .await?
+        }
+        Action::CreateKey { user } => {
+            let key = objects
+                .create_s3_key(CreateS3KeyRequest {
+                    user,
+                    ..Default::default()
+                })
+                .await?;
+            return Ok(json!({ "accessKey": key.access_id, "secret": key.secret }));
+        }
+        Action::DeleteKey { user, key } => objects.delete_s3_key(&user, &key).await?,
+        other => debug_assert!(false, "{other:?} is for SCM"),
+    }
+    Ok(json!({}))
+}
+
+fn ofs_path(name: KeyName<'_>) -> Result<OfsPath> {
+    Ok(OfsPath::in_bucket(name.volume, name.bucket, name.key)?)
+}
+
+async fn create(client: &Client, name: KeyName<'_>) -> Result<()> {
+    match name {
+        KeyName {
+            volume, bucket: "", ..
+        } => Ok(client.objects().create_volume(volume, None).await?),
+        KeyName {
+            volume,
+            bucket,
+            key: "",
+        } => Ok(client
+            .objects()
+            .create_bucket(volume, bucket, NewBucket::default())
+            .await?),
+        _ => Ok(Ofs::new(client.clone(), true)
+            .mkdirs(&ofs_path(name)?)
+            .await?),
+    }
+}
+
+async fn trash(client: &Client, name: KeyName<'_>) -> Result<Value> {
+    let ofs = Ofs::new(client.clone(), true);
+    match Trash::of_caller(&ofs, Duration::ZERO)
+        .move_to_trash(&ofs, &ofs_path(name)?)
+        .await?
+    {
+        TrashOutcome::To(place) => Ok(json!({ "path": place.to_string() })),
+        TrashOutcome::InTrash => Err(ApiError::invalid(
+            "it is in the trash already: `ozone fs -expunge -immediate` empties that",
+        )),
+        TrashOutcome::ContainsTrash => Err(ApiError::invalid(
+            "it contains the trash, so it cannot be moved there",
+        )),
+    }
+}
+
+/// Copies a file of a snapshot to its old place. It appears as a whole.
+async fn restore(
+    objects: &Objects,
+    name: KeyName<'_>,
+    snapshot: &str,
+    replace: bool,
+) -> Result<()> {
+    let (reader, mode) = files::open(objects, name, snapshot).await?;
+    let (size, new) = (
+        reader.size(),
+        NewKey {
+            mode,
+            if_absent: !replace,
+            ..NewKey::default()
+        },
+    );
+    objects
+        .put_key(
+            name,
+            StreamReader::new(files::content(reader, 0, size)),
+            new,
+        )
+        .await?;
+    Ok(())
+}

@@ -1,0 +1,248 @@
+//! Listings, sizes and snapshot diffs for the console. The OM answers as it would to the visitor.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use ozone_client::objects::{BucketName, DiffPage, KeyName, ListRequest, Page, SnapshotPair};
+use ozone_client::ofs::SNAPSHOTS;
+use ozone_client::{ClientError, Objects};
+use ozone_proto::om::snapshot_diff_response::JobStatusProto;
+use ozone_proto::om::{BucketLayoutProto, Status};
+use serde_json::{Value, json};
+
+use super::{ApiError, Call, PAGE, Result, key_name};
+use crate::mirror::Child;
+
+const LISTED: u32 = 200;
+const TILES: usize = 60;
+const CONCURRENT_CHECKS: usize = 16;
+const DIFF_POLL: Duration = Duration::from_millis(50);
+const DIFF_POLLS: usize = 100;
+
+/// Returns the key under which `key` is found in a snapshot, or with an empty name in the bucket itself.
+pub(super) fn in_snapshot(snapshot: &str, key: &str) -> String {
+    match snapshot {
+        "" => key.to_owned(),
+        _ => format!("{SNAPSHOTS}/{snapshot}/{key}"),
+    }
+}
+
+fn directory_prefix(key: &str) -> String {
+    if key.is_empty() || key.ends_with('/') {
+        key.to_owned()
+    } else {
+        format!("{key}/")
+    }
+}
+
+fn container(name: &str, owner: &str, modified: u64) -> Value {
+    json!({ "name": name, "isDirectory": true, "owner": owner, "modified": modified })
+}
+
+/// `after` is the `next` of the previous page.
+pub(super) async fn list(call: Call) -> Result<Value> {
+    let (client, name) = (call.client().await?, key_name(call.text("path")));
+    let (objects, page) = (
+        client.objects(),
+        Page {
+            start: call.text("after").to_owned(),
+            limit: LISTED,
+            ..Page::default()
+        },
+    );
+    let entries: Vec<_> = match (name.volume, name.bucket) {
+        ("", _) => objects
+            .list_volumes(None, &page)
+            .await?
+            .iter()
+            .map(|it| container(&it.volume, &it.owner_name, it.modification_time()))
+            .collect(),
+        (volume, "") => {
+            let buckets = objects.list_buckets(volume, &page).await?;
+            buckets
+                .iter()
+                .map(|it| container(&it.bucket_name, it.owner(), it.modification_time()))
+                .collect()
+        }
+        _ => return in_bucket(objects, name, call.text("snapshot"), page.start).await,
+    };
+    let next = entries
+        .last()
+        .filter(|_| entries.len() == LISTED as usize)
+        .map(|last| last["name"].clone());
+    Ok(json!({ "entries": entries, "next": next, "snapshots": [] }))
+}
+
+async fn in_bucket(
+    objects: &Objects,
+    name: KeyName<'_>,
+    snapshot: &str,
+    after: String,
+) -> Result<Value> {
+    let KeyName {
+        volume,
+        bucket,
+        key,
+    } = name;
+    let (key, full) = (
+        directory_prefix(key),
+        in_snapshot(snapshot, &directory_prefix(key)),
+    );
+    let request = ListRequest {
+        prefix: full.clone(),
+        delimiter: "/".to_owned(),
+        after,
+        limit: LISTED,
+    };
+    let page = objects.list_objects(volume, bucket, &request).await?;
+    let own_name = |listed: &str| {
+        listed
+            .strip_prefix(&full)
+            .or(listed.strip_prefix(&key))
+            .unwrap_or(listed)
+            .to_owned()
+    };
+    let directories = page
+        .common_prefixes
+        .iter()
+        .map(|prefix| json!({ "name": own_name(prefix).strip_suffix('/'), "isDirectory": true }));
+    let files = page.objects.iter().filter(|file| !own_name(file.key()).is_empty()).map(|file| {
+        json!({ "name": own_name(file.key()), "isDirectory": false, "size": file.size(), "owner": file.owner(), "modified": file.modification_time() })
+    });
+    let all = Page {
+        limit: PAGE as u32,
+        ..Page::default()
+    };
+    let mut snapshots = match objects
+        .list_snapshots(BucketName { volume, bucket }, &all)
+        .await
+    {
+        Err(refusal) if is_denial(&refusal) => Vec::new(),
+        listed => listed?,
+    };
+    snapshots.sort_by_key(|it| it.creation_time());
+    let is_flat = objects
+        .info_bucket(volume, bucket)
+        .await
+        .is_ok_and(|info| info.bucket_layout() == BucketLayoutProto::ObjectStore);
+    Ok(json!({
+        "entries": directories.chain(files).collect::<Vec<_>>(),
+        "next": page.more().then(|| String::from_utf8_lossy(page.last()).into_owned()),
+        "snapshots": snapshots.iter().map(|it| json!({ "name": it.name(), "created": it.creation_time() })).collect::<Vec<_>>(),
+        "isObjectStore": is_flat,
+    }))
+}
+
+pub(super) fn is_denial(error: &ClientError) -> bool {
+    error.om_status() == Some(Status::PermissionDenied)
+}
+
+/// Fails unless the visitor may know the size of all that lies below a bucket or a directory.
+async fn check_may_list(objects: &Objects, path: &str) -> std::result::Result<(), ClientError> {
+    let KeyName {
+        volume,
+        bucket,
+        key,
+    } = key_name(path);
+    let request = ListRequest {
+        prefix: directory_prefix(key),
+        delimiter: "/".to_owned(),
+        after: String::new(),
+        limit: 1,
+    };
+    objects
+        .list_objects(volume, bucket, &request)
+        .await
+        .map(drop)
+}
+
+/// The largest entries of a directory, for its treemap. `size` includes the others, if the visitor may know that.
+pub(super) async fn sizes(call: Call) -> Result<Value> {
+    let path = call.text("path").to_owned();
+    let (asked, is_in_bucket) = (path.clone(), !key_name(&path).bucket.is_empty());
+    let checked = match call.visitor.reads_all() {
+        true => None,
+        false => Some(call.client().await?),
+    };
+    if let Some(client) = checked.as_ref().filter(|_| is_in_bucket) {
+        check_may_list(client.objects(), &path).await?;
+    }
+    let found = call.read(move |view| {
+        view.resolve(&asked)?
+            .map(|node| Ok((view.usage(&node)?, view.children(&node, true)?.0)))
+            .transpose()
+    });
+    let (mut usage, mut tiles) = found.await?.unwrap_or_default();
+    tiles.truncate(TILES);
+    if let Some(client) = checked {
+        let visible = |tile: Child| {
+            let (objects, below) = (
+                client.objects().clone(),
+                format!("{}/{}", path.trim_end_matches('/'), tile.name),
+            );
+            async move {
+                (tile.is_key || check_may_list(&objects, &below).await.is_ok()).then_some(tile)
+            }
+        };
+        let checks: Vec<_> = futures::stream::iter(tiles)
+            .map(visible)
+            .buffered(CONCURRENT_CHECKS)
+            .collect()
+            .await;
+        tiles = checks.into_iter().flatten().collect();
+        if !is_in_bucket {
+            usage = tiles.iter().map(|tile| tile.usage).sum();
+        }
+    }
+    let tile = |tile: &Child| json!({ "name": tile.name, "isDirectory": !tile.is_key, "size": tile.usage.size });
+    let tiles: Vec<_> = tiles.iter().map(tile).collect();
+    Ok(
+        json!({ "size": usage.size, "withCopies": usage.space, "files": usage.names - usage.directories, "tiles": tiles }),
+    )
+}
+
+/// The first page of the changes between the snapshots `from` and `to` of the bucket of `path`.
+pub(super) async fn diff(call: Call) -> Result<Value> {
+    let (client, KeyName { volume, bucket, .. }) =
+        (call.client().await?, key_name(call.text("path")));
+    let pair = SnapshotPair {
+        of: BucketName { volume, bucket },
+        from: call.text("from"),
+        to: call.text("to"),
+    };
+    client.objects().submit_snapshot_diff(pair).await?;
+    for _ in 0..DIFF_POLLS {
+        let response = client
+            .objects()
+            .snapshot_diff(
+                pair,
+                &DiffPage {
+                    token: String::new(),
+                    size: PAGE as u32,
+                },
+            )
+            .await?;
+        match response.job_status() {
+            JobStatusProto::Queued | JobStatusProto::InProgress => {
+                tokio::time::sleep(DIFF_POLL).await
+            }
+            JobStatusProto::Done => {
+                let report = response.snapshot_diff_report.unwrap_or_default();
+                let changes = report.diff_list.iter().map(|it| json!({ "kind": it.diff_type().as_str_name(), "path": it.source_path, "target": it.target_path }));
+                return Ok(
+                    json!({ "changes": changes.collect::<Vec<_>>(), "more": !report.token().is_empty() }),
+                );
+            }
+            failed => {
+                return Err(ApiError::unavailable(format!(
+                    "the comparison is {}: {}",
+                    failed.as_str_name(),
+                    response.reason()
+                )));
+            }
+        }
+    }
+    Err(ApiError::unavailable(
+        "the comparison is still running: try again soon",
+    ))
+}

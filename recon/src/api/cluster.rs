@@ -1,0 +1,213 @@
+//! The cluster's state, datanodes, pipelines and Recon's own tasks, in the form of Apache Ozone's Recon.
+
+use ozone_proto::hdds::{DatanodeDetailsProto, Pipeline, PipelineState};
+use ozone_proto::scm::StatusResponse;
+use serde_json::{Value, json};
+
+use super::{ApiError, Call, Result};
+use crate::cluster::{Datanode, Observation, Service, Storage};
+use crate::mirror::{Node, Total};
+
+/// The lifecycle states of containers that exist.
+const EXISTING: [&str; 6] = [
+    "OPEN",
+    "CLOSING",
+    "QUASI_CLOSED",
+    "CLOSED",
+    "DELETING",
+    "RECOVERING",
+];
+/// Ozone's tasks that read the OM's changes. One loop does the work of all.
+const OM_TASKS: [&str; 6] = [
+    "OmDeltaRequest",
+    "NSSummaryTask",
+    "ContainerKeyMapperTaskFSO",
+    "ContainerKeyMapperTaskOBS",
+    "FileSizeCountTask",
+    "OmTableInsightTask",
+];
+
+pub(super) fn status(seen: &Observation) -> Result<&StatusResponse> {
+    seen.status()
+        .ok_or_else(|| ApiError::unavailable("no SCM leads: `ozone doctor` tells why"))
+}
+
+fn storage_report(storage: Storage) -> Value {
+    // No space is set aside for open containers.
+    json!({ "capacity": storage.capacity, "used": storage.blocks, "remaining": storage.free, "committed": 0, "reserved": storage.reserved })
+}
+
+pub(super) async fn state(call: Call) -> Result<Value> {
+    let seen = call.seen();
+    let status = status(&seen)?;
+    let (volumes, buckets, usage, deleted, deleted_directories) = call
+        .read(|view| {
+            let deleted: i64 = view
+                .totals(|bucket| Total::Deleted { bucket })?
+                .iter()
+                .map(|(_, sum)| sum.names)
+                .sum();
+            let directories = view.total(Total::DeletedDirectories)?.names;
+            Ok((
+                view.volumes()?.len(),
+                view.buckets(&Node::Root)?.len(),
+                view.usage(&Node::Root)?,
+                deleted,
+                directories,
+            ))
+        })
+        .await?;
+    let service_id = |key| call.app.config.get(key).filter(|id| !id.is_empty());
+    Ok(json!({
+        "pipelines": status.pipelines.len(),
+        "totalDatanodes": status.datanodes.len(),
+        "healthyDatanodes": status.datanodes.iter().filter(|node| node.health == "HEALTHY").count(),
+        "storageReport": storage_report(seen.storage()),
+        "containers": EXISTING.map(|state| seen.container_count(state)).iter().sum::<u64>(),
+        "missingContainers": seen.container_count("MISSING"),
+        "openContainers": seen.container_count("OPEN"),
+        "deletedContainers": seen.container_count("DELETED"),
+        "volumes": volumes,
+        "buckets": buckets,
+        "keys": usage.names - usage.directories,
+        "keysPendingDeletion": deleted,
+        "deletedDirs": deleted_directories,
+        "scmServiceId": service_id("ozone.scm.service.ids"),
+        "omServiceId": service_id("ozone.om.service.ids"),
+    }))
+}
+
+fn leader_host(pipeline: &Pipeline) -> Option<&str> {
+    let leader = pipeline
+        .members
+        .iter()
+        .find(|member| member.uuid() == pipeline.leader_id())?;
+    Some(&leader.host_name)
+}
+
+fn open_containers(seen: &Observation, pipeline: &Pipeline) -> u32 {
+    seen.scm()
+        .and_then(|scm| scm.open_containers.get(&pipeline.id.text()))
+        .map_or(0, |count| *count)
+}
+
+fn datanode(seen: &Observation, status: &StatusResponse, node: Datanode<'_>) -> Value {
+    let (details, report) = (
+        node.0.datanode.clone().unwrap_or_default(),
+        node.0.report.clone().unwrap_or_default(),
+    );
+    let own = status.pipelines.iter().filter(|pipeline| {
+        pipeline
+            .members
+            .iter()
+            .any(|member| member.uuid() == node.uuid())
+    });
+    let pipeline = |pipeline: &Pipeline| {
+        json!({
+            "pipelineID": pipeline.id.text(),
+            "replicationType": pipeline.r#type().as_str_name(),
+            "replicationFactor": pipeline.factor().as_str_name(),
+            "leaderNode": leader_host(pipeline),
+        })
+    };
+    let disk = |disk: &ozone_proto::scm::StorageReport| {
+        json!({
+            "location": disk.location,
+            "failure": disk.failed.then_some(&disk.failure),
+            "stalled": report.stalled.contains(&disk.location),
+            "storage": Storage::of(std::iter::once(disk), 0),
+        })
+    };
+    json!({
+        "uuid": node.uuid(),
+        "hostname": details.host_name,
+        "state": node.0.health,
+        "opState": node.state().as_str_name(),
+        "lastHeartbeat": seen.scms.at_ms.saturating_sub(node.0.silent_ms),
+        "storageReport": storage_report(Storage::of(node.0.storage.iter(), 0)),
+        "pipelines": own.clone().map(pipeline).collect::<Vec<_>>(),
+        "containers": node.0.container_count,
+        "openContainers": own.clone().map(|pipeline| open_containers(seen, pipeline)).sum::<u32>(),
+        "leaderCount": own.filter(|pipeline| pipeline.leader_id() == node.uuid()).count(),
+        "version": report.server.as_ref().map(|server| &server.version),
+        "setupTime": report.started_ms,
+        "revision": report.revision,
+        "layoutVersion": report.layout_version,
+        "networkLocation": details.network_location,
+        // Extensions.
+        "address": node.address(),
+        "silent": node.is_silent(),
+        "disks": node.0.storage.iter().map(disk).collect::<Vec<_>>(),
+    })
+}
+
+pub(super) async fn datanodes(call: Call) -> Result<Value> {
+    let seen = call.seen();
+    let status = status(&seen)?;
+    let all: Vec<_> = seen
+        .datanodes()
+        .map(|node| datanode(&seen, status, node))
+        .collect();
+    Ok(json!({ "totalCount": all.len(), "datanodes": all }))
+}
+
+pub(super) async fn pipelines(call: Call) -> Result<Value> {
+    let seen = call.seen();
+    let member = |member: &DatanodeDetailsProto| {
+        let address = member.address(ozone_proto::address::CLIENT_PORT);
+        json!({ "uuid": member.uuid(), "hostName": member.host_name, "ipAddress": member.ip_address, "address": address })
+    };
+    let pipeline = |pipeline: &Pipeline| {
+        json!({
+            "pipelineId": pipeline.id.text(),
+            "status": state_name(pipeline.state()),
+            "leaderNode": leader_host(pipeline),
+            "datanodes": pipeline.members.iter().map(member).collect::<Vec<_>>(),
+            "duration": seen.scms.at_ms.saturating_sub(pipeline.creation_time_stamp()),
+            "replicationType": pipeline.r#type().as_str_name(),
+            "replicationFactor": pipeline.factor().as_str_name(),
+            "containers": open_containers(&seen, pipeline),
+        })
+    };
+    let all: Vec<_> = status(&seen)?.pipelines.iter().map(pipeline).collect();
+    Ok(json!({ "totalCount": all.len(), "pipelines": all }))
+}
+
+fn state_name(state: PipelineState) -> &'static str {
+    state.as_str_name().trim_start_matches("PIPELINE_")
+}
+
+pub(super) async fn task_status(call: Call) -> Result<Value> {
+    let (seen, mirror) = (call.seen(), call.app.recon.mirror_status());
+    let task = |name: &str, (at_ms, number): (u64, u64), (is_running, has_failed): (bool, bool)| {
+        json!({
+            "taskName": name,
+            "lastUpdatedTimestamp": at_ms,
+            "lastUpdatedSeqNumber": number,
+            "isCurrentTaskRunning": u8::from(is_running),
+            "lastTaskRunStatus": -i8::from(has_failed),
+        })
+    };
+    let (position, has_failed) = (mirror.next.position(), mirror.error.is_some());
+    let of_om =
+        OM_TASKS.map(|name| task(name, (mirror.current_at_ms, position), (false, has_failed)));
+    let copy = task(
+        "OmSnapshotRequest",
+        (mirror.copied_at_ms, position),
+        (!mirror.is_complete(), has_failed),
+    );
+    let of_scm = ["ContainerHealthTask", "PipelineSyncTask"].map(|name| {
+        task(
+            name,
+            (seen.scms.at_ms, 0),
+            (false, seen.leader(Service::Scm).is_none()),
+        )
+    });
+    Ok(of_om.into_iter().chain([copy]).chain(of_scm).collect())
+}
+
+/// Returns whether the copy now has all changes that the OM has acknowledged.
+pub(super) async fn synchronize(call: Call) -> Result<Value> {
+    call.app.recon.catch_up().await;
+    Ok(call.app.recon.mirror_status().error.is_none().into())
+}

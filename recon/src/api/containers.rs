@@ -1,0 +1,274 @@
+//! Containers: SCM knows their health, and the copy of the namespace their files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ozone_proto::hdds::{ContainerInfoProto, LifeCycleState};
+use ozone_proto::namespace::BlockRefRow;
+use ozone_proto::scm::{
+    DescribeContainersRequest, GetContainerResponse, ListContainersRequest, ReplicaInfo,
+    ReplicaState,
+};
+use ozone_tables as tables;
+use serde_json::{Value, json};
+
+use super::{ApiError, Call, Result, key_name, within_deadline};
+use crate::mirror::Total;
+
+const UNHEALTHY: [&str; 7] = [
+    "MISSING",
+    "UNDER_REPLICATED",
+    "OVER_REPLICATED",
+    "MIS_REPLICATED",
+    "UNHEALTHY",
+    "OPEN_UNHEALTHY",
+    "QUASI_CLOSED_STUCK",
+];
+const SCM_PAGE: u32 = 10_000;
+
+async fn page(call: &Call, start: i64, count: u32) -> Result<Vec<ContainerInfoProto>> {
+    Ok(within_deadline(
+        call.scm()?
+            .list_containers(ListContainersRequest { start, count }),
+    )
+    .await?
+    .containers)
+}
+
+/// Returns all containers of SCM by id.
+pub(super) async fn all(call: &Call) -> Result<BTreeMap<u64, ContainerInfoProto>> {
+    let (mut all, mut start) = (BTreeMap::new(), 0);
+    loop {
+        let page = page(call, start, SCM_PAGE).await?;
+        let Some(last) = page.last() else {
+            return Ok(all);
+        };
+        start = last.container_id + 1;
+        all.extend(
+            page.into_iter()
+                .map(|info| (info.container_id.unsigned_abs(), info)),
+        );
+    }
+}
+
+/// Returns the number of references of files to each container.
+async fn key_counts(call: &Call, ids: Vec<i64>) -> Result<Vec<i64>> {
+    call.read(|view| {
+        ids.into_iter()
+            .map(|id| {
+                Ok(view
+                    .total(Total::Referenced {
+                        container: id.unsigned_abs(),
+                    })?
+                    .names)
+            })
+            .collect()
+    })
+    .await
+}
+
+pub(super) async fn list(call: Call) -> Result<Value> {
+    let after: i64 = call.parsed("prevKey", 0)?;
+    let page = page(&call, after.saturating_add(1), call.limit()? as u32).await?;
+    let counts = key_counts(&call, page.iter().map(|info| info.container_id).collect()).await?;
+    let container = |(info, keys): (&ContainerInfoProto, i64)| json!({ "ContainerID": info.container_id, "NumberOfKeys": keys, "state": info.state().as_str_name(), "usedBytes": info.used_bytes });
+    let containers: Vec<_> = page.iter().zip(counts).map(container).collect();
+    let last = page.last().map_or(after, |info| info.container_id);
+    Ok(
+        json!({ "data": { "totalCount": containers.len(), "prevKey": last, "containers": containers } }),
+    )
+}
+
+fn replica(info: &ReplicaInfo) -> Value {
+    let (node, replica) = (
+        info.datanode.clone().unwrap_or_default(),
+        info.replica.clone().unwrap_or_default(),
+    );
+    json!({
+        "containerId": replica.container_id,
+        "datanodeUuid": node.uuid(),
+        "datanodeHost": node.host_name,
+        "lastBcsId": replica.bcsid,
+        "state": replica.state().as_str_name().trim_start_matches("REPLICA_"),
+    })
+}
+
+/// Returns the containers with one of the `health` states, and the id at which the search has stopped, or 0.
+async fn search(call: &Call, health: &[&str]) -> Result<(Vec<Value>, i64)> {
+    let after: i64 = call.parsed("minContainerId", 0)?;
+    let request = DescribeContainersRequest {
+        start: after.saturating_add(1),
+        count: call.limit()? as u32,
+        health: health.iter().map(|state| (*state).to_owned()).collect(),
+    };
+    let found = within_deadline(call.scm()?.describe_containers(request)).await?;
+    let id =
+        |found: &GetContainerResponse| found.container.as_ref().map_or(0, |info| info.container_id);
+    let counts = key_counts(call, found.containers.iter().map(id).collect()).await?;
+    let describe = |(found, keys): (&GetContainerResponse, i64)| {
+        let info = found.container.clone().unwrap_or_default();
+        let is_intact = |it: &&ReplicaInfo| {
+            it.replica
+                .as_ref()
+                .is_some_and(|it| it.state() != ReplicaState::ReplicaUnhealthy)
+        };
+        let (expected, actual) = (
+            info.replication_factor() as i64,
+            found.replicas.iter().filter(is_intact).count() as i64,
+        );
+        json!({
+            "containerID": info.container_id,
+            "containerState": found.health,
+            "expectedReplicaCount": expected,
+            "actualReplicaCount": actual,
+            "replicaDeltaCount": expected - actual,
+            "reason": format!("{actual} of {expected} copies are intact and on datanodes that are not dead"),
+            "keys": keys,
+            "pipelineID": info.pipeline_id.map(|id| id.text()),
+            "replicas": found.replicas.iter().map(replica).collect::<Vec<_>>(),
+        })
+    };
+    Ok((
+        found.containers.iter().zip(counts).map(describe).collect(),
+        found.next,
+    ))
+}
+
+pub(super) async fn missing(call: Call) -> Result<Value> {
+    let (containers, _) = search(&call, &["MISSING"]).await?;
+    Ok(json!({ "totalCount": containers.len(), "containers": containers }))
+}
+
+pub(super) async fn unhealthy(call: Call) -> Result<Value> {
+    let states = match call.text("state") {
+        "" => &UNHEALTHY[..],
+        state if UNHEALTHY.contains(&state) => &[state],
+        state => {
+            return Err(ApiError::invalid(format!(
+                "{state:?} is no state: expected one of {}",
+                UNHEALTHY.join(", ")
+            )));
+        }
+    };
+    let ((containers, next), seen) = (search(&call, states).await?, call.seen());
+    Ok(json!({
+        "missingCount": seen.container_count("MISSING"),
+        "underReplicatedCount": seen.container_count("UNDER_REPLICATED"),
+        "overReplicatedCount": seen.container_count("OVER_REPLICATED"),
+        "misReplicatedCount": seen.container_count("MIS_REPLICATED"),
+        "lastKey": (next > 0).then(|| next - 1),
+        "containers": containers,
+    }))
+}
+
+/// `missingIn=SCM`, the default: containers that files refer to, and SCM does not have. `missingIn=OM`: closed containers
+/// with blocks that nothing refers to, such as those that wait for deletion.
+pub(super) async fn mismatch(call: Call) -> Result<Value> {
+    // The copy is read first: SCM has a container before any file refers to it.
+    let referenced = call.read(|view| {
+        let mut keys: BTreeMap<_, _> = view
+            .totals(|container| Total::Retained { container })?
+            .into_iter()
+            .map(|(id, _)| (id, 0))
+            .collect();
+        keys.extend(
+            view.totals(|container| Total::Referenced { container })?
+                .into_iter()
+                .map(|(id, sum)| (id, sum.names)),
+        );
+        Ok(keys)
+    });
+    let (referenced, known) = (referenced.await?, all(&call).await?);
+    let exists = |id: &u64| {
+        known.get(id).is_some_and(|info| {
+            !matches!(
+                info.state(),
+                LifeCycleState::Deleting | LifeCycleState::Deleted
+            )
+        })
+    };
+    let (found, place): (Vec<_>, _) = match call.text("missingIn") {
+        "" | "SCM" => (
+            referenced
+                .into_iter()
+                .filter(|(id, _)| !exists(id))
+                .collect(),
+            "OM",
+        ),
+        "OM" => {
+            let holding = known.iter().filter(|(_, info)| {
+                info.state() == LifeCycleState::Closed && info.number_of_keys > 0
+            });
+            (
+                holding
+                    .filter(|(id, _)| !referenced.contains_key(id))
+                    .map(|(id, _)| (*id, 0))
+                    .collect(),
+                "SCM",
+            )
+        }
+        other => {
+            return Err(ApiError::invalid(format!(
+                "missingIn is {other:?}: expected SCM or OM"
+            )));
+        }
+    };
+    let after = call.parsed("prevKey", 0)?;
+    let page: Vec<_> = found
+        .into_iter()
+        .filter(|(id, _)| *id > after)
+        .take(call.limit()?)
+        .collect();
+    let describe = |(id, keys): &(u64, i64)| {
+        let pipelines: Vec<_> = known
+            .get(id)
+            .and_then(|info| info.pipeline_id.as_ref())
+            .map(|id| id.text())
+            .into_iter()
+            .collect();
+        json!({ "containerId": id, "numberOfKeys": keys, "pipelines": pipelines, "existsAt": place })
+    };
+    Ok(
+        json!({ "lastKey": page.last().map(|(id, _)| id), "containerDiscrepancyInfo": page.iter().map(describe).collect::<Vec<_>>() }),
+    )
+}
+
+/// A page has the files of `limit` references, so a file with several blocks may be on several pages.
+pub(super) async fn keys(call: Call) -> Result<Value> {
+    let (container, limit): (u64, _) = (call.parsed("id", 0)?, call.limit()?);
+    let after: std::result::Result<Vec<u64>, _> = call
+        .text("prevKey")
+        .split_terminator('-')
+        .map(str::parse)
+        .collect();
+    let after = tables::number_key(
+        &after.map_err(|_| ApiError::invalid("prevKey must be the lastKey of a reply"))?,
+    );
+    call.read(move |view| {
+        let references = view.scan::<BlockRefRow>(tables::BLOCK_REF, &tables::number_key(&[container]), &after, limit)?;
+        let live = references.iter().filter_map(|(key, _)| tables::parse_number_key(key));
+        let mut blocks = BTreeMap::<u64, BTreeSet<u64>>::new();
+        for [_, local, _, object] in live {
+            blocks.entry(object).or_default().insert(local);
+        }
+        let mut keys = Vec::new();
+        for (object, locals) in blocks {
+            let Some((path, row)) = view.file(object)? else { continue };
+            let (name, block) = (key_name(&path), |local| json!({ "containerID": container, "localID": local }));
+            keys.push(json!({
+                "Volume": name.volume,
+                "Bucket": name.bucket,
+                "Key": name.key,
+                "CompletePath": path.trim_start_matches('/'),
+                "DataSize": row.size,
+                "Versions": [0],
+                "Blocks": { "0": locals.into_iter().map(block).collect::<Vec<_>>() },
+                "CreationTime": row.btime_ns / 1_000_000,
+                "ModificationTime": row.mtime_ns / 1_000_000,
+            }));
+        }
+        let numbers = |key: &[u8]| key.as_chunks::<8>().0.iter().map(|bytes| u64::from_be_bytes(*bytes).to_string()).collect::<Vec<_>>();
+        let last = references.last().map(|(key, _)| numbers(key).join("-"));
+        Ok(json!({ "totalCount": view.total(Total::Referenced { container })?.names, "lastKey": last, "keys": keys }))
+    })
+    .await
+}

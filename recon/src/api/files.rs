@@ -1,0 +1,124 @@
+//! Downloads, previews and uploads. Content is streamed, and each transfer is traced.
+
+use std::io;
+
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderName, header};
+use axum::response::{IntoResponse, Response};
+use futures::{Stream, StreamExt, TryStreamExt};
+use ozone_client::objects::{KeyName, NewKey};
+use ozone_client::{FileReader, Objects};
+use ozone_common::http::json_response;
+use ozone_common::request::{begin_traced, carry};
+use tokio_util::io::StreamReader;
+
+use super::browse::in_snapshot;
+use super::{ApiError, Call, Result, key_name};
+
+const PIECE_BYTES: u64 = 1 << 20;
+/// The bytes of a text that a preview shows.
+const PREVIEW_BYTES: u64 = 64 << 10;
+/// The types that a browser may interpret. None of them runs scripts.
+const IMAGES: [(&str, &str); 5] = [
+    (".png", "image/png"),
+    (".jpg", "image/jpeg"),
+    (".jpeg", "image/jpeg"),
+    (".gif", "image/gif"),
+    (".webp", "image/webp"),
+];
+
+/// Opens a file in a snapshot, or with an empty name the current one. Also returns its permission bits.
+pub(super) async fn open(
+    objects: &Objects,
+    name: KeyName<'_>,
+    snapshot: &str,
+) -> Result<(FileReader, Option<u32>)> {
+    let key = in_snapshot(snapshot, name.key);
+    let (info, reader) = objects.read_object(KeyName { key: &key, ..name }).await?;
+    let mode = info
+        .inode
+        .and_then(|inode| inode.row)
+        .map(|row| row.mode & 0o777);
+    Ok((
+        reader.ok_or_else(|| ApiError::invalid(format!("{} is a directory", name.key)))?,
+        mode,
+    ))
+}
+
+/// Reads the bytes from `start` to `end`.
+pub(super) fn content(
+    reader: FileReader,
+    start: u64,
+    end: u64,
+) -> impl Stream<Item = io::Result<Bytes>> + Send + Unpin {
+    let next = move |(reader, at): (FileReader, u64)| async move {
+        if at >= end {
+            return Ok(None);
+        }
+        let piece = reader
+            .read(at, PIECE_BYTES.min(end - at) as usize)
+            .await
+            .map_err(io::Error::other)?;
+        let next = at + piece.len() as u64;
+        match piece.is_empty() {
+            true => Err(io::ErrorKind::UnexpectedEof.into()),
+            false => Ok(Some((piece, (reader, next)))),
+        }
+    };
+    futures::stream::try_unfold((reader, start), next).boxed()
+}
+
+pub(super) async fn download(call: Call) -> Result<Response> {
+    let work = async {
+        let (client, name) = (call.client().await?, key_name(call.text("path")));
+        let (reader, _) = open(client.objects(), name, call.text("snapshot")).await?;
+        let image = IMAGES
+            .iter()
+            .find(|(suffix, _)| name.key.to_ascii_lowercase().ends_with(suffix));
+        let (kind, disposition, length) = match (call.parsed("preview", false)?, image) {
+            (true, Some((_, kind))) => (*kind, "inline", reader.size()),
+            (true, None) => (
+                "text/plain; charset=utf-8",
+                "inline",
+                reader.size().min(PREVIEW_BYTES),
+            ),
+            (false, _) => ("application/octet-stream", "attachment", reader.size()),
+        };
+        // The first piece is read now, so that an unreadable file gets an error and not a broken download.
+        let first = carry(reader.read(0, PIECE_BYTES.min(length) as usize)).await?;
+        let rest = content(reader, first.len() as u64, length);
+        let headers = [
+            (header::CONTENT_TYPE, kind.to_owned()),
+            (header::CONTENT_LENGTH, length.to_string()),
+            (header::CONTENT_DISPOSITION, disposition.to_owned()),
+            (
+                HeaderName::from_static("content-security-policy"),
+                "sandbox; default-src 'none'".to_owned(),
+            ),
+        ];
+        Ok((
+            headers,
+            Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)),
+        )
+            .into_response())
+    };
+    begin_traced("console", "download", work).await
+}
+
+/// Fails with 409 if the file exists, unless `replace` is true. An interrupted upload changes nothing.
+pub(super) async fn upload(call: Call, body: Body) -> Result<Response> {
+    let work = async {
+        let (client, name) = (call.client().await?, key_name(call.text("path")));
+        if name.key.is_empty() || name.key.ends_with('/') {
+            return Err(ApiError::invalid("the path must name a file in a bucket"));
+        }
+        let new = NewKey {
+            if_absent: !call.parsed("replace", false)?,
+            ..NewKey::default()
+        };
+        let source = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
+        let size = client.objects().put_key(name, source, new).await?;
+        Ok(json_response(serde_json::json!({ "size": size })))
+    };
+    begin_traced("console", "upload", work).await
+}

@@ -1,0 +1,245 @@
+//! The REST API under `/api/v1`: Apache Ozone's paths, and those of the console (docs/monitoring.md).
+
+mod accounting;
+mod actions;
+mod browse;
+mod cluster;
+mod containers;
+mod error;
+mod files;
+mod keys;
+mod live;
+mod namespace;
+mod people;
+
+use std::collections::HashMap;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{FromRequestParts, RawPathParams};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::routing::{MethodRouter, get, post};
+use ozone_client::Client;
+use ozone_client::objects::KeyName;
+use ozone_common::http::{json_response, query};
+use ozone_common::request;
+use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tonic::transport::Channel;
+
+pub(crate) use self::error::{ApiError, Result};
+use crate::cluster::Observation;
+use crate::mirror::{self, View};
+use crate::web::{App, Visitor};
+
+/// Entries of a page, by default and at most.
+const PAGE: usize = 1000;
+/// How long a request waits for SCM, or for the OM's monitoring service.
+const DEADLINE: Duration = Duration::from_secs(10);
+
+/// One request.
+pub(crate) struct Call {
+    app: Arc<App>,
+    visitor: Visitor,
+    /// Those of the query, and the placeholders of the route.
+    parameters: HashMap<String, String>,
+}
+
+impl FromRequestParts<Arc<App>> for Call {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(head: &mut Parts, app: &Arc<App>) -> Result<Self> {
+        let visitor = head
+            .extensions
+            .get::<Visitor>()
+            .cloned()
+            .unwrap_or_default();
+        visitor.check_sees_anything()?;
+        let mut parameters = query(&head.uri);
+        let placeholders = RawPathParams::from_request_parts(head, app)
+            .await
+            .map_err(ApiError::invalid)?;
+        parameters.extend(
+            placeholders
+                .iter()
+                .map(|(name, value)| (name.to_owned(), value.to_owned())),
+        );
+        Ok(Self {
+            app: app.clone(),
+            visitor,
+            parameters,
+        })
+    }
+}
+
+impl Call {
+    /// Returns an empty text for an absent parameter.
+    fn text(&self, name: &str) -> &str {
+        self.parameters.get(name).map_or("", String::as_str)
+    }
+
+    fn parsed<T: FromStr<Err: std::fmt::Display>>(&self, name: &str, default: T) -> Result<T> {
+        match self.text(name) {
+            "" => Ok(default),
+            text => text.parse().map_err(|error| {
+                ApiError::invalid(format!("the parameter {name} is {text:?}: {error}"))
+            }),
+        }
+    }
+
+    /// As in Apache Ozone, a negative limit asks for as many as possible.
+    fn limit(&self) -> Result<usize> {
+        Ok(usize::try_from(self.parsed("limit", -1_i64)?).map_or(PAGE, |limit| limit.min(PAGE)))
+    }
+
+    fn seen(&self) -> Observation {
+        self.app.recon.seen()
+    }
+
+    async fn client(&self) -> Result<Client> {
+        self.visitor.client(&self.app).await
+    }
+
+    fn scm(&self) -> Result<ScmAdminServiceClient<Channel>> {
+        Ok(self.app.recon.probe.scm_leader(&self.seen())?)
+    }
+
+    /// Reads the copy of the namespace on a blocking thread. Fails until the first copy is complete.
+    async fn read<T: Send + 'static>(
+        &self,
+        query: impl FnOnce(&View<'_>) -> mirror::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let recon = self.app.recon.clone();
+        let status = recon.mirror_status();
+        if !status.is_complete() {
+            let reason = status.error.unwrap_or_else(|| "try again soon".to_owned());
+            return Err(ApiError::unavailable(format!(
+                "Recon has not copied the namespace yet: {reason}"
+            )));
+        }
+        Ok(ozone_kv::blocking(move || query(&recon.mirror.view())).await??)
+    }
+}
+
+/// Splits `/volume/bucket/key`. The missing parts are empty.
+fn key_name(path: &str) -> KeyName<'_> {
+    let mut parts = path.trim_start_matches('/').splitn(3, '/');
+    let [volume, bucket, key] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+    KeyName {
+        volume,
+        bucket,
+        key,
+    }
+}
+
+pub(crate) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    serde_json::from_slice(body)
+        .map_err(|error| ApiError::invalid(format!("the body is not understood: {error}")))
+}
+
+/// Awaits a call to a server.
+pub(crate) async fn within_deadline<T>(
+    call: impl Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>>,
+) -> Result<T> {
+    let late = |_| {
+        ApiError::new(
+            StatusCode::GATEWAY_TIMEOUT,
+            "the server does not answer: `ozone doctor` tells why",
+        )
+    };
+    Ok(tokio::time::timeout(DEADLINE, call)
+        .await
+        .map_err(late)??
+        .into_inner())
+}
+
+/// A GET route with a JSON reply, whose handler applies the rights of the visitor.
+fn for_users<R: Future<Output = Result<Value>> + Send + 'static>(
+    handler: fn(Call) -> R,
+) -> MethodRouter<Arc<App>> {
+    get(move |call: Call| async move {
+        request::begin("console", handler(call))
+            .await
+            .map(json_response)
+    })
+}
+
+/// Like [`for_users`], for data about the whole cluster.
+fn for_operators<R: Future<Output = Result<Value>> + Send + 'static>(
+    handler: fn(Call) -> R,
+) -> MethodRouter<Arc<App>> {
+    get(move |call: Call| async move {
+        call.visitor.check_sees_cluster()?;
+        handler(call).await.map(json_response)
+    })
+}
+
+pub(crate) fn routes() -> Router<Arc<App>> {
+    Router::new()
+        // Apache Ozone's.
+        .route("/clusterState", for_operators(cluster::state))
+        .route("/datanodes", for_operators(cluster::datanodes))
+        .route("/pipelines", for_operators(cluster::pipelines))
+        .route("/task/status", for_operators(cluster::task_status))
+        .route("/triggerdbsync/om", for_operators(cluster::synchronize))
+        .route("/containers", for_operators(containers::list))
+        .route("/containers/missing", for_operators(containers::missing))
+        .route(
+            "/containers/unhealthy",
+            for_operators(containers::unhealthy),
+        )
+        .route(
+            "/containers/unhealthy/{state}",
+            for_operators(containers::unhealthy),
+        )
+        .route("/containers/mismatch", for_operators(containers::mismatch))
+        .route("/containers/{id}/keys", for_operators(containers::keys))
+        .route("/keys/open", for_operators(keys::open))
+        .route("/keys/open/summary", for_operators(keys::open_summary))
+        .route(
+            "/keys/open/mpu/summary",
+            for_operators(keys::uploads_summary),
+        )
+        .route("/keys/deletePending", for_operators(keys::deleted))
+        .route(
+            "/keys/deletePending/summary",
+            for_operators(keys::deleted_summary),
+        )
+        .route(
+            "/keys/deletePending/dirs",
+            for_operators(keys::deleted_directories),
+        )
+        .route(
+            "/keys/deletePending/dirs/summary",
+            for_operators(keys::deleted_directories_summary),
+        )
+        .route("/namespace/summary", for_operators(namespace::summary))
+        .route("/namespace/usage", for_operators(namespace::usage))
+        .route("/namespace/quota", for_operators(namespace::quota))
+        .route("/namespace/dist", for_operators(namespace::distribution))
+        .route(
+            "/utilization/fileCount",
+            for_operators(namespace::file_count),
+        )
+        .route("/volumes", for_operators(namespace::volumes))
+        .route("/buckets", for_operators(namespace::buckets))
+        // The console's.
+        .route("/findings", for_operators(live::findings))
+        .route("/history", for_operators(live::history))
+        .route("/live", for_operators(live::activity))
+        .route("/traces", for_operators(live::traces))
+        .route("/accounting", for_operators(accounting::report))
+        .route("/browse", for_users(browse::list))
+        .route("/browse/sizes", for_users(browse::sizes))
+        .route("/browse/diff", for_users(browse::diff))
+        .route("/people", for_users(people::usage))
+        .route("/people/keys", for_users(people::keys))
+        .route("/people/buckets", for_users(people::buckets))
+        .route("/people/policy", for_users(people::policy))
+        .route("/file", get(files::download).put(files::upload))
+        .route("/actions", post(actions::run))
+}

@@ -1,0 +1,142 @@
+//! Users, groups, their S3 keys, and the policies and quotas of buckets.
+
+use std::collections::BTreeMap;
+
+use ozone_client::objects::Page;
+use ozone_common::caller::{Caller, group_name, groups_of, user_id};
+use ozone_proto::namespace::{Quota, Usage};
+use ozone_proto::om::BucketInfo;
+use serde_json::{Value, json};
+
+use super::browse::is_denial;
+use super::{Call, PAGE, Result, key_name};
+
+/// Each volume costs a request.
+const LISTED_VOLUMES: u32 = 100;
+
+fn owner(name: &str, usage: Usage) -> Value {
+    json!({ "name": name, "files": usage.names - usage.directories, "logical": usage.size, "withCopies": usage.space })
+}
+
+/// The owners of files, with the groups that Recon's host knows. Other visitors than operators see only their own files.
+pub(super) async fn usage(call: Call) -> Result<Value> {
+    let (own, sees_all) = (
+        call.visitor.name().map(str::to_owned),
+        call.visitor.check_sees_cluster().is_ok(),
+    );
+    call.read(move |view| {
+        let mut users: BTreeMap<_, _> = own
+            .iter()
+            .map(|name| (name.clone(), Usage::default()))
+            .collect();
+        let mut groups = BTreeMap::<u32, Usage>::new();
+        for row in view
+            .owners()?
+            .into_iter()
+            .filter(|row| sees_all || Some(&row.user) == own.as_ref())
+        {
+            *groups.entry(row.gid).or_default() += row.usage.unwrap_or_default();
+            *users.entry(row.user).or_default() += row.usage.unwrap_or_default();
+        }
+        let user = |(name, usage): (String, Usage)| {
+            let gids = user_id(&name)
+                .map(|_| groups_of(&name, Caller::named(&name).gid))
+                .unwrap_or_default();
+            let mut user = owner(&name, usage);
+            user["groups"] = gids.into_iter().map(group_name).collect();
+            user
+        };
+        let users: Vec<_> = users.into_iter().take(PAGE).map(user).collect();
+        let groups: Vec<_> = groups
+            .into_iter()
+            .take(PAGE)
+            .map(|(gid, usage)| owner(&group_name(gid), usage))
+            .collect();
+        Ok(json!({ "users": users, "groups": groups }))
+    })
+    .await
+}
+
+/// The permanent keys of `user`, without their secrets.
+pub(super) async fn keys(call: Call) -> Result<Value> {
+    let keys = call
+        .client()
+        .await?
+        .objects()
+        .list_s3_keys(call.text("user"))
+        .await?;
+    Ok(keys
+        .iter()
+        .map(|key| json!({ "accessKey": key.access_id, "created": key.created_ms }))
+        .collect())
+}
+
+/// The volumes and buckets that the visitor may list, with their quotas.
+pub(super) async fn buckets(call: Call) -> Result<Value> {
+    let (client, page) = (call.client().await?, |limit| Page {
+        limit,
+        ..Page::default()
+    });
+    let limits = |path: String, owner: &str, (space, names): (i64, i64), used: (u64, u64)| {
+        let Quota { space, names } = Quota::from_signed(space, names);
+        json!({ "path": path, "owner": owner, "spaceQuota": space, "namesQuota": names, "space": used.0, "names": used.1 })
+    };
+    let mut all = Vec::new();
+    for volume in client
+        .objects()
+        .list_volumes(None, &page(LISTED_VOLUMES))
+        .await?
+    {
+        let buckets = match client
+            .objects()
+            .list_buckets(&volume.volume, &page(PAGE as u32))
+            .await
+        {
+            Err(error) if is_denial(&error) || error.is_not_found() => continue,
+            listed => listed?,
+        };
+        let used = (
+            buckets
+                .iter()
+                .map(BucketInfo::used_bytes)
+                .fold(0, u64::saturating_add),
+            volume.used_namespace(),
+        );
+        let quota = (
+            volume.quota_in_bytes().cast_signed(),
+            volume.quota_in_namespace(),
+        );
+        all.push(limits(
+            format!("/{}", volume.volume),
+            &volume.owner_name,
+            quota,
+            used,
+        ));
+        all.extend(
+            buckets
+                .iter()
+                .filter(|it| it.source_bucket.is_none())
+                .map(|it| {
+                    let path = format!("/{}/{}", it.volume_name, it.bucket_name);
+                    limits(
+                        path,
+                        it.owner(),
+                        (it.quota_in_bytes(), it.quota_in_namespace()),
+                        (it.used_bytes(), it.used_namespace()),
+                    )
+                }),
+        );
+    }
+    Ok(all.into())
+}
+
+pub(super) async fn policy(call: Call) -> Result<Value> {
+    let name = key_name(call.text("path"));
+    let found = call
+        .client()
+        .await?
+        .objects()
+        .bucket_policy(name.volume, name.bucket)
+        .await?;
+    Ok(json!({ "document": found.document(), "isPublic": found.is_public() }))
+}

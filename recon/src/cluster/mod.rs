@@ -1,0 +1,295 @@
+//! The state of a cluster at one moment, as its servers report it.
+
+mod meter;
+mod probe;
+mod tasks;
+
+use std::fmt;
+use std::sync::Arc;
+
+use ozone_proto::address::CLIENT_PORT;
+use ozone_proto::hdds::NodeOperationalState;
+use ozone_proto::monitor::{InterfaceCount, LeaderReport, ReplicaReport};
+use ozone_proto::scm::{ContainerSample, DatanodeUsage, ScmReport, StatusResponse, StorageReport};
+use ozone_proto::space::Space;
+use serde::Serialize;
+
+pub use self::meter::{InterfaceRate, Meter, Rates};
+pub use self::probe::Probe;
+pub use self::tasks::Task;
+
+/// A datanode counts as silent this long after a heartbeat was due.
+const HEARTBEAT_GRACE_MS: u64 = 1500;
+/// Stands for the interval of a datanode that has not reported its own.
+const DEFAULT_HEARTBEAT_MS: u64 = 3000;
+
+/// A replicated service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Service {
+    Om,
+    Scm,
+}
+
+impl Service {
+    /// Its word in commands and configuration keys.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Om => "om",
+            Self::Scm => "scm",
+        }
+    }
+}
+
+impl fmt::Display for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.word().to_uppercase())
+    }
+}
+
+/// Why a server gave no report.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    #[error("it takes no connection ({0})")]
+    Down(String),
+    #[error("it does not answer, so it is paused, hangs or is cut off")]
+    Silent,
+    /// It does not accept the caller.
+    #[error("{0}")]
+    Denied(String),
+    #[error("it runs an older release, which gives no report")]
+    Old,
+}
+
+/// One OM or SCM.
+#[derive(Debug, Clone)]
+pub struct Member {
+    pub service: Service,
+    /// Its node id; empty without a service id.
+    pub name: String,
+    pub address: String,
+    pub leads: bool,
+    pub report: Result<ReplicaReport, Failure>,
+    /// Its time minus that of this host.
+    pub clock_offset_ms: i64,
+}
+
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &*self.name {
+            "" => write!(f, "{} at {}", self.service, self.address),
+            name => write!(f, "{} {name} at {}", self.service, self.address),
+        }
+    }
+}
+
+/// The reports of the OMs.
+#[derive(Debug, Clone, Default)]
+pub struct Oms {
+    /// This host's time when it began to ask, in ms since the epoch.
+    pub at_ms: u64,
+    pub members: Vec<Member>,
+    /// By the address of the OM.
+    pub interfaces: Vec<(String, InterfaceCount)>,
+    pub leader: Option<LeaderReport>,
+}
+
+/// The reports of the SCMs.
+#[derive(Debug, Clone, Default)]
+pub struct Scms {
+    /// As in [`Oms`].
+    pub at_ms: u64,
+    pub members: Vec<Member>,
+    pub leader: Option<ScmReport>,
+}
+
+/// Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct Observation {
+    pub oms: Arc<Oms>,
+    pub scms: Arc<Scms>,
+}
+
+/// A datanode as SCM's leader knows it.
+#[derive(Debug, Clone, Copy)]
+pub struct Datanode<'a>(pub &'a DatanodeUsage);
+
+impl<'a> Datanode<'a> {
+    pub fn uuid(self) -> &'a str {
+        self.0
+            .datanode
+            .as_ref()
+            .map_or("", |details| details.uuid())
+    }
+
+    /// `host:port` for clients.
+    pub fn address(self) -> String {
+        self.0
+            .datanode
+            .as_ref()
+            .and_then(|details| details.address(CLIENT_PORT))
+            .unwrap_or_default()
+    }
+
+    pub fn state(self) -> NodeOperationalState {
+        self.0
+            .datanode
+            .as_ref()
+            .map_or(NodeOperationalState::InService, |details| {
+                details.persisted_op_state()
+            })
+    }
+
+    pub fn is_dead(self) -> bool {
+        self.0.health == "DEAD"
+    }
+
+    /// Whether a heartbeat is overdue. SCM itself waits much longer before it acts.
+    pub fn is_silent(self) -> bool {
+        let interval = self
+            .0
+            .report
+            .as_ref()
+            .map_or(DEFAULT_HEARTBEAT_MS, |report| report.heartbeat_interval_ms);
+        self.0.health != "HEALTHY" || self.0.silent_ms > interval.saturating_add(HEARTBEAT_GRACE_MS)
+    }
+
+    /// Whether an administrator has allowed it to be switched off.
+    pub fn may_be_off(self) -> bool {
+        matches!(
+            self.state(),
+            NodeOperationalState::InMaintenance | NodeOperationalState::Decommissioned
+        )
+    }
+}
+
+impl fmt::Display for Datanode<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "datanode {}", self.address())
+    }
+}
+
+/// Space on the disks of datanodes, in bytes. A filesystem that several share counts once.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct Storage {
+    pub capacity: u64,
+    /// All copies of all blocks.
+    pub blocks: u64,
+    /// Databases, descriptors, directories, and the rounding of block files.
+    pub metadata: u64,
+    /// The Raft logs of pipelines.
+    pub logs: u64,
+    pub reserved: u64,
+    pub free: u64,
+}
+
+impl Storage {
+    /// Sums the disks that have not failed. Logs belong to no disk.
+    pub fn of<'a>(disks: impl Iterator<Item = &'a StorageReport> + Clone, logs: u64) -> Self {
+        let Space {
+            capacity,
+            used,
+            remaining,
+            reserved,
+        } = Space::of(disks.clone());
+        let overhead = |sum: u64, disk: &StorageReport| {
+            sum.saturating_add(disk.metadata)
+                .saturating_add_signed(disk.slack)
+        };
+        let metadata = disks.filter(|disk| !disk.failed).fold(0, overhead);
+        Self {
+            capacity,
+            blocks: used,
+            metadata,
+            logs,
+            reserved,
+            free: remaining,
+        }
+    }
+}
+
+impl Observation {
+    /// The OMs, then the SCMs.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.oms.members.iter().chain(&self.scms.members)
+    }
+
+    /// The members that have answered.
+    pub fn replicas(&self) -> impl Iterator<Item = (&Member, &ReplicaReport)> {
+        self.members()
+            .filter_map(|member| Some((member, member.report.as_ref().ok()?)))
+    }
+
+    pub fn leader(&self, service: Service) -> Option<&Member> {
+        self.members()
+            .find(|member| member.service == service && member.leads)
+    }
+
+    /// Returns a server's refusal of the caller, because of which the observation is incomplete.
+    pub fn denial(&self) -> Option<String> {
+        let denied = self
+            .members()
+            .find(|member| matches!(member.report, Err(Failure::Denied(_))))?;
+        Some(format!("{denied}: {}", denied.report.as_ref().err()?))
+    }
+
+    pub fn om(&self) -> Option<&LeaderReport> {
+        self.oms.leader.as_ref()
+    }
+
+    pub fn scm(&self) -> Option<&ScmReport> {
+        self.scms.leader.as_ref()
+    }
+
+    pub fn status(&self) -> Option<&StatusResponse> {
+        self.scm()?.status.as_ref()
+    }
+
+    pub fn datanodes(&self) -> impl Iterator<Item = Datanode<'_>> + Clone {
+        self.status()
+            .into_iter()
+            .flat_map(|status| &status.datanodes)
+            .map(Datanode)
+    }
+
+    /// The disks of the datanodes that send heartbeats.
+    pub fn disks(&self) -> impl Iterator<Item = (Datanode<'_>, &StorageReport)> {
+        let heard = self.datanodes().filter(|node| !node.is_silent());
+        heard.flat_map(|node| node.0.storage.iter().map(move |disk| (node, disk)))
+    }
+
+    /// The space of the datanodes that are not dead.
+    pub fn storage(&self) -> Storage {
+        let alive = self.datanodes().filter(|node| !node.is_dead());
+        let logs = alive
+            .clone()
+            .filter_map(|node| node.0.report.as_ref())
+            .map(|report| report.log_bytes);
+        Storage::of(
+            alive.flat_map(|node| &node.0.storage),
+            logs.fold(0, u64::saturating_add),
+        )
+    }
+
+    /// The containers in a lifecycle state or a health state, if there are any.
+    pub fn containers(&self, state: &str) -> Option<&ContainerSample> {
+        let groups = &self.scm()?.containers.as_ref()?.groups;
+        groups
+            .iter()
+            .find(|group| group.name == state)?
+            .containers
+            .as_ref()
+    }
+
+    pub fn container_count(&self, state: &str) -> u64 {
+        self.containers(state).map_or(0, |sample| sample.count)
+    }
+
+    /// Describes the client of a session.
+    pub fn client(&self, session: u64) -> &str {
+        let mount = self
+            .om()
+            .and_then(|om| om.mounts.iter().find(|mount| mount.session == session));
+        mount.map_or("a client of S3 or the shell", |mount| &mount.description)
+    }
+}

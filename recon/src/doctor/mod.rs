@@ -1,0 +1,169 @@
+//! Turns an observation into findings. Each rule is a pure function in a file of `rules/`.
+//!
+//! A rule also needs a test in `tests/tests/doctor/` that injects its fault, and a line in docs/monitoring.md.
+
+mod rules;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::cluster::Observation;
+
+/// How soon an operator must act.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Worth knowing; nothing is at risk.
+    Notice,
+    /// Some work waits, data is at risk, or either will soon be the case.
+    Warning,
+    /// Reads or writes fail.
+    Critical,
+}
+
+impl Severity {
+    pub const ALL: [Self; 3] = [Self::Notice, Self::Warning, Self::Critical];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Notice => "notice",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+/// One problem. The texts are sentences.
+#[derive(Debug, Clone, Serialize)]
+pub struct Finding {
+    /// The name of the rule's file.
+    pub rule: &'static str,
+    pub severity: Severity,
+    pub problem: String,
+    pub cause: String,
+    /// On users.
+    pub effect: String,
+    /// The next command, for a shell.
+    pub command: String,
+    /// Set if Recon can do the same as the command.
+    pub action: Option<Action>,
+}
+
+/// A button of the console.
+#[derive(Debug, Clone, Serialize)]
+pub struct Action {
+    pub label: &'static str,
+    /// The body of a request to `/api/v1/actions`.
+    pub request: Value,
+}
+
+impl Finding {
+    fn new(severity: Severity, problem: impl Into<String>) -> Self {
+        let empty = String::new;
+        Self {
+            rule: "",
+            severity,
+            problem: sentence(problem),
+            cause: empty(),
+            effect: empty(),
+            command: empty(),
+            action: None,
+        }
+    }
+
+    fn cause(self, text: impl Into<String>) -> Self {
+        Self {
+            cause: sentence(text),
+            ..self
+        }
+    }
+
+    fn effect(self, text: impl Into<String>) -> Self {
+        Self {
+            effect: sentence(text),
+            ..self
+        }
+    }
+
+    fn command(self, text: impl Into<String>) -> Self {
+        Self {
+            command: printable(&text.into()),
+            ..self
+        }
+    }
+
+    fn action(self, label: &'static str, request: Value) -> Self {
+        Self {
+            action: Some(Action { label, request }),
+            ..self
+        }
+    }
+}
+
+/// Replaces control characters. Users choose the names of files and mounts, and a terminal would obey these.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+fn sentence(text: impl Into<String>) -> String {
+    let mut text = printable(&text.into());
+    if let Some(first) = text.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    text + "."
+}
+
+/// The names of all rules.
+pub fn rule_names() -> impl Iterator<Item = &'static str> {
+    rules::ALL.iter().map(|(name, _)| *name)
+}
+
+/// All findings of one observation.
+#[derive(Debug, Clone)]
+pub struct Diagnosis {
+    /// The most severe first, and among equals the causes before their consequences.
+    pub findings: Vec<Finding>,
+    /// One sentence on the state of the cluster.
+    pub summary: String,
+}
+
+impl Diagnosis {
+    pub fn of(seen: &Observation) -> Self {
+        let of_rule = |&(rule, check): &rules::Rule| {
+            check(seen)
+                .into_iter()
+                .map(move |finding| Finding { rule, ..finding })
+        };
+        let mut findings: Vec<_> = rules::ALL.iter().flat_map(of_rule).collect();
+        findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+        let urgent = findings
+            .iter()
+            .filter(|finding| finding.severity > Severity::Notice)
+            .count();
+        let summary = match (findings.first(), urgent) {
+            (Some(worst), 1) => format!("One problem needs attention. {}", worst.problem),
+            (Some(worst), 2..) => format!("{urgent} problems need attention. {}", worst.problem),
+            _ => healthy(seen),
+        };
+        Self { findings, summary }
+    }
+
+    /// `None` without findings.
+    pub fn severity(&self) -> Option<Severity> {
+        self.findings.first().map(|worst| worst.severity)
+    }
+
+    /// The form of `ozone doctor --json` and of `/api/v1/findings`.
+    pub fn to_json(&self) -> Value {
+        json!({ "state": self.severity().map_or("healthy", Severity::as_str), "summary": self.summary, "findings": self.findings })
+    }
+}
+
+fn healthy(seen: &Observation) -> String {
+    let running = seen.datanodes().filter(|node| !node.is_silent()).count() as u64;
+    let free = ozone_common::units::rounded_size(seen.storage().free);
+    format!(
+        "The cluster is healthy, with {} and {free} free.",
+        rules::counted(running, "datanode")
+    )
+}

@@ -1,0 +1,59 @@
+//! A certificate of a server or of an authority is about to expire.
+
+use ozone_proto::monitor::ServerReport;
+
+use super::time;
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Warning;
+
+const DAY_MS: u64 = 24 * 3600 * 1000;
+/// No server renews an authority.
+const AUTHORITY_NOTICE_MS: u64 = 60 * DAY_MS;
+const SERVER_NOTICE_MS: u64 = 7 * DAY_MS;
+/// A server renews its certificate when a third of its lifetime is left, unless the grace period is shorter.
+const OVERDUE_DIVISOR: u64 = 4;
+const EFFECT: &str = "new connections will be refused from then on";
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let members = seen
+        .replicas()
+        .filter_map(|(member, report)| Some((member.to_string(), report.server.as_ref()?)));
+    let datanodes = seen.datanodes().filter(|node| !node.is_silent());
+    let datanodes = datanodes
+        .filter_map(|node| Some((node.to_string(), node.0.report.as_ref()?.server.as_ref()?)));
+    let servers: Vec<_> = members.chain(datanodes).collect();
+    let authority = servers
+        .iter()
+        .filter_map(|(_, server)| {
+            Some(
+                server
+                    .certificate?
+                    .authority_expires_ms
+                    .saturating_sub(server.wall_ms),
+            )
+        })
+        .min();
+    let authority = authority.filter(|left| *left < AUTHORITY_NOTICE_MS).map(|left| {
+        Finding::new(Warning, format!("a certificate authority of the cluster expires in {}", time(left)))
+            .cause("it was issued for hdds.x509.max.duration, and is not renewed automatically")
+            .effect(EFFECT)
+            .command("ozone getconf confKey hdds.x509.max.duration   # the root cannot be rotated: copy the data to a new cluster")
+    });
+    authority
+        .into_iter()
+        .chain(servers.iter().filter_map(overdue))
+        .collect()
+}
+
+fn overdue((name, server): &(String, &ServerReport)) -> Option<Finding> {
+    let certificate = server
+        .certificate
+        .filter(|it| it.expires_ms < it.authority_expires_ms)?;
+    let left = certificate.expires_ms.saturating_sub(server.wall_ms);
+    let finding = Finding::new(Warning, format!("the certificate of {name} expires in {}", time(left)))
+        .cause("it has not been renewed: SCM's security service cannot be reached, or hdds.x509.renew.grace.duration is too short")
+        .effect(EFFECT)
+        .command(format!("journalctl -u 'ozone-*' -g certificate   # on the host of {name}"));
+    (left < SERVER_NOTICE_MS.min(certificate.lifetime_ms / OVERDUE_DIVISOR)).then_some(finding)
+}

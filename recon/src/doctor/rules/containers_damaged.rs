@@ -1,0 +1,16 @@
+//! All copies of some containers are damaged.
+
+use super::containers;
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Critical;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let finding = seen.containers("UNHEALTHY").map(|sample| {
+        Finding::new(Critical, format!("there is no intact copy of {}", containers(sample)))
+            .cause("their datanodes have found blocks with wrong checksums or missing files, or have lost the disk")
+            .effect("reading a block that no copy has intact fails with EIO. Recon lists the files at /api/v1/containers/ID/keys")
+            .command(format!("ozone admin container info {}", sample.ids.first().unwrap_or(&0)))
+    });
+    finding.into_iter().collect()
+}

@@ -1,0 +1,20 @@
+//! No running datanode has a copy of some containers.
+
+use super::{containers, lost_copies};
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Critical;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    // In safe mode, the datanodes may not have reported yet.
+    let missing = seen
+        .containers("MISSING")
+        .filter(|_| seen.status().is_some_and(|status| !status.safe_mode));
+    let finding = missing.map(|sample| {
+        Finding::new(Critical, format!("there is no copy of {}", containers(sample)))
+            .cause(lost_copies(seen))
+            .effect("reading their files fails with EIO until a copy returns. Recon lists them at /api/v1/containers/ID/keys")
+            .command(format!("ozone admin container info {}", sample.ids.first().unwrap_or(&0)))
+    });
+    finding.into_iter().collect()
+}

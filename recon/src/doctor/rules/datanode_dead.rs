@@ -1,0 +1,22 @@
+//! SCM has given up on a datanode.
+
+use serde_json::json;
+
+use super::time;
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Warning;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let dead = seen
+        .datanodes()
+        .filter(|node| node.is_dead() && !node.may_be_off());
+    dead.map(|node| {
+        Finding::new(Warning, format!("{node} is dead"))
+            .cause(format!("it has sent no heartbeat for {}, which is more than ozone.scm.dead.node.interval", time(node.0.silent_ms)))
+            .effect("its copies count as lost, and SCM replaces them where it can. Start it again, or give it up")
+            .command(format!("ozone admin datanode decommission {}", node.uuid()))
+            .action("Give it up", json!({ "action": "decommission", "datanode": node.uuid() }))
+    })
+    .collect()
+}

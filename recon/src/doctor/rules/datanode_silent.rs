@@ -1,0 +1,22 @@
+//! A datanode has missed its heartbeats, and SCM has not given up on it yet.
+
+use super::time;
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Warning;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let dead_after = seen.scm().map_or(0, |scm| scm.dead_interval_ms);
+    let silent = seen
+        .datanodes()
+        .filter(|node| node.is_silent() && !node.is_dead() && !node.may_be_off());
+    silent
+        .map(|node| {
+            let left = time(dead_after.saturating_sub(node.0.silent_ms));
+            Finding::new(Warning, format!("{node} has sent no heartbeat for {}", time(node.0.silent_ms)))
+                .cause("its process is stopped or paused, or it cannot reach SCM")
+                .effect(format!("data with three copies stays available, and data with one does not. SCM replaces its copies in {left}"))
+                .command(format!("systemctl restart ozone-datanode   # on the host of {node}"))
+        })
+        .collect()
+}

@@ -1,0 +1,42 @@
+//! A disk of a datanode has only its reserve left.
+
+use super::{is_full, size, space_owner};
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::{Critical, Warning};
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let working = || seen.disks().filter(|(_, disk)| !disk.failed);
+    let copies = seen.om().map_or(1, |om| om.default_replication as usize);
+    let mut with_room: Vec<_> = working()
+        .filter(|(_, disk)| !is_full(disk))
+        .map(|(node, _)| node.uuid())
+        .collect();
+    with_room.dedup();
+    let (severity, effect) = match with_room.len() < copies {
+        true => (
+            Critical,
+            "writes fail with ENOSPC. Reading and deleting work",
+        ),
+        false => (
+            Warning,
+            "it takes no new data, and the other disks fill faster",
+        ),
+    };
+    working()
+        .filter(|(_, disk)| is_full(disk))
+        .map(|(node, disk)| {
+            Finding::new(
+                severity,
+                format!("the disk {} of {node} is full", disk.location),
+            )
+            .cause(format!(
+                "{}; {} stay free for hdds.datanode.volume.min.free.space",
+                space_owner(disk),
+                size(disk.reserved)
+            ))
+            .effect(effect)
+            .command(super::free_space(node, disk))
+        })
+        .collect()
+}

@@ -1,0 +1,26 @@
+//! A decommission or a maintenance cannot complete.
+
+use serde_json::json;
+
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Warning;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let blocked = seen.datanodes().filter(|node| {
+        seen.scm()
+            .is_some_and(|scm| scm.blocked.iter().any(|id| id == node.uuid()))
+    });
+    blocked
+        .map(|node| {
+            Finding::new(Warning, format!("the drain of {node} cannot finish"))
+                .cause("too few other datanodes are in service to take its copies")
+                .effect("it must not be switched off. Add a datanode, or take it back")
+                .command(format!("ozone admin datanode recommission {}", node.uuid()))
+                .action(
+                    "Take it back",
+                    json!({ "action": "recommission", "datanode": node.uuid() }),
+                )
+        })
+        .collect()
+}

@@ -1,0 +1,40 @@
+//! An OM or SCM gives no report, while another leads.
+
+use crate::cluster::{Failure, Member, Observation};
+use crate::doctor::Finding;
+use crate::doctor::Severity::Warning;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let led = seen
+        .members()
+        .filter(|member| seen.leader(member.service).is_some());
+    led.filter_map(|member| of_member(seen, member)).collect()
+}
+
+fn of_member(seen: &Observation, member: &Member) -> Option<Finding> {
+    let failure = member
+        .report
+        .as_ref()
+        .err()
+        .filter(|failure| **failure != Failure::Old)?;
+    let all = seen
+        .members()
+        .filter(|other| other.service == member.service);
+    let (total, running) = all.fold((0, 0), |(total, running), other| {
+        (total + 1, running + usize::from(other.report.is_ok()))
+    });
+    let effect = match running > total / 2 + 1 {
+        true => format!("none yet: {running} of {total} run"),
+        false => format!(
+            "none yet, but the service stops if one more {} fails",
+            member.service
+        ),
+    };
+    let finding = Finding::new(Warning, format!("{member} is out of service"));
+    Some(
+        finding
+            .cause(failure.to_string())
+            .effect(effect)
+            .command(super::restart(member)),
+    )
+}

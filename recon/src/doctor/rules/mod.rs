@@ -1,0 +1,183 @@
+//! The table of rules, and the phrases that they share.
+
+mod certificate_expiry;
+mod clock_skew;
+mod containers_damaged;
+mod containers_missing;
+mod datanode_dead;
+mod datanode_silent;
+mod disk_failed;
+mod disk_filling;
+mod disk_full;
+mod disk_nearly_full;
+mod disk_stalled;
+mod drain_blocked;
+mod lease_wait;
+mod lock_wait;
+mod log_stalled;
+mod member_down;
+mod metadata_disk_full;
+mod mount_silent;
+mod no_leader;
+mod no_pipeline;
+mod old_mount;
+mod old_server;
+mod quota;
+mod replica_diverged;
+mod replication_stopped;
+mod safe_mode;
+mod snapshot_space;
+mod stale_uploads;
+mod under_replicated;
+
+use std::time::Duration;
+
+use ozone_common::units::{rounded_duration, rounded_size as size};
+use ozone_proto::monitor::ReplicaReport;
+use ozone_proto::scm::{ContainerSample, StorageReport};
+
+use super::Finding;
+use crate::cluster::{Datanode, Failure, Member, Observation};
+
+pub(super) type Rule = (&'static str, fn(&Observation) -> Vec<Finding>);
+
+macro_rules! rules {
+    ($($name:ident),* $(,)?) => { &[$((stringify!($name), $name::check)),*] };
+}
+
+/// Causes come before their consequences.
+pub(super) const ALL: &[Rule] = rules![
+    no_leader,
+    member_down,
+    log_stalled,
+    replica_diverged,
+    metadata_disk_full,
+    clock_skew,
+    certificate_expiry,
+    datanode_silent,
+    datanode_dead,
+    disk_failed,
+    disk_stalled,
+    disk_full,
+    disk_nearly_full,
+    disk_filling,
+    safe_mode,
+    no_pipeline,
+    containers_missing,
+    containers_damaged,
+    under_replicated,
+    replication_stopped,
+    drain_blocked,
+    old_server,
+    mount_silent,
+    lease_wait,
+    lock_wait,
+    old_mount,
+    quota,
+    snapshot_space,
+    stale_uploads
+];
+
+/// With less than this left, a disk takes no chunk.
+const FULL_BYTES: u64 = 4 << 20;
+const LISTED_IDS: usize = 5;
+
+fn time(ms: u64) -> String {
+    rounded_duration(Duration::from_millis(ms))
+}
+
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Quotes a word for a shell.
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+fn restart(member: &Member) -> String {
+    let verb = if matches!(member.report, Err(Failure::Down(_))) {
+        "start"
+    } else {
+        "restart"
+    };
+    format!(
+        "systemctl {verb} ozone-{}   # on the host of {member}",
+        member.service.word()
+    )
+}
+
+fn directories(report: &ReplicaReport) -> String {
+    report
+        .directories
+        .iter()
+        .map(|dir| &*dir.path)
+        .collect::<Vec<_>>()
+        .join(" or ")
+}
+
+fn is_full(disk: &StorageReport) -> bool {
+    disk.remaining < FULL_BYTES
+}
+
+/// Returns the used bytes of the disk's filesystem that the datanode has not written there.
+fn foreign_bytes(disk: &StorageReport) -> u64 {
+    [disk.used, disk.metadata, disk.remaining, disk.reserved]
+        .into_iter()
+        .fold(disk.capacity, u64::saturating_sub)
+}
+
+fn space_owner(disk: &StorageReport) -> String {
+    format!(
+        "its blocks take {} and other files {} of {}",
+        size(disk.used),
+        size(foreign_bytes(disk)),
+        size(disk.capacity)
+    )
+}
+
+/// Returns the command that finds what fills a disk.
+fn free_space(node: Datanode<'_>, disk: &StorageReport) -> String {
+    match foreign_bytes(disk) > disk.used {
+        true => format!(
+            "du -axh -d 2 \"$(findmnt -no TARGET -T {})\" | sort -h | tail   # on the host of {node}",
+            quoted(&disk.location)
+        ),
+        false => "ozone admin namespace du --replica /".to_owned(),
+    }
+}
+
+fn containers(sample: &ContainerSample) -> String {
+    let ids: Vec<_> = sample
+        .ids
+        .iter()
+        .take(LISTED_IDS)
+        .map(i64::to_string)
+        .collect();
+    let more = if sample.count > ids.len() as u64 {
+        ", …"
+    } else {
+        ""
+    };
+    format!(
+        "{} ({}{more})",
+        counted(sample.count, "container"),
+        ids.join(", ")
+    )
+}
+
+/// Names the datanodes and disks whose copies are gone.
+fn lost_copies(seen: &Observation) -> String {
+    let dead = seen
+        .datanodes()
+        .filter(|node| node.is_silent())
+        .map(|node| format!("{node} is silent"));
+    let failed = seen.disks().filter(|(_, disk)| disk.failed);
+    let failed =
+        failed.map(|(node, disk)| format!("the disk {} of {node} has failed", disk.location));
+    let causes: Vec<_> = dead.chain(failed).take(LISTED_IDS).collect();
+    match causes.is_empty() {
+        true => "copies were found damaged, or a datanode has returned without them".to_owned(),
+        false => causes.join("; "),
+    }
+}

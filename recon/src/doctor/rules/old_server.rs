@@ -1,0 +1,38 @@
+//! A server runs another release than this one.
+
+use crate::cluster::{Failure, Observation};
+use crate::doctor::Finding;
+use crate::doctor::Severity::Notice;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let members = seen.members().filter_map(|member| match &member.report {
+        Ok(report) => Some((member.to_string(), report.server.as_ref())),
+        Err(failure) => (*failure == Failure::Old).then(|| (member.to_string(), None)),
+    });
+    let datanodes = seen
+        .datanodes()
+        .filter(|node| node.0.heard && !node.is_silent());
+    let datanodes = datanodes.map(|node| {
+        (
+            node.to_string(),
+            node.0
+                .report
+                .as_ref()
+                .and_then(|report| report.server.as_ref()),
+        )
+    });
+    let other = members
+        .chain(datanodes)
+        .filter(|(_, server)| server.is_none_or(|server| server.version != VERSION));
+    other
+        .map(|(name, server)| {
+            let release = server.map_or("an older release".to_owned(), |server| format!("release {}", server.version));
+            Finding::new(Notice, format!("{name} runs {release}, and this program is {VERSION}"))
+                .cause("an upgrade is not finished")
+                .effect("features that all servers must support stay off, and this report may lack some of its problems")
+                .command(format!("apt install ./ozone_*.deb && systemctl restart 'ozone-*'   # on the host of {name}"))
+        })
+        .collect()
+}

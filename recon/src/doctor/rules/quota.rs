@@ -1,0 +1,55 @@
+//! A bucket has used up its quota, or nearly so.
+
+use ozone_proto::monitor::QuotaReport;
+use serde_json::json;
+
+use super::size;
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::{Notice, Warning};
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    seen.om()
+        .into_iter()
+        .flat_map(|om| &om.quotas)
+        .map(of_bucket)
+        .collect()
+}
+
+fn of_bucket(quota: &QuotaReport) -> Finding {
+    let (show, option, field): (fn(u64) -> String, _, _) = match quota.of_names {
+        true => (|count| format!("{count} names"), "namespace", "names"),
+        false => (size, "space", "space"),
+    };
+    let (severity, state, effect) = match quota.used >= quota.limit {
+        true => (
+            Warning,
+            "has reached",
+            "its users get EDQUOT or QuotaExceeded until they delete something",
+        ),
+        false => (
+            Notice,
+            "is close to",
+            "its users will soon get EDQUOT or QuotaExceeded",
+        ),
+    };
+    let doubled = quota.limit.saturating_mul(2).min(i64::MAX.unsigned_abs());
+    Finding::new(
+        severity,
+        format!("the bucket {} {state} its {option} quota", quota.bucket),
+    )
+    .cause(format!(
+        "it uses {} of {}",
+        show(quota.used),
+        show(quota.limit)
+    ))
+    .effect(effect)
+    .command(format!(
+        "ozone sh bucket setquota --{option}-quota {doubled} {}",
+        quota.bucket
+    ))
+    .action(
+        "Double the quota",
+        json!({ "action": "setQuota", "path": quota.bucket, field: doubled }),
+    )
+}

@@ -1,0 +1,27 @@
+//! SCM allocates no blocks.
+
+use serde_json::json;
+
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Critical;
+
+/// The reason names this command if an administrator has entered safe mode.
+const EXIT: &str = "ozone admin safemode exit";
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let waiting = seen.status().filter(|status| status.safe_mode);
+    let finding = waiting.map(|status| {
+        let finding = Finding::new(Critical, "SCM is in safe mode")
+            .cause(&status.safe_mode_reason)
+            .effect("writes that need new blocks wait or fail, and lost copies are not replaced");
+        // A forced exit does not bring back the datanodes that SCM waits for.
+        match status.safe_mode_reason.contains(EXIT) {
+            true => finding
+                .command(EXIT)
+                .action("Leave safe mode", json!({ "action": "leaveSafeMode" })),
+            false => finding.command("ozone admin datanode list   # start those that are missing"),
+        }
+    });
+    finding.into_iter().collect()
+}

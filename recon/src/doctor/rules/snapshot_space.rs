@@ -1,0 +1,46 @@
+//! The snapshots of one bucket hold most of the stored bytes.
+
+use serde_json::json;
+
+use super::size;
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Notice;
+
+/// Less is not worth a finding, however empty the cluster is.
+const MIN_BYTES: u64 = 16 << 20;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let stored = seen.storage().blocks;
+    let held = seen
+        .om()
+        .into_iter()
+        .flat_map(|om| &om.snapshots)
+        .filter(|_| stored > 0);
+    held.filter(|held| held.bytes >= MIN_BYTES && held.bytes > stored / 2)
+        .map(|held| {
+            let (bucket, name) = (&held.bucket, &held.largest);
+            let freed = match held.largest_bytes {
+                0 => format!("several snapshots share them, of which {name} is the oldest"),
+                bytes => format!("deleting {name} frees {}", size(bytes)),
+            };
+            Finding::new(
+                Notice,
+                format!(
+                    "snapshots of {bucket} hold {} of the {} that are stored",
+                    size(held.bytes),
+                    size(stored)
+                ),
+            )
+            .cause(format!(
+                "they keep files that have been deleted or overwritten since; {freed}"
+            ))
+            .effect("deleting these files has freed no space")
+            .command(format!("ozone sh snapshot delete {bucket} {name}"))
+            .action(
+                "Delete the snapshot",
+                json!({ "action": "deleteSnapshot", "path": bucket, "name": name }),
+            )
+        })
+        .collect()
+}

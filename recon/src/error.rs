@@ -1,0 +1,25 @@
+//! Why Recon, or a command that observes the cluster, cannot start.
+
+use std::path::PathBuf;
+
+use ozone_client::ClientError;
+use ozone_common::audit::AuditError;
+use ozone_common::config::ConfigError;
+
+/// A failure at startup.
+#[derive(Debug, thiserror::Error)]
+pub enum ReconError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The credentials are unusable.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    Audit(#[from] AuditError),
+    /// The message names the key and the remedy.
+    #[error("{0}")]
+    Listen(String),
+    /// The copy of the namespace cannot be opened or created.
+    #[error("{}: {reason}: ozone.recon.db.dir must be a writable directory that no other Recon uses", dir.display())]
+    Database { dir: PathBuf, reason: String },
+}

@@ -1,0 +1,17 @@
+//! Recon: watches a cluster, explains its problems, and serves the REST API and the console (docs/monitoring.md).
+//!
+//! [`cluster`] asks the servers for their reports, and [`doctor`] turns these into findings. Both also run without a
+//! Recon, in `ozone doctor` and `ozone top`. [`ReconServer`] adds a copy of the namespace, a history and HTTP.
+
+mod api;
+pub mod cluster;
+pub mod doctor;
+mod error;
+mod history;
+mod mirror;
+mod recon;
+mod server;
+mod web;
+
+pub use error::ReconError;
+pub use server::ReconServer;

@@ -1,0 +1,269 @@
+//! Recon's copy of the OM's tables, with totals that are derived from it (docs/adr/0015). All functions block.
+//!
+//! One table of the database holds everything. The first byte of a key tells the kind of row: the position of an OM
+//! table in [`OBSERVED`], or one of the constants here.
+
+mod totals;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ozone_kv::{
+    Batch, Db, DbOptions, KvError, ReadView, Snapshot, TableSpec, WriteTarget, key_after,
+};
+use ozone_proto::monitor::{FollowRequest, FollowResponse, RowChange};
+use ozone_proto::namespace::Usage;
+use ozone_tables::{OBSERVED, Table};
+use prost::Message;
+
+pub(crate) use self::totals::Total;
+pub(crate) use self::tree::{Child, Node};
+
+const ROWS: &str = "rows";
+const TOTALS: u8 = 0xf0;
+/// object id -> the key of the row of a file that has blocks
+const FILES_BY_ID: u8 = 0xf1;
+/// The next request to the OM.
+const POSITION: &[u8] = &[0xf2];
+/// Describes the form of the rows. Change [`FORMAT_VERSION`] with that of derived rows.
+const FORMAT: &[u8] = &[0xf3];
+const FORMAT_VERSION: u32 = 1;
+const PAGE: usize = 1000;
+
+/// The copy cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MirrorError {
+    #[error(transparent)]
+    Database(#[from] KvError),
+    #[error("undecodable row: {0}")]
+    Row(#[from] prost::DecodeError),
+    #[error(transparent)]
+    Directory(#[from] std::io::Error),
+}
+
+pub(crate) type Result<T> = std::result::Result<T, MirrorError>;
+
+pub(crate) struct Mirror {
+    db: Db,
+}
+
+fn stored_key(table: &str, key: &[u8]) -> Option<Vec<u8>> {
+    let position = OBSERVED
+        .iter()
+        .position(|(observed, _)| observed.0 == table)?;
+    Some([&[u8::try_from(position).ok()?], key].concat())
+}
+
+fn key_in(table: Table, key: &[u8]) -> Vec<u8> {
+    let stored = stored_key(table.0, key);
+    debug_assert!(stored.is_some(), "{table:?} is not observed");
+    stored.unwrap_or_default()
+}
+
+fn format() -> Vec<u8> {
+    let tables: Vec<_> = OBSERVED.iter().map(|(table, _)| table.0).collect();
+    format!("{FORMAT_VERSION} {}", tables.join(" ")).into_bytes()
+}
+
+impl Mirror {
+    /// Opens the copy in `dir`. One that is damaged is replaced by an empty one, unless another process has it open.
+    pub(crate) fn open(dir: &Path) -> Result<Self> {
+        std::fs::create_dir_all(dir)?;
+        let (path, specs) = (dir.join("namespace.db"), [TableSpec::lookup(ROWS)]);
+        let db = match Db::open(&path, &specs, DbOptions::default()) {
+            Err(error) if !matches!(error, KvError::InUse { .. }) => {
+                tracing::warn!(%error, "cannot open the copy of the namespace: taking a new one");
+                std::fs::remove_dir_all(&path)?;
+                Db::open(&path, &specs, DbOptions::default())?
+            }
+            opened => opened?,
+        };
+        Ok(Self { db })
+    }
+
+    /// Returns the request for the changes that the copy lacks.
+    pub(crate) fn position(&self) -> Result<FollowRequest> {
+        match self.db.get(ROWS, POSITION)?.filter(|_| {
+            self.db
+                .get(ROWS, FORMAT)
+                .is_ok_and(|it| it == Some(format()))
+        }) {
+            Some(stored) => Ok(FollowRequest::decode(&*stored)?),
+            None => Ok(FollowRequest::default()),
+        }
+    }
+
+    /// Stores a reply atomically, and returns the next request.
+    pub(crate) fn apply(&self, response: FollowResponse) -> Result<FollowRequest> {
+        let FollowResponse {
+            restart,
+            changes,
+            position,
+            cursor,
+            cluster_id,
+            ..
+        } = response;
+        let mut batch = Batch::new();
+        if restart {
+            batch.delete_range(ROWS, Vec::new(), vec![u8::MAX]);
+            batch.put(ROWS, FORMAT.to_vec(), format());
+        }
+        self.add_changes(changes, restart, &mut batch)?;
+        let next = FollowRequest {
+            position: Some(position),
+            cursor,
+            cluster_id,
+        };
+        batch.put(ROWS, POSITION.to_vec(), next.encode_to_vec());
+        self.db.write(&batch, false)?;
+        Ok(next)
+    }
+
+    /// Adds the rows and their derived rows to `batch`. With `is_empty`, the batch has removed all stored rows.
+    fn add_changes(
+        &self,
+        changes: Vec<RowChange>,
+        is_empty: bool,
+        batch: &mut Batch,
+    ) -> Result<()> {
+        let stored = |key: &[u8]| {
+            if is_empty {
+                Ok(None)
+            } else {
+                self.db.get(ROWS, key)
+            }
+        };
+        // A page of the copy may repeat a change.
+        let newest = changes
+            .into_iter()
+            .filter_map(|change| Some((stored_key(&change.table, &change.key)?, change.value)));
+        let (mut sums, mut located) = (BTreeMap::<Vec<u8>, Usage>::new(), Vec::new());
+        for (key, value) in newest.collect::<BTreeMap<_, _>>() {
+            let table = OBSERVED[usize::from(key[0])].0;
+            let old = if totals::depend_on(table) {
+                stored(&key)?
+            } else {
+                None
+            };
+            for (row, is_new) in [(old.as_deref(), false), (value.as_deref(), true)] {
+                let Some(row) = row else { continue };
+                let mut add = |total: Total<'_>, usage: Usage| {
+                    *sums.entry(total.key()).or_default() += if is_new { usage } else { -usage }
+                };
+                match totals::derive(table, &key[1..], row, &mut add)? {
+                    Some(id) if is_new => located.push((id, key.clone())),
+                    Some(id) => batch.delete(ROWS, file_key(id)),
+                    None => {}
+                }
+            }
+            match value {
+                Some(value) => batch.put(ROWS, key, value.into()),
+                None => batch.delete(ROWS, key),
+            }
+        }
+        // After the removals, because a rename is one of each.
+        for (id, key) in located {
+            batch.put(ROWS, file_key(id), key);
+        }
+        for (key, change) in sums
+            .into_iter()
+            .filter(|(_, change)| *change != Usage::default())
+        {
+            match Usage::decode(&*stored(&key)?.unwrap_or_default())? + change {
+                sum if sum == Usage::default() => batch.delete(ROWS, key),
+                sum => batch.put(ROWS, key, sum.encode_to_vec()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a view that later changes do not affect.
+    pub(crate) fn view(&self) -> View<'_> {
+        View(self.db.snapshot())
+    }
+}
+
+fn file_key(object_id: u64) -> Vec<u8> {
+    [&[FILES_BY_ID][..], &object_id.to_be_bytes()].concat()
+}
+
+/// Keys without their first byte, and decoded rows.
+pub(crate) type Rows<M> = Vec<(Vec<u8>, M)>;
+
+/// The copy at one moment.
+pub(crate) struct View<'a>(Snapshot<'a>);
+
+impl View<'_> {
+    fn decoded<M: Message + Default>(&self, key: &[u8]) -> Result<Option<M>> {
+        Ok(self
+            .0
+            .get(ROWS, key)?
+            .map(|row| M::decode(&*row))
+            .transpose()?)
+    }
+
+    pub(crate) fn get<M: Message + Default>(&self, table: Table, key: &[u8]) -> Result<Option<M>> {
+        self.decoded(&key_in(table, key))
+    }
+
+    fn page<M: Message + Default>(
+        &self,
+        prefix: &[u8],
+        from: &[u8],
+        limit: usize,
+    ) -> Result<Rows<M>> {
+        let rows = self.0.scan(ROWS, prefix, from, limit)?.into_iter();
+        rows.map(|(key, row)| Ok((key[1..].to_vec(), M::decode(&*row)?)))
+            .collect()
+    }
+
+    /// Returns up to `limit` rows whose keys begin with `prefix` and follow `after`.
+    pub(crate) fn scan<M: Message + Default>(
+        &self,
+        table: Table,
+        prefix: &[u8],
+        after: &[u8],
+        limit: usize,
+    ) -> Result<Rows<M>> {
+        self.page(
+            &key_in(table, prefix),
+            &key_after(&key_in(table, after)),
+            limit,
+        )
+    }
+
+    /// Visits the rows whose keys begin with `prefix`, until `visit` returns false. Returns whether it has seen all.
+    pub(crate) fn visit<M: Message + Default>(
+        &self,
+        table: Table,
+        prefix: &[u8],
+        visit: impl FnMut(&[u8], M) -> Result<bool>,
+    ) -> Result<bool> {
+        self.visit_stored(&key_in(table, prefix), visit)
+    }
+
+    fn visit_stored<M: Message + Default>(
+        &self,
+        prefix: &[u8],
+        mut visit: impl FnMut(&[u8], M) -> Result<bool>,
+    ) -> Result<bool> {
+        let mut from = Vec::new();
+        loop {
+            let page = self.page(prefix, &from, PAGE)?;
+            let is_last = page.len() < PAGE;
+            from = page
+                .last()
+                .map(|(key, _)| key_after(&[&prefix[..1], key].concat()))
+                .unwrap_or_default();
+            for (key, row) in page {
+                if !visit(&key, row)? {
+                    return Ok(false);
+                }
+            }
+            if is_last {
+                return Ok(true);
+            }
+        }
+    }
+}

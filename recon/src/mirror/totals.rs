@@ -1,0 +1,241 @@
+//! Sums that the OM does not keep. Each follows from single rows, so a change of a row updates it exactly.
+
+use ozone_common::size_bins::{BINS, bin_of};
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{
+    BlockRefRow, BucketRow, DeletedRow, InodeKind, InodeRow, OpenKeyRow, PartRow, Usage,
+};
+use ozone_tables::{self as tables, Table};
+use prost::Message;
+
+use super::{Result, TOTALS, View};
+
+/// Deeper prefixes of an object store have no total, so that a key costs a bounded number of rows.
+const MAX_PREFIX_DEPTH: usize = 32;
+/// No UTF-8 text has this byte.
+const SEPARATOR: u8 = 0xff;
+
+/// The name of a sum. Its `names` is a number of rows.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Total<'a> {
+    /// The files of one size bin in a bucket, which is named by the start of the keys of its rows.
+    Sizes {
+        is_flat: bool,
+        bucket: &'a [u8],
+        bin: usize,
+    },
+    /// The keys of an object store below `parent` + `name`. `parent` is `/volume/bucket/` and any prefixes.
+    Prefix {
+        parent: &'a [u8],
+        name: &'a [u8],
+    },
+    /// The bytes of a container that files and uploads refer to.
+    Referenced {
+        container: u64,
+    },
+    /// The bytes of a container that only snapshots refer to.
+    Retained {
+        container: u64,
+    },
+    /// The same bytes by bucket id.
+    Snapshots {
+        bucket: u64,
+    },
+    /// Files that wait to be purged.
+    Deleted {
+        bucket: u64,
+    },
+    DeletedDirectories,
+    FreedBlocks,
+    OpenKeys,
+    Uploads,
+    Parts,
+}
+
+impl Total<'_> {
+    pub(super) fn key(self) -> Vec<u8> {
+        let numbered =
+            |kind: u8, number: u64| [&[TOTALS, kind][..], &number.to_be_bytes()].concat();
+        match self {
+            Self::Sizes {
+                is_flat,
+                bucket,
+                bin,
+            } => [
+                &[TOTALS, 0, is_flat.into()],
+                bucket,
+                &[SEPARATOR, bin as u8],
+            ]
+            .concat(),
+            Self::Prefix { parent, name } => [&[TOTALS, 1], parent, &[SEPARATOR], name].concat(),
+            Self::Referenced { container } => numbered(2, container),
+            Self::Retained { container } => numbered(3, container),
+            Self::Snapshots { bucket } => numbered(4, bucket),
+            Self::Deleted { bucket } => numbered(5, bucket),
+            Self::DeletedDirectories => vec![TOTALS, 6],
+            Self::FreedBlocks => vec![TOTALS, 7],
+            Self::OpenKeys => vec![TOTALS, 8],
+            Self::Uploads => vec![TOTALS, 9],
+            Self::Parts => vec![TOTALS, 10],
+        }
+    }
+}
+
+/// Whether [`derive`] finds anything in the rows of `table`.
+pub(super) fn depend_on(table: Table) -> bool {
+    use tables::{BUCKET, BUCKET_ID, DIRECTORY, DIRECTORY_ID, META, SNAPSHOT_INFO, VOLUME};
+    ![
+        VOLUME,
+        BUCKET,
+        BUCKET_ID,
+        META,
+        SNAPSHOT_INFO,
+        DIRECTORY,
+        DIRECTORY_ID,
+    ]
+    .contains(&table)
+}
+
+fn one(inode: Option<&InodeRow>) -> Usage {
+    Usage {
+        names: 1,
+        ..inode.map(InodeRow::content_usage).unwrap_or_default()
+    }
+}
+
+fn reference(row: &[u8]) -> Result<Usage> {
+    Ok(Usage {
+        names: 1,
+        size: BlockRefRow::decode(row)?.bytes.cast_signed(),
+        ..Usage::default()
+    })
+}
+
+/// Passes the share of one row in each sum to `add`. Returns the object id if the row is a file with blocks.
+pub(super) fn derive(
+    table: Table,
+    key: &[u8],
+    row: &[u8],
+    add: &mut dyn FnMut(Total<'_>, Usage),
+) -> Result<Option<u64>> {
+    match table {
+        tables::FILE | tables::KEY | tables::INODE => {
+            return Ok(of_inode(
+                table == tables::KEY,
+                key,
+                &InodeRow::decode(row)?,
+                add,
+            ));
+        }
+        // The longer keys are those of snapshots, which the next table has too.
+        tables::BLOCK_REF => {
+            if let Some([container, _, _, _]) = tables::parse_number_key(key) {
+                add(Total::Referenced { container }, reference(row)?);
+            }
+        }
+        tables::SNAPSHOT_BLOCK => {
+            if let Some([bucket, _, _, container, _, _]) = tables::parse_number_key(key) {
+                add(Total::Retained { container }, reference(row)?);
+                add(Total::Snapshots { bucket }, reference(row)?);
+            }
+        }
+        tables::DELETED => {
+            let row = DeletedRow::decode(row)?;
+            add(
+                Total::Deleted {
+                    bucket: row.bucket_id,
+                },
+                one(row.inode.as_ref()),
+            );
+        }
+        tables::DELETED_DIRECTORY => add(Total::DeletedDirectories, one(None)),
+        tables::FREED_BLOCK => add(Total::FreedBlocks, one(None)),
+        tables::OPEN_KEY => add(
+            Total::OpenKeys,
+            one(OpenKeyRow::decode(row)?.inode.as_ref()),
+        ),
+        tables::MULTIPART_INFO => add(Total::Uploads, one(None)),
+        tables::MULTIPART_PARTS => add(Total::Parts, one(PartRow::decode(row)?.inode.as_ref())),
+        _ => debug_assert!(!depend_on(table), "{table:?} has no sums"),
+    }
+    Ok(None)
+}
+
+fn of_inode(
+    is_flat: bool,
+    key: &[u8],
+    inode: &InodeRow,
+    add: &mut dyn FnMut(Total<'_>, Usage),
+) -> Option<u64> {
+    let mut slashes = key
+        .iter()
+        .enumerate()
+        .filter(|(_, byte)| **byte == b'/')
+        .map(|(at, _)| at + 1)
+        .skip(2);
+    let mut start = slashes.next()?;
+    if inode.kind() == InodeKind::File {
+        add(
+            Total::Sizes {
+                is_flat,
+                bucket: &key[..start],
+                bin: bin_of(inode.size),
+            },
+            one(None),
+        );
+    }
+    for end in slashes.take(if is_flat { MAX_PREFIX_DEPTH } else { 0 }) {
+        add(
+            Total::Prefix {
+                parent: &key[..start],
+                name: &key[start..end - 1],
+            },
+            one(Some(inode)),
+        );
+        start = end;
+    }
+    let has_blocks = inode.extents_in_table
+        || inode
+            .extents
+            .iter()
+            .any(|extent| matches!(extent.source, Some(Source::Block(_))));
+    has_blocks.then_some(inode.object_id)
+}
+
+impl View<'_> {
+    pub(crate) fn total(&self, total: Total<'_>) -> Result<Usage> {
+        Ok(self.decoded(&total.key())?.unwrap_or_default())
+    }
+
+    /// Returns all sums of a kind that has a number, with their numbers.
+    pub(crate) fn totals(&self, kind: impl Fn(u64) -> Total<'static>) -> Result<Vec<(u64, Usage)>> {
+        let mut all = Vec::new();
+        self.visit_stored(&kind(0).key()[..2], |key, usage| {
+            all.extend(tables::parse_number_key(&key[1..]).map(|[number]| (number, usage)));
+            Ok(true)
+        })?;
+        Ok(all)
+    }
+
+    /// Returns the number of files of a bucket in each size bin.
+    pub(crate) fn sizes(&self, bucket: &BucketRow) -> Result<[i64; BINS]> {
+        let (is_flat, rows, mut bins) = (
+            super::tree::is_flat(bucket),
+            super::tree::rows_prefix(bucket),
+            [0; BINS],
+        );
+        let first = Total::Sizes {
+            is_flat,
+            bucket: &rows,
+            bin: 0,
+        }
+        .key();
+        self.visit_stored(&first[..first.len() - 1], |key, usage: Usage| {
+            if let Some(count) = key.last().and_then(|bin| bins.get_mut(usize::from(*bin))) {
+                *count = usage.names;
+            }
+            Ok(true)
+        })?;
+        Ok(bins)
+    }
+}

@@ -1,0 +1,410 @@
+//! Paths in the copy of the namespace, and their usage.
+
+use ozone_common::size_bins::{BINS, bin_of};
+use ozone_kv::{ReadView, key_after};
+use ozone_proto::bucket::OBJECT_STORE;
+use ozone_proto::namespace::{
+    BucketRow, InodeKind, InodeRow, LocationRow, OwnerUsage, Usage, VolumeRow,
+};
+use ozone_tables::{self as tables, OBSERVED};
+
+use super::{ROWS, Result, Total, View, file_key, key_in};
+
+/// The subdirectories, and likewise the files, that one listing reads at most.
+const MAX_CHILDREN: usize = 10_000;
+/// The rows that one walk of a tree reads at most.
+const MAX_WALKED: usize = 2_000_000;
+const MAX_DEPTH: usize = 1024;
+
+/// The object of a path.
+#[derive(Debug, Clone)]
+pub(crate) enum Node {
+    Root,
+    Volume(VolumeRow),
+    Bucket(BucketRow),
+    Directory(BucketRow, InodeRow),
+    /// The keys of an object store that begin with this text, which ends with a slash.
+    Prefix(BucketRow, String),
+    Key(InodeRow),
+}
+
+/// An entry of a [`Node`].
+#[derive(Debug, Clone)]
+pub(crate) struct Child {
+    pub(crate) name: String,
+    pub(crate) is_key: bool,
+    pub(crate) usage: Usage,
+}
+
+pub(super) fn is_flat(bucket: &BucketRow) -> bool {
+    bucket.id() & OBJECT_STORE != 0
+}
+
+/// Returns the start of the keys of a bucket's files.
+pub(super) fn rows_prefix(bucket: &BucketRow) -> Vec<u8> {
+    match is_flat(bucket) {
+        true => tables::multipart_prefix(&bucket.volume, &bucket.name),
+        false => tables::inodes_prefix(bucket.volume_id, bucket.id()),
+    }
+}
+
+fn text(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).into_owned()
+}
+
+/// Collects up to [`MAX_CHILDREN`] entries of one kind.
+fn collect(children: &mut Vec<Child>, (name, is_key): (&[u8], bool), usage: Usage) -> Result<bool> {
+    children.push(Child {
+        name: text(name),
+        is_key,
+        usage,
+    });
+    Ok(children.len() < MAX_CHILDREN)
+}
+
+impl View<'_> {
+    /// Does not follow bucket links.
+    pub(crate) fn resolve(&self, path: &str) -> Result<Option<Node>> {
+        let mut parts = path.trim_start_matches('/').splitn(3, '/');
+        let [volume, bucket, key] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+        if bucket.is_empty() {
+            return match volume {
+                "" => Ok(Some(Node::Root)),
+                _ => Ok(self
+                    .get(tables::VOLUME, &tables::volume_key(volume))?
+                    .map(Node::Volume)),
+            };
+        }
+        match self.get::<BucketRow>(tables::BUCKET, &tables::bucket_key(volume, bucket))? {
+            None => Ok(None),
+            Some(bucket) if key.is_empty() => Ok(Some(Node::Bucket(bucket))),
+            Some(bucket) if is_flat(&bucket) => self.resolve_flat(bucket, key),
+            Some(bucket) => self.resolve_in_tree(bucket, key),
+        }
+    }
+
+    fn resolve_flat(&self, bucket: BucketRow, key: &str) -> Result<Option<Node>> {
+        let full = [&rows_prefix(&bucket), key.as_bytes()].concat();
+        if let Some(row) = self
+            .get(tables::KEY, &full)?
+            .filter(|_| !key.ends_with('/'))
+        {
+            return Ok(Some(Node::Key(row)));
+        }
+        let node = Node::Prefix(bucket, format!("{}/", key.strip_suffix('/').unwrap_or(key)));
+        Ok((self.usage(&node)?.names > 0).then_some(node))
+    }
+
+    fn resolve_in_tree(&self, bucket: BucketRow, key: &str) -> Result<Option<Node>> {
+        let (mut found, mut names) = (
+            None::<InodeRow>,
+            key.split('/').filter(|name| !name.is_empty()).peekable(),
+        );
+        while let Some(name) = names.next() {
+            let parent = found.map_or(bucket.id(), |row| row.object_id);
+            let key = tables::child_key(bucket.volume_id, bucket.id(), parent, name.as_bytes());
+            found = self.get(tables::DIRECTORY, &key)?;
+            if found.is_none() {
+                let file = self
+                    .get(tables::FILE, &key)?
+                    .filter(|_| names.peek().is_none());
+                return Ok(file
+                    .map(|row| self.inode(&bucket, row))
+                    .transpose()?
+                    .map(Node::Key));
+            }
+        }
+        Ok(Some(match found {
+            Some(row) => Node::Directory(bucket, row),
+            None => Node::Bucket(bucket),
+        }))
+    }
+
+    /// Follows the name of a file that has several.
+    fn inode(&self, bucket: &BucketRow, row: InodeRow) -> Result<InodeRow> {
+        match row.kind() {
+            InodeKind::HardLink => Ok(self
+                .get(
+                    tables::INODE,
+                    &tables::id_key(bucket.volume_id, bucket.id(), row.object_id),
+                )?
+                .unwrap_or(row)),
+            _ => Ok(row),
+        }
+    }
+
+    /// Returns the buckets at or below a node that is above directories.
+    pub(crate) fn buckets(&self, node: &Node) -> Result<Vec<BucketRow>> {
+        let prefix = match node {
+            Node::Root => Vec::new(),
+            Node::Volume(volume) => tables::bucket_key(&volume.name, ""),
+            Node::Bucket(bucket) => return Ok(vec![bucket.clone()]),
+            _ => return Ok(Vec::new()),
+        };
+        let rows = self.scan(tables::BUCKET, &prefix, b"", usize::MAX)?;
+        Ok(rows.into_iter().map(|(_, bucket)| bucket).collect())
+    }
+
+    pub(crate) fn volumes(&self) -> Result<Vec<VolumeRow>> {
+        Ok(self
+            .scan(tables::VOLUME, b"", b"", usize::MAX)?
+            .into_iter()
+            .map(|(_, volume)| volume)
+            .collect())
+    }
+
+    pub(crate) fn location(&self, bucket: &BucketRow, directory: u64) -> Result<LocationRow> {
+        Ok(self
+            .get(
+                tables::DIRECTORY_ID,
+                &tables::id_key(bucket.volume_id, bucket.id(), directory),
+            )?
+            .unwrap_or_default())
+    }
+
+    /// Returns the usage of all that lies below a node. Reads one row, or one for each bucket.
+    pub(crate) fn usage(&self, node: &Node) -> Result<Usage> {
+        match node {
+            Node::Directory(bucket, row) => Ok(self
+                .location(bucket, row.object_id)?
+                .usage
+                .unwrap_or_default()),
+            Node::Prefix(bucket, prefix) => {
+                let full = [&rows_prefix(bucket), &prefix.as_bytes()[..prefix.len() - 1]].concat();
+                let (parent, name) = full.split_at(
+                    full.iter()
+                        .rposition(|byte| *byte == b'/')
+                        .map_or(0, |at| at + 1),
+                );
+                self.total(Total::Prefix { parent, name })
+            }
+            Node::Key(row) => Ok(Usage {
+                names: 1,
+                ..row.content_usage()
+            }),
+            above => Ok(self.buckets(above)?.iter().map(BucketRow::usage).sum()),
+        }
+    }
+
+    /// Returns the entries of a node, the largest first, and whether these are all.
+    pub(crate) fn children(&self, node: &Node, with_files: bool) -> Result<(Vec<Child>, bool)> {
+        let container = |name: &str, usage| Child {
+            name: name.to_owned(),
+            is_key: false,
+            usage,
+        };
+        let (mut children, is_complete) = match node {
+            Node::Root => {
+                let volume = |volume: VolumeRow| {
+                    Ok(container(
+                        &volume.name.clone(),
+                        self.usage(&Node::Volume(volume))?,
+                    ))
+                };
+                (
+                    self.volumes()?
+                        .into_iter()
+                        .map(volume)
+                        .collect::<Result<_>>()?,
+                    true,
+                )
+            }
+            Node::Volume(_) => (
+                self.buckets(node)?
+                    .iter()
+                    .map(|bucket| container(&bucket.name, bucket.usage()))
+                    .collect(),
+                true,
+            ),
+            Node::Bucket(bucket) if is_flat(bucket) => {
+                self.below_prefix(&rows_prefix(bucket), with_files)?
+            }
+            Node::Prefix(bucket, prefix) => self.below_prefix(
+                &[&rows_prefix(bucket), prefix.as_bytes()].concat(),
+                with_files,
+            )?,
+            Node::Bucket(bucket) => self.in_directory(bucket, bucket.id(), with_files)?,
+            Node::Directory(bucket, row) => self.in_directory(bucket, row.object_id, with_files)?,
+            Node::Key(_) => (Vec::new(), true),
+        };
+        children.sort_by_key(|child| std::cmp::Reverse(child.usage.size));
+        Ok((children, is_complete))
+    }
+
+    fn in_directory(
+        &self,
+        bucket: &BucketRow,
+        id: u64,
+        with_files: bool,
+    ) -> Result<(Vec<Child>, bool)> {
+        let (prefix, mut directories, mut files) = (
+            tables::children_prefix(bucket.volume_id, bucket.id(), id),
+            Vec::new(),
+            Vec::new(),
+        );
+        let mut is_complete = self.visit(tables::DIRECTORY, &prefix, |key, row: InodeRow| {
+            let usage = self
+                .location(bucket, row.object_id)?
+                .usage
+                .unwrap_or_default();
+            collect(&mut directories, (&key[prefix.len()..], false), usage)
+        })?;
+        if with_files {
+            is_complete &= self.visit(tables::FILE, &prefix, |key, row| {
+                collect(
+                    &mut files,
+                    (&key[prefix.len()..], true),
+                    self.usage(&Node::Key(self.inode(bucket, row)?))?,
+                )
+            })?;
+        }
+        directories.append(&mut files);
+        Ok((directories, is_complete))
+    }
+
+    fn below_prefix(&self, parent: &[u8], with_files: bool) -> Result<(Vec<Child>, bool)> {
+        let (first, mut prefixes, mut files) = (
+            Total::Prefix { parent, name: b"" }.key(),
+            Vec::new(),
+            Vec::new(),
+        );
+        let is_complete = self.visit_stored(&first, |key, usage| {
+            collect(&mut prefixes, (&key[first.len() - 1..], false), usage)
+        })?;
+        let (stored, mut from) = (key_in(tables::KEY, parent), Vec::new());
+        // Single rows, so that each prefix is skipped with one seek.
+        for _ in 0..if with_files { MAX_CHILDREN } else { 0 } {
+            let Some((key, row)) = self.page::<InodeRow>(&stored, &from, 1)?.pop() else {
+                prefixes.append(&mut files);
+                return Ok((prefixes, is_complete));
+            };
+            let name = &key[parent.len()..];
+            from = match name.iter().position(|byte| *byte == b'/') {
+                Some(slash) => [&stored, &name[..slash], b"0"].concat(),
+                None => key_after(&[&stored, name].concat()),
+            };
+            if !name.is_empty() && !name.contains(&b'/') {
+                collect(&mut files, (name, true), self.usage(&Node::Key(row))?)?;
+            }
+        }
+        prefixes.append(&mut files);
+        Ok((prefixes, is_complete && !with_files))
+    }
+
+    /// Returns the number of files below a node in each size bin, and whether all are counted. Only a directory or a
+    /// prefix needs a walk.
+    pub(crate) fn distribution(&self, node: &Node) -> Result<([i64; BINS], bool)> {
+        let (mut bins, mut walked) = ([0; BINS], 0);
+        let mut count = |row: InodeRow| {
+            bins[bin_of(row.size)] += i64::from(row.kind() == InodeKind::File);
+            walked += 1;
+            Ok(walked < MAX_WALKED)
+        };
+        let is_complete = match node {
+            Node::Key(row) => count(row.clone())?,
+            Node::Prefix(bucket, prefix) => self.visit(
+                tables::KEY,
+                &[&rows_prefix(bucket), prefix.as_bytes()].concat(),
+                |_, row| count(row),
+            )?,
+            Node::Directory(bucket, top) => self.walk(bucket, top.object_id, &mut count)?,
+            above => {
+                for bucket in self.buckets(above)? {
+                    bins.iter_mut()
+                        .zip(self.sizes(&bucket)?)
+                        .for_each(|(sum, count)| *sum += count);
+                }
+                true
+            }
+        };
+        Ok((bins, is_complete))
+    }
+
+    fn walk(
+        &self,
+        bucket: &BucketRow,
+        top: u64,
+        visit: &mut dyn FnMut(InodeRow) -> Result<bool>,
+    ) -> Result<bool> {
+        let mut pending = vec![top];
+        while let Some(id) = pending.pop() {
+            let prefix = tables::children_prefix(bucket.volume_id, bucket.id(), id);
+            let descend = |_: &[u8], row: InodeRow| {
+                pending.push(row.object_id);
+                visit(row)
+            };
+            if !(self.visit(tables::DIRECTORY, &prefix, descend)?
+                && self.visit(tables::FILE, &prefix, |_, row| {
+                    visit(self.inode(bucket, row)?)
+                })?)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the usage of each pair of user and group in each bucket.
+    pub(crate) fn owners(&self) -> Result<Vec<OwnerUsage>> {
+        Ok(self
+            .scan(tables::META, tables::OWNER_PREFIX, b"", usize::MAX)?
+            .into_iter()
+            .map(|(_, row)| row)
+            .collect())
+    }
+
+    /// Returns `/volume/bucket`, or `None` if the bucket is gone.
+    pub(crate) fn bucket_path(&self, volume: u64, bucket: u64) -> Result<Option<String>> {
+        Ok(self
+            .0
+            .get(
+                ROWS,
+                &key_in(tables::BUCKET_ID, &tables::bucket_id_key(volume, bucket)),
+            )?
+            .map(|path| text(&path)))
+    }
+
+    /// Returns the path and the row of a file that has blocks. A file with several names is called `#` and its id.
+    pub(crate) fn file(&self, object_id: u64) -> Result<Option<(String, InodeRow)>> {
+        let Some(stored) = self.0.get(ROWS, &file_key(object_id))? else {
+            return Ok(None);
+        };
+        let (table, key, row) = (
+            OBSERVED[usize::from(stored[0])].0,
+            &stored[1..],
+            self.decoded(&stored)?.unwrap_or_default(),
+        );
+        if table == tables::KEY {
+            return Ok(Some((text(key), row)));
+        }
+        let ids: Vec<u64> = text(key)
+            .split('/')
+            .skip(1)
+            .take(2)
+            .filter_map(|id| id.parse().ok())
+            .collect();
+        let [volume, bucket] = ids[..] else {
+            return Ok(None);
+        };
+        let (mut below, mut parent) = match tables::parse_child_key(key) {
+            Some(entry) => (format!("/{}", text(entry.name)), entry.parent),
+            None => (format!("/#{object_id}"), bucket),
+        };
+        for _ in 0..MAX_DEPTH {
+            if parent == bucket {
+                return Ok(self
+                    .bucket_path(volume, bucket)?
+                    .map(|path| (path + &below, row)));
+            }
+            let Some(above) = self.get::<LocationRow>(
+                tables::DIRECTORY_ID,
+                &tables::id_key(volume, bucket, parent),
+            )?
+            else {
+                break;
+            };
+            (below, parent) = (format!("/{}{below}", text(&above.name)), above.parent_id);
+        }
+        Ok(None)
+    }
+}

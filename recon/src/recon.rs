@@ -1,0 +1,285 @@
+//! The state of a running Recon, and the loops that keep it current. Each source has a loop of its own, so that one that
+//! hangs delays no other.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ozone_client::{Client, ClientConfig, ClientError};
+use ozone_common::metric;
+use ozone_proto::monitor::{FollowRequest, FollowResponse};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::{Meter, Observation, Probe, Rates, Service};
+use crate::doctor::{Diagnosis, Severity, rule_names};
+use crate::history::History;
+use crate::mirror::Mirror;
+
+/// With the time of a round, this keeps Recon within a second of the servers.
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// A report that takes a server longer than this is fetched less often, so that it costs a tenth of a core at most.
+const CHEAP_REPORT: Duration = Duration::from_millis(200);
+const PAUSE_FACTOR: u32 = 10;
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How current the copy of the namespace is.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MirrorStatus {
+    /// The next request to the OM.
+    pub(crate) next: FollowRequest,
+    /// When the copy last equalled the OM's tables, in ms since the epoch; 0 for not in this process.
+    pub(crate) current_at_ms: u64,
+    /// When the last full copy began; likewise.
+    pub(crate) copied_at_ms: u64,
+    /// Why the last attempt failed.
+    pub(crate) error: Option<String>,
+}
+
+impl MirrorStatus {
+    pub(crate) fn is_complete(&self) -> bool {
+        self.next.position.is_some() && self.next.cursor.is_none()
+    }
+}
+
+pub(crate) struct Recon {
+    pub(crate) probe: Probe,
+    pub(crate) mirror: Mirror,
+    pub(crate) client_config: ClientConfig,
+    client: OnceCell<Client>,
+    seen: Mutex<Observation>,
+    mirror_status: Mutex<MirrorStatus>,
+    /// Held from a request for changes until they are stored.
+    following: tokio::sync::Mutex<()>,
+    pub(crate) rates: Mutex<Rates>,
+    pub(crate) history: Mutex<History>,
+    started_ms: u64,
+}
+
+fn pause_after(took: Duration) -> Duration {
+    POLL_INTERVAL + took.saturating_sub(CHEAP_REPORT) * PAUSE_FACTOR
+}
+
+impl Recon {
+    /// Takes the first observation. `next` is the position of the mirror.
+    pub(crate) async fn new(
+        probe: Probe,
+        (mirror, next): (Mirror, FollowRequest),
+        client_config: ClientConfig,
+    ) -> Self {
+        Self {
+            seen: Mutex::new(probe.observe().await),
+            probe,
+            mirror,
+            started_ms: client_config.clock.wall_ms(),
+            client_config,
+            client: OnceCell::new(),
+            mirror_status: Mutex::new(MirrorStatus {
+                next,
+                ..MirrorStatus::default()
+            }),
+            following: tokio::sync::Mutex::default(),
+            rates: Mutex::default(),
+            history: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.client_config.clock.wall_ms()
+    }
+
+    /// Returns the latest observation.
+    pub(crate) fn seen(&self) -> Observation {
+        self.seen.lock().clone()
+    }
+
+    pub(crate) fn mirror_status(&self) -> MirrorStatus {
+        self.mirror_status.lock().clone()
+    }
+
+    /// Returns the age of the copy of the namespace, or of this process if that is less.
+    pub(crate) fn lag(&self) -> Duration {
+        Duration::from_millis(
+            self.now_ms()
+                .saturating_sub(self.mirror_status.lock().current_at_ms.max(self.started_ms)),
+        )
+    }
+
+    /// Returns the client of this process. It connects on first use, so that Recon starts while no OM runs.
+    pub(crate) async fn client(&self) -> Result<&Client, ClientError> {
+        self.client
+            .get_or_try_init(|| Client::connect(self.client_config.clone()))
+            .await
+    }
+
+    /// Keeps the state current. Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let oms = async {
+            loop {
+                let took = self.observe_oms().await;
+                sleep(pause_after(took)).await;
+            }
+        };
+        let scms = async {
+            loop {
+                let took = self.observe_scms().await;
+                sleep(pause_after(took)).await;
+            }
+        };
+        let mirror = async {
+            loop {
+                self.catch_up().await;
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::join!(oms, scms, mirror, self.sample());
+    }
+
+    pub(crate) async fn observe_oms(&self) -> Duration {
+        let (oms, took) = self.probe.oms().await;
+        let mut seen = self.seen.lock();
+        seen.oms = Arc::new(oms);
+        took
+    }
+
+    pub(crate) async fn observe_scms(&self) -> Duration {
+        let (scms, took) = self.probe.scms().await;
+        let mut seen = self.seen.lock();
+        seen.scms = Arc::new(scms);
+        took
+    }
+
+    /// Brings the copy of the namespace up to date, or records why it cannot.
+    pub(crate) async fn catch_up(self: &Arc<Self>) {
+        loop {
+            // A task of its own, so that a caller that gives up cannot separate the copy from its position.
+            let step = tokio::spawn(self.clone().follow())
+                .await
+                .unwrap_or_else(|error| Err(error.to_string()));
+            let before =
+                std::mem::replace(&mut self.mirror_status.lock().error, step.clone().err());
+            match step {
+                Ok(true) => continue,
+                Err(error) if before.is_none() => {
+                    tracing::info!(error, "Recon cannot follow the OM at the moment")
+                }
+                _ => {}
+            }
+            return;
+        }
+    }
+
+    /// Gives up on a leader that hangs as soon as another is known.
+    async fn ask_leader(&self, request: FollowRequest) -> Result<FollowResponse, String> {
+        let address = |seen: &Observation| {
+            seen.leader(Service::Om)
+                .map(|leader| leader.address.clone())
+        };
+        let seen = self.seen();
+        let call = async { self.probe.om_leader(&seen)?.follow(request).await };
+        let replaced = async {
+            while address(&self.seen()).is_none_or(|now| Some(now) == address(&seen)) {
+                sleep(LEADER_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            response = timeout(FOLLOW_TIMEOUT, call) => match response {
+                Ok(response) => Ok(response.map_err(|status| ozone_rpc::trust::describe(&status))?.into_inner()),
+                Err(_) => Err("the OM does not answer".to_owned()),
+            },
+            () = replaced => Err("another OM leads now".to_owned()),
+        }
+    }
+
+    /// Stores one reply of the OM. Returns whether more follow.
+    async fn follow(self: Arc<Self>) -> Result<bool, String> {
+        let _following = self.following.lock().await;
+        let (asked_ms, request) = (self.now_ms(), self.mirror_status().next);
+        let response = self.ask_leader(request.clone()).await?;
+        let (more, restart, this) = (response.more, response.restart, self.clone());
+        let next = match !restart
+            && request.position == Some(response.position)
+            && request.cursor.is_none()
+        {
+            true => request,
+            false => {
+                let stored = ozone_kv::blocking(move || this.mirror.apply(response)).await;
+                stored
+                    .map_err(|error| error.to_string())?
+                    .map_err(|error| error.to_string())?
+            }
+        };
+        let mut status = self.mirror_status.lock();
+        status.next = next;
+        if restart {
+            tracing::info!("Recon copies the namespace");
+            status.copied_at_ms = asked_ms;
+        }
+        if !more {
+            status.current_at_ms = asked_ms;
+        }
+        Ok(more)
+    }
+
+    async fn sample(&self) {
+        let mut meter = Meter::default();
+        loop {
+            let (started, seen) = (Instant::now(), self.seen());
+            let rates = meter.update(&seen);
+            self.history
+                .lock()
+                .add(self.now_ms(), seen.status().map(|_| seen.storage()), &rates);
+            *self.rates.lock() = rates;
+            self.export(&seen);
+            sleep(SAMPLE_INTERVAL.saturating_sub(started.elapsed())).await;
+        }
+    }
+
+    /// Sets the gauges of `/prom`.
+    fn export(&self, seen: &Observation) {
+        let findings = Diagnosis::of(seen).findings;
+        for (rule, severity) in
+            rule_names().flat_map(|rule| Severity::ALL.map(|severity| (rule, severity)))
+        {
+            let count = findings
+                .iter()
+                .filter(|it| (it.rule, it.severity) == (rule, severity))
+                .count();
+            metrics::gauge!(metric::RECON_FINDINGS, "rule" => rule, "severity" => severity.as_str()).set(count as f64);
+        }
+        let space = seen.storage();
+        let kinds = ["capacity", "blocks", "metadata", "logs", "reserved", "free"].into_iter();
+        for (kind, bytes) in kinds.zip([
+            space.capacity,
+            space.blocks,
+            space.metadata,
+            space.logs,
+            space.reserved,
+            space.free,
+        ]) {
+            metrics::gauge!(metric::RECON_STORAGE_BYTES, "kind" => kind).set(bytes as f64);
+        }
+        for state in ["HEALTHY", "STALE", "DEAD"] {
+            let count = seen
+                .datanodes()
+                .filter(|node| node.0.health == state)
+                .count();
+            metrics::gauge!(metric::RECON_DATANODES, "state" => state).set(count as f64);
+        }
+        metrics::gauge!(metric::RECON_LAG_SECONDS).set(self.lag());
+    }
+
+    /// Takes the last changes, so that a restart of the whole cluster needs no new copy.
+    pub(crate) async fn close(self: &Arc<Self>, limit: Duration) {
+        let closing = async {
+            if let Some(client) = self.client.get() {
+                client.close().await;
+            }
+            self.catch_up().await;
+        };
+        // The OM may have stopped first.
+        let _ = timeout(limit, closing).await;
+    }
+}

@@ -1,0 +1,155 @@
+//! The HTTP front of Recon: the console's files, sign-in, and the checks that every request passes.
+
+mod session;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use ozone_common::audit::AuditLog;
+use ozone_common::config::{Config, HostPort};
+
+pub(crate) use self::session::{Sessions, Visitor};
+use crate::api::{self, ApiError};
+use crate::recon::Recon;
+
+/// The path, the type and the content of each file of the console. `npm run build` in `console/` writes them.
+const FILES: [(&str, &str, &str); 4] = [
+    (
+        "/",
+        "text/html; charset=utf-8",
+        include_str!("../../../console/bundle/index.html"),
+    ),
+    (
+        "/app.js",
+        "text/javascript; charset=utf-8",
+        include_str!("../../../console/bundle/app.js"),
+    ),
+    (
+        "/app.css",
+        "text/css; charset=utf-8",
+        include_str!("../../../console/bundle/app.css"),
+    ),
+    (
+        "/icon.svg",
+        "image/svg+xml",
+        include_str!("../../../console/bundle/icon.svg"),
+    ),
+];
+const SESSION_PATH: &str = "/api/v1/session";
+/// A response may replace these with stricter ones.
+const HEADERS: [(&str, &str); 5] = [
+    (
+        "content-security-policy",
+        "default-src 'self'; object-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "no-referrer"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+/// The state that all requests share.
+pub(crate) struct App {
+    pub(crate) recon: Arc<Recon>,
+    pub(crate) config: Config,
+    /// Whether security is on.
+    pub(crate) secure: bool,
+    pub(crate) sessions: Sessions,
+    pub(crate) audit: Option<AuditLog>,
+}
+
+/// `monitoring` has the routes of every daemon.
+pub(crate) fn router(app: App, monitoring: Router) -> Router {
+    let app = Arc::new(app);
+    let mut router = Router::new().route(
+        SESSION_PATH,
+        get(session::show)
+            .post(session::sign_in)
+            .delete(session::sign_out),
+    );
+    for (path, kind, content) in FILES {
+        router = router.route(
+            path,
+            get(move || async move { ([(header::CONTENT_TYPE, kind)], content) }),
+        );
+    }
+    let monitoring = monitoring.route_layer(middleware::from_fn(guard_monitoring));
+    let unknown = || async {
+        ApiError::new(
+            StatusCode::NOT_FOUND,
+            "no such page: docs/monitoring.md lists the API",
+        )
+    };
+    let routes = router
+        .nest("/api/v1", api::routes())
+        .with_state(app.clone())
+        .merge(monitoring)
+        .fallback(unknown);
+    routes.layer(middleware::from_fn_with_state(app, guard))
+}
+
+async fn guard_monitoring(request: Request, next: Next) -> Response {
+    let visitor = request
+        .extensions()
+        .get::<Visitor>()
+        .cloned()
+        .unwrap_or_default();
+    match visitor.check_sees_cluster() {
+        Err(refusal) if request.uri().path() != "/health" => refusal.into_response(),
+        _ => next.run(request).await,
+    }
+}
+
+/// Identifies the visitor, and adds the protective headers.
+async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
+    let (mut head, body) = request.into_parts();
+    let mut response = match admit(&app, &head).await {
+        Ok(visitor) => {
+            head.extensions.insert(visitor);
+            next.run(Request::from_parts(head, body)).await
+        }
+        Err(refusal) => refusal.into_response(),
+    };
+    for (name, value) in HEADERS {
+        response
+            .headers_mut()
+            .entry(name)
+            .or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+async fn admit(app: &App, head: &axum::http::request::Parts) -> Result<Visitor, ApiError> {
+    let host = head
+        .headers
+        .get(header::HOST)
+        .and_then(|host| host.to_str().ok());
+    // Otherwise any web page could point its own name at this port, and read everything (DNS rebinding).
+    if !app.secure && !host.is_some_and(is_loopback) {
+        return Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            "security is off, so Recon answers only as localhost or a loopback address",
+        ));
+    }
+    let visitor = app.sessions.identify(app, &head.headers).await?;
+    if ![Method::GET, Method::HEAD].contains(&head.method) {
+        let is_sign_in = head.method == Method::POST && head.uri.path() == SESSION_PATH;
+        visitor.check_may_change(&head.headers, is_sign_in)?;
+    }
+    Ok(visitor)
+}
+
+fn is_loopback(host: &str) -> bool {
+    let is_own = |name: &str| {
+        name == "localhost"
+            || name
+                .parse::<std::net::IpAddr>()
+                .is_ok_and(|ip| ip.is_loopback())
+    };
+    HostPort::parse_with(host, 0).is_ok_and(|address| is_own(&address.host))
+}

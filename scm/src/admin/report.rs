@@ -1,0 +1,150 @@
+//! The status, the report that Recon and `ozone doctor` read, and searches for containers by health.
+
+use std::sync::Arc;
+
+use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_proto::monitor::ReplicaReport;
+use ozone_proto::scm::{
+    DatanodeUsage, DescribeContainersRequest, DescribeContainersResponse, ScmReport, StatusResponse,
+};
+
+use crate::container::{LifeCycleState, id_to_wire};
+use crate::error::ScmError;
+use crate::replication::{ReplicationView, health_of};
+use crate::scm::{CONTAINER_PAGE, Scm};
+
+/// Containers that one search visits at most.
+const MAX_VISITED: usize = 100_000;
+
+impl Scm {
+    pub(crate) fn status(&self) -> StatusResponse {
+        let (mut open, mut closed) = (0, 0);
+        let (pipelines, pending): (Vec<_>, _) = {
+            let model = self.store.model();
+            for container in model.containers_from(ContainerId(0)) {
+                match container.state {
+                    LifeCycleState::Open => open += 1,
+                    LifeCycleState::Closed | LifeCycleState::QuasiClosed => closed += 1,
+                    _ => {}
+                }
+            }
+            (model.pipelines().cloned().collect(), model.deleted().blocks)
+        };
+        let replication_stopped = self.store.model().services().replication_stopped;
+        let datanodes = self
+            .nodes
+            .status()
+            .into_iter()
+            .map(|(id, node)| DatanodeUsage {
+                datanode: Some(self.with_operational_state(id, node.details.as_ref().clone())),
+                health: node.health.to_string(),
+                storage: node.storage,
+                silent_ms: crate::reports::millis(
+                    self.clock.monotonic().saturating_sub(node.last_heartbeat),
+                ),
+                heard: node.heard,
+                clock_offset_ms: node.clock_offset_ms,
+                report: node.report,
+                container_count: u32::try_from(self.replicas.count_of(id)).unwrap_or(u32::MAX),
+            });
+        StatusResponse {
+            leader: self.log.serving_term().is_some(),
+            safe_mode: self.in_safe_mode(),
+            safe_mode_reason: self.safe_mode_reason().unwrap_or_default(),
+            cluster_id: self.identity.cluster_id.clone(),
+            datanodes: datanodes.collect(),
+            pipelines: pipelines.iter().map(|p| self.pipeline_to_wire(p)).collect(),
+            pending_deleted_blocks: pending,
+            open_containers: open,
+            closed_containers: closed,
+            replication_stopped,
+        }
+    }
+
+    pub(crate) async fn report(self: &Arc<Self>) -> Result<ScmReport, ScmError> {
+        let scm = self.clone();
+        let member = ozone_kv::blocking(move || {
+            scm.log
+                .group()
+                .report(&*scm.host.disk, &scm.host.directories)
+        });
+        let replica = Some(ReplicaReport {
+            server: Some(self.host.transport.report(self.clock.wall_ms())),
+            cluster_id: self.identity.cluster_id.clone(),
+            ..member
+                .await
+                .map_err(|error| ScmError::Refused(error.to_string()))?
+        });
+        if self.log.serving_term().is_none() {
+            return Ok(ScmReport {
+                replica,
+                ..ScmReport::default()
+            });
+        }
+        Ok(ScmReport {
+            replica,
+            status: Some(self.status()),
+            containers: Some(self.container_report().await),
+            drains: self.all_drain_progress().await.datanodes,
+            blocked: self
+                .blocked_drains()
+                .await
+                .iter()
+                .map(DatanodeId::to_string)
+                .collect(),
+            balancer: Some(self.balancer_status()),
+            dead_interval_ms: crate::reports::millis(self.settings.health_timeouts.dead),
+            open_containers: self.open_containers_by_pipeline().collect(),
+        })
+    }
+
+    fn open_containers_by_pipeline(&self) -> impl Iterator<Item = (String, u32)> {
+        let model = self.store.model();
+        let count = |id| u32::try_from(model.open_containers(id).count()).unwrap_or(u32::MAX);
+        let counts = model
+            .pipelines()
+            .map(|pipeline| (pipeline.id.to_string(), count(pipeline.id)));
+        counts.collect::<Vec<_>>().into_iter()
+    }
+
+    pub(crate) async fn describe_containers(
+        &self,
+        request: &DescribeContainersRequest,
+    ) -> DescribeContainersResponse {
+        let (mut response, nodes) = (DescribeContainersResponse::default(), &self.node_views());
+        let count = (request.count as usize).clamp(1, CONTAINER_PAGE);
+        let mut next = u64::try_from(request.start).unwrap_or(0);
+        for _ in 0..MAX_VISITED / CONTAINER_PAGE {
+            let page: Vec<_> = self
+                .store
+                .model()
+                .containers_from(ContainerId(next))
+                .take(CONTAINER_PAGE)
+                .cloned()
+                .collect();
+            for container in &page {
+                if response.containers.len() == count {
+                    response.next = id_to_wire(container.id);
+                    return response;
+                }
+                let replicas = &self.replicas.of(container);
+                let health = health_of(&ReplicationView {
+                    container,
+                    replicas,
+                    nodes,
+                });
+                if request.health.is_empty() || request.health.iter().any(|wanted| wanted == health)
+                {
+                    response.containers.push(self.describe(container, nodes));
+                }
+                next = container.id.0 + 1;
+            }
+            if page.len() < CONTAINER_PAGE {
+                return response;
+            }
+            tokio::task::yield_now().await;
+        }
+        response.next = id_to_wire(ContainerId(next));
+        response
+    }
+}

@@ -1,0 +1,244 @@
+//! The paths and fields of Apache Ozone's Recon.
+
+use std::fs;
+
+use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::s3::S3;
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+use serde_json::{Value, json};
+
+use crate::fixture::{Api, json, with_recon};
+
+const MIB: usize = 1 << 20;
+
+#[track_caller]
+fn assert_fields(value: &Value, fields: &str) {
+    for field in fields.split(' ') {
+        assert!(value.get(field).is_some(), "no {field} in {value}");
+    }
+}
+
+#[test]
+fn the_cluster_its_datanodes_and_its_tasks_have_the_fields_of_apache_ozone() {
+    let cluster = with_recon(3, &[]);
+    let (api, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
+    write_durably(&bucket.join("file"), &bytes(1, MIB)).unwrap();
+    let state = api.until("clusterState", |state| {
+        state["keys"] == 1
+            && state["healthyDatanodes"] == 3
+            && state["storageReport"]["used"].as_u64() >= Some(3 * MIB as u64)
+    });
+    assert_fields(
+        &state,
+        "pipelines containers missingContainers openContainers deletedContainers keysPendingDeletion",
+    );
+    assert_fields(&state, "deletedDirs scmServiceId omServiceId");
+    assert_fields(
+        &state["storageReport"],
+        "capacity used remaining committed reserved",
+    );
+    assert_eq!(
+        [
+            &state["totalDatanodes"],
+            &state["volumes"],
+            &state["buckets"]
+        ],
+        [3, 1, 1]
+    );
+
+    let datanodes = api.get("datanodes");
+    assert_eq!(datanodes["totalCount"], 3);
+    for node in datanodes["datanodes"].as_array().unwrap() {
+        assert_fields(
+            node,
+            "uuid hostname state lastHeartbeat storageReport containers openContainers leaderCount",
+        );
+        assert_fields(
+            node,
+            "version setupTime revision layoutVersion networkLocation",
+        );
+        assert_fields(
+            &node["pipelines"][0],
+            "pipelineID replicationType replicationFactor leaderNode",
+        );
+        assert_eq!(node["opState"], "IN_SERVICE");
+        assert!(
+            node["setupTime"].as_u64() < node["lastHeartbeat"].as_u64(),
+            "{node}"
+        );
+    }
+    let pipelines = api.until("pipelines", |reply| {
+        reply["pipelines"][0]["status"] == "OPEN"
+    });
+    assert_fields(
+        &pipelines["pipelines"][0],
+        "pipelineId leaderNode datanodes duration replicationType replicationFactor containers",
+    );
+    let tasks = api.get("task/status");
+    let delta = tasks
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|task| task["taskName"] == "OmDeltaRequest")
+        .unwrap();
+    assert_fields(
+        delta,
+        "lastUpdatedTimestamp isCurrentTaskRunning lastTaskRunStatus",
+    );
+    assert!(delta["lastUpdatedSeqNumber"].as_u64() > Some(0));
+}
+
+#[test]
+fn the_namespace_is_summarized_at_every_level() {
+    let cluster = with_recon(1, &[]);
+    let (api, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
+    fs::create_dir_all(bucket.join("dir/sub")).unwrap();
+    for (name, size) in [("top", 10), ("dir/one", 1025), ("dir/sub/two", 1025)] {
+        write_durably(&bucket.join(name), &bytes(1, size)).unwrap();
+    }
+    cluster.sh("bucket setquota vol/bucket --space-quota 1GB");
+    cluster.sh("bucket create vol/flat --layout OBJECT_STORE");
+    cluster.sh(&format!(
+        "key put vol/flat/a/b/c {}",
+        bucket.join("top").display()
+    ));
+    api.catch_up();
+    let counts = |volumes, buckets, directories, keys| json!({ "numVolume": volumes, "numBucket": buckets, "numDir": directories, "numKey": keys });
+    for (path, kind, expected) in [
+        ("/", "ROOT", counts(1, 2, 2, 4)),
+        ("/vol", "VOLUME", counts(-1, 2, 2, 4)),
+        ("/vol/bucket", "BUCKET", counts(-1, -1, 2, 3)),
+        ("/vol/bucket/dir", "DIRECTORY", counts(-1, -1, 1, 2)),
+        ("/vol/bucket/top", "KEY", counts(-1, -1, -1, 0)),
+        ("/vol/flat", "BUCKET", counts(-1, -1, 0, 1)),
+    ] {
+        let summary = api.get(&format!("namespace/summary?path={path}"));
+        assert_eq!([&summary["status"], &summary["type"]], ["OK", kind]);
+        assert_eq!(summary["countStats"], expected, "{path}");
+        assert_fields(&summary, "path objectInfo");
+    }
+    assert_eq!(
+        api.get("namespace/summary?path=/vol/absent")["status"],
+        "PATH_NOT_FOUND"
+    );
+    let usage = api.get("namespace/usage?path=/vol/bucket&files=true&replica=true");
+    assert_eq!(
+        [
+            &usage["size"],
+            &usage["sizeWithReplica"],
+            &usage["sizeDirectKey"],
+            &usage["subPathCount"]
+        ],
+        [2060, 2060, 10, 2]
+    );
+    assert_eq!(
+        usage["subPaths"][0],
+        json!({ "path": "/vol/bucket/dir", "size": 2050, "sizeWithReplica": 2050, "isKey": false })
+    );
+    let quota = api.get("namespace/quota?path=/vol/bucket");
+    assert_eq!([&quota["allowed"], &quota["used"]], [1 << 30, 2060]);
+    let bins = api.get("namespace/dist?path=/vol/bucket/dir");
+    assert_eq!([&bins["dist"][0], &bins["dist"][1]], [0, 2]);
+    assert_eq!(
+        api.get("utilization/fileCount?bucket=bucket&fileSize=2048")[0]["count"],
+        2
+    );
+    assert_eq!(api.get("buckets?volume=vol")["totalCount"], 2);
+    assert_eq!(api.get("volumes")["volumes"][0]["volume"], "vol");
+}
+
+#[test]
+fn open_uploads_and_deleted_keys_are_listed() {
+    let cluster = with_recon(1, &["ozone.block.deleting.service.interval=1h"]);
+    let (api, s3) = (Api::of(&cluster), S3::of(&cluster, "root"));
+    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
+    assert_eq!(
+        s3.call_with_query("POST", ("/bucket/parts", &[("uploads", "")]), b"")
+            .status,
+        200
+    );
+    api.until("keys/open/mpu/summary", |summary| {
+        summary["totalOpenMPUKeys"] == 1
+    });
+
+    assert_eq!(s3.call("PUT", "/bucket/gone", &bytes(1, MIB)).status, 200);
+    assert_eq!(s3.call("DELETE", "/bucket/gone", b"").status, 204);
+    let is_gone = |entry: &Value| entry["omKeyInfoList"][0]["size"] == MIB;
+    let deleted = api.until("keys/deletePending", |reply| {
+        reply["deletedKeyInfo"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(is_gone)
+    });
+    assert_eq!(
+        api.get("keys/deletePending/summary")["totalDeletedKeys"],
+        deleted["deletedKeyInfo"].as_array().unwrap().len()
+    );
+    assert_fields(
+        &api.get("keys/open"),
+        "lastKey replicatedDataSize unreplicatedDataSize status fso nonFSO",
+    );
+    assert_fields(&api.get("keys/deletePending/dirs"), "deletedDirInfo");
+}
+
+#[test]
+fn a_missing_container_names_its_files() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    daemons.start_one(Daemon::Recon);
+    let (api, bucket) = (Api::of_daemons(&daemons), daemons.bucket("vol", "bucket"));
+    write_durably(&bucket.join("precious"), &bytes(1, 2 * MIB)).unwrap();
+    assert_eq!(api.get("containers/missing")["totalCount"], 0);
+    assert_eq!(
+        api.get("containers/mismatch")["containerDiscrepancyInfo"],
+        json!([])
+    );
+    daemons.kill9(Daemon::Datanode(1));
+    let has_keys = |container: &&Value| container["keys"] == 1;
+    let find = |reply: &Value| {
+        reply["containers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(has_keys)
+            .cloned()
+    };
+    let missing = find(&api.until("containers/unhealthy/MISSING", |reply| {
+        find(reply).is_some()
+    }))
+    .unwrap();
+    assert_eq!(
+        [
+            &missing["expectedReplicaCount"],
+            &missing["actualReplicaCount"]
+        ],
+        [1, 0]
+    );
+    let keys = api.get(&format!("containers/{}/keys", missing["containerID"]));
+    assert_eq!(keys["keys"][0]["CompletePath"], "vol/bucket/precious");
+    api.until("clusterState", |state| {
+        state["missingContainers"].as_u64() > Some(0) && state["healthyDatanodes"] == 0
+    });
+}
+
+#[test]
+fn bad_parameters_are_refused_with_their_names() {
+    let cluster = with_recon(1, &[]);
+    let api = Api::of(&cluster);
+    api.catch_up();
+    for (path, status, word) in [
+        ("containers?limit=many", 400, "limit"),
+        ("containers/first/keys", 400, "id"),
+        ("containers/unhealthy/BROKEN", 400, "MISSING"),
+        ("accounting?path=/absent", 404, "/absent"),
+        ("absent", 404, "docs/monitoring.md"),
+    ] {
+        let response = api.send("GET", path, "");
+        let message = json(&response)["message"].to_string();
+        assert!(
+            response.status == status && message.contains(word),
+            "{path}: {}",
+            response.text
+        );
+    }
+}

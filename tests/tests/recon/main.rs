@@ -1,0 +1,12 @@
+//! Recon's API, the terminal commands and the interfaces for monitoring tools (docs/monitoring.md).
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod accounting;
+mod api;
+mod fixture;
+mod mirror;
+mod scale;
+mod sign_in;
+mod terminal;
+mod tools;

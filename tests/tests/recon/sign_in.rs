@@ -1,0 +1,216 @@
+//! The rights of visitors of the console.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use base64::Engine;
+use ozone_tests::Cluster;
+use ozone_tests::content::write_durably;
+use ozone_tests::wait::wait_for;
+use serde_json::{Value, json};
+
+use crate::fixture::{Api, TIMEOUT, json, succeed, with_recon};
+
+/// Exists on every Debian system.
+const USER: &str = "daemon";
+const CLUSTER_PATHS: [&str; 8] = [
+    "clusterState",
+    "findings",
+    "live",
+    "traces",
+    "accounting",
+    "keys/open",
+    "namespace/summary?path=/",
+    "/prom",
+];
+
+fn create_key(cluster: &Cluster, user: &str) -> [String; 2] {
+    let printed = succeed(cluster, &["s3", "createkey", "--user", user]);
+    let mut values = printed
+        .lines()
+        .map(|line| line.split_once('=').unwrap().1.to_owned());
+    [(); 2].map(|()| values.next().unwrap())
+}
+
+fn sign_in(guest: &Api, [key, secret]: &[String; 2]) -> Api {
+    let body = json!({ "accessKey": key, "secret": secret }).to_string();
+    let response = wait_for(TIMEOUT, || {
+        match guest
+            .with("x-csrf-token", "new")
+            .send("POST", "session", &*body)
+        {
+            response if response.status == 503 => Err(response.text),
+            response => Ok(response),
+        }
+    });
+    let cookie = response
+        .header("set-cookie")
+        .unwrap_or_else(|| panic!("{}", response.text));
+    assert!(
+        cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"),
+        "{cookie}"
+    );
+    guest
+        .with("cookie", cookie.split(';').next().unwrap())
+        .with("x-csrf-token", json(&response)["token"].as_str().unwrap())
+}
+
+fn act(api: &Api, action: &Value) -> u16 {
+    api.send("POST", "actions", action.to_string()).status
+}
+
+fn await_status(api: &Api, path: &str, wanted: u16) {
+    wait_for(TIMEOUT, || match api.status(path) {
+        status if status == wanted => Ok(()),
+        status => Err(format!("{path}: {status}")),
+    });
+}
+
+#[test]
+fn without_security_a_guest_only_reads_and_no_other_site_acts_for_a_user() {
+    let cluster = with_recon(1, &[]);
+    let (guest, create) = (
+        Api::of(&cluster),
+        json!({ "action": "create", "path": "/vol" }),
+    );
+    for path in CLUSTER_PATHS {
+        await_status(&guest, path, 200);
+        assert_eq!(guest.with("host", "other.example").status(path), 403);
+    }
+    let page = guest.send("GET", "/", "");
+    assert!(
+        page.header("content-security-policy")
+            .unwrap()
+            .starts_with("default-src 'self'")
+    );
+    assert_eq!(act(&guest.with("x-csrf-token", "any"), &create), 401);
+    assert_eq!(
+        guest
+            .send("PUT", "file?path=/vol/bucket/file", "text")
+            .status,
+        401
+    );
+
+    let key = create_key(&cluster, "root");
+    let wrong = json!({ "accessKey": key[0], "secret": "wrong" }).to_string();
+    assert_eq!(
+        guest
+            .with("x-csrf-token", "new")
+            .send("POST", "session", wrong)
+            .status,
+        401
+    );
+    let root = sign_in(&guest, &key);
+    assert_eq!(act(&root.with("x-csrf-token", "guessed"), &create), 403);
+    assert!(!cluster.mountpoint().join("vol").exists());
+    assert_eq!(act(&root, &create), 200);
+    assert!(cluster.mountpoint().join("vol").exists());
+    assert_eq!(root.send("DELETE", "session", "").status, 200);
+    assert_eq!(
+        act(&root, &json!({ "action": "delete", "path": "/vol" })),
+        401
+    );
+}
+
+#[test]
+fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
+    let cluster = with_recon(1, &["ozone.security.enabled=true"]);
+    let (guest, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
+    for (name, mode) in [("open", 0o777), ("closed", 0o700)] {
+        fs::create_dir(bucket.join(name)).unwrap();
+        write_durably(&bucket.join(name).join("file"), name.as_bytes()).unwrap();
+        fs::set_permissions(bucket.join(name), fs::Permissions::from_mode(mode)).unwrap();
+    }
+    fs::File::open(&bucket).unwrap().sync_all().unwrap();
+    let keys = ["root", USER].map(|user| create_key(&cluster, user));
+    let [root, user] = [&keys[0], &keys[1]].map(|key| sign_in(&guest, key));
+    let tool = guest.with(
+        "authorization",
+        &format!(
+            "Basic {}",
+            base64::engine::general_purpose::STANDARD.encode(keys[0].join(":"))
+        ),
+    );
+    root.catch_up();
+    for path in CLUSTER_PATHS {
+        assert_eq!(
+            [&guest, &user, &root, &tool].map(|api| api.status(path)),
+            [401, 403, 200, 200],
+            "{path}"
+        );
+    }
+    for (directory, of_user) in [("open", 200), ("closed", 403)] {
+        for route in [
+            "browse?path=/vol/bucket/{}",
+            "browse/sizes?path=/vol/bucket/{}",
+            "file?path=/vol/bucket/{}/file",
+        ] {
+            let path = route.replace("{}", directory);
+            assert_eq!(
+                [&guest, &user, &root].map(|api| api.status(&path)),
+                [401, of_user, 200],
+                "{path}"
+            );
+        }
+        assert_eq!(
+            user.send(
+                "PUT",
+                &format!("file?path=/vol/bucket/{directory}/new"),
+                "text"
+            )
+            .status,
+            of_user
+        );
+    }
+    assert_eq!(fs::read(bucket.join("open/new")).unwrap(), b"text");
+    let tiles = user.get("browse/sizes?path=/vol/bucket")["tiles"].clone();
+    assert_eq!(
+        tiles
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|tile| &tile["name"])
+            .collect::<Vec<_>>(),
+        ["open"]
+    );
+    assert_eq!(
+        user.get("people")["users"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|it| &it["name"])
+            .collect::<Vec<_>>(),
+        [USER]
+    );
+    for action in [
+        json!({ "action": "delete", "path": "/vol/bucket/closed/file" }),
+        json!({ "action": "setQuota", "path": "/vol/bucket", "names": 100 }),
+        json!({ "action": "createKey", "user": "root" }),
+        json!({ "action": "startReplication" }),
+    ] {
+        assert_eq!(
+            [&guest, &user, &root].map(|api| act(api, &action)),
+            [401, 403, 200],
+            "{action}"
+        );
+    }
+    assert_eq!(
+        act(
+            &root,
+            &json!({ "action": "deleteKey", "user": USER, "key": keys[1][0] })
+        ),
+        200
+    );
+    await_status(&user, "browse", 401);
+}
+
+#[test]
+fn a_session_expires() {
+    let cluster = with_recon(1, &["ozone.recon.session.lifetime=1s"]);
+    let root = sign_in(&Api::of(&cluster), &create_key(&cluster, "root"));
+    root.until("session", |session| session["user"].is_null());
+    assert_eq!(
+        act(&root, &json!({ "action": "create", "path": "/vol" })),
+        401
+    );
+}
