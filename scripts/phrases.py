@@ -29,7 +29,7 @@ LITERAL = re.compile(r'`[^`\n]*`|"nobody"|\bNOBODY\b')
 def texts(tree):
     """Yields scope, path and text. Each text keeps the line numbers of its file."""
     for folder, folders, names in os.walk(tree):
-        folders[:] = sorted(name for name in folders if name not in (".git", "target", "out"))
+        folders[:] = sorted(name for name in folders if name not in (".git", "target", "out", "node_modules", "bundle"))
         for path in (Path(folder, name) for name in sorted(names)):
             if path.suffix == ".md":
                 yield "docs", path, path.read_text("utf-8")

@@ -1,0 +1,84 @@
+// The dialogs of the Browse page.
+
+import { act } from '../../api.js';
+import { shell } from '../../format.js';
+import { amend } from '../../route.js';
+import { ask } from '../../ui/dialogs.jsx';
+
+const CONFLICT = 409;
+const nameField = (value) => ({ name: 'name', label: 'Name', value, pattern: '[^\\/]+', title: 'A name without a slash' });
+
+export const create = (place) => ask({
+  title: `New ${place.childKind}`,
+  fields: [{ ...nameField(''), hint: place.isInBucket ? undefined : '3 to 63 lower-case letters, digits, dots and hyphens.' }],
+  command: ({ name }) => (place.isInBucket ? shell`ozone fs -mkdir ${place.child(name)}` : shell`ozone sh ${place.childKind} create ${place.child(name)}`),
+  confirm: 'Create',
+  run: ({ name }) => act({ action: 'create', path: place.child(name) }).then(() => `Created ${name}.`),
+});
+
+export const rename = (place, old) => ask({
+  title: `Rename ${old}`,
+  fields: [nameField(old)],
+  command: ({ name }) => shell`ozone sh key rename ${place.bucket} ${place.key(old)} ${place.key(name)}`,
+  confirm: 'Rename',
+  run: ({ name }) => act({ action: 'rename', path: place.child(old), to: place.key(name) }).then(() => `Renamed ${old} to ${name}.`),
+});
+
+export const trash = (place, name) => ask({
+  title: `Delete ${name}`,
+  text: 'It moves to the directory .Trash of its bucket.',
+  confirm: 'Move to trash',
+  danger: true,
+  run: () => act({ action: 'trash', path: place.child(name) }).then(({ path }) => `Moved to ${path}.`),
+});
+
+export const deleteForGood = (place, { name, isDirectory }) => ask({
+  title: `Delete ${name} for good`,
+  text: isDirectory ? `The ${place.childKind} must be empty.` : 'It does not go to the trash. Only a snapshot can bring it back.',
+  confirm: 'Delete for good',
+  danger: true,
+  run: () => act({ action: 'delete', path: place.child(name) }).then(() => `Deleted ${name}.`),
+});
+
+export function restore(place, name, replace = false) {
+  const run = async () => {
+    try {
+      await act({ action: 'restore', path: place.child(name), snapshot: place.snapshot, replace });
+      return `Restored ${name}.`;
+    } catch (error) {
+      if (replace || error.status !== CONFLICT) throw error;
+      return restore(place, name, true);
+    }
+  };
+  ask({
+    title: `Restore ${name}`,
+    text: replace
+      ? `${place.child(name)} exists. Its current content is replaced by that of the snapshot ${place.snapshot}.`
+      : `The file is copied from the snapshot ${place.snapshot} to ${place.child(name)}.`,
+    confirm: replace ? 'Replace' : 'Restore',
+    danger: replace,
+    run,
+  });
+}
+
+export const takeSnapshot = ({ bucket }) => ask({
+  title: 'Take a snapshot',
+  text: `A snapshot keeps all of ${bucket} as it is now. It takes space only for files that change later.`,
+  fields: [nameField(`s${new Date().toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-')}`)],
+  command: ({ name }) => shell`ozone sh snapshot create ${bucket} ${name}`,
+  confirm: 'Take snapshot',
+  run: ({ name }) => act({ action: 'createSnapshot', path: bucket, name }).then(() => `Took the snapshot ${name}.`),
+});
+
+export const deleteSnapshot = ({ bucket, snapshot }) => ask({
+  title: `Delete the snapshot ${snapshot}`,
+  text: 'Files that only this snapshot has are lost for good.',
+  command: () => shell`ozone sh snapshot delete ${bucket} ${snapshot}`,
+  confirm: 'Delete snapshot',
+  danger: true,
+  run: async () => {
+    await act({ action: 'deleteSnapshot', path: bucket, name: snapshot });
+    amend({ snapshot: '', compare: '', after: '' });
+    return `Deleted the snapshot ${snapshot}.`;
+  },
+});

@@ -1,0 +1,79 @@
+// Volumes, buckets, directories and files, now or in a snapshot.
+
+import { useRef } from 'preact/hooks';
+import { usePoll } from '../../api.js';
+import { counted, size } from '../../format.js';
+import { link } from '../../route.js';
+import { Button, Card, Loaded } from '../../ui/parts.jsx';
+import { create } from './actions.js';
+import { Listing } from './listing.jsx';
+import { Place } from './place.js';
+import { Preview } from './preview.jsx';
+import { Timeline } from './timeline.jsx';
+import { Treemap } from './treemap.jsx';
+import { DropTarget, enqueue } from './uploads.jsx';
+
+const POLL_MS = 3000;
+
+function Trail({ place: { parts, snapshot } }) {
+  const names = ['All volumes', ...parts];
+  const step = (name, depth) => {
+    const target = { path: `/${parts.slice(0, depth).join('/')}`, snapshot: depth >= 2 && snapshot };
+    return <li><a href={link('browse', target)}>{name}</a></li>;
+  };
+  return (
+    <div>
+      {parts.length > 0 && <nav class="trail" aria-label="Parents"><ol>{names.slice(0, -1).map(step)}</ol></nav>}
+      <h1>{names.at(-1)}</h1>
+    </div>
+  );
+}
+
+function Tools({ place, isObjectStore }) {
+  const picker = useRef(null);
+  const chosen = ({ target }) => {
+    enqueue(place, [...target.files].map((file) => [file.name, file]));
+    target.value = '';
+  };
+  return (
+    <div class="buttons">
+      {!isObjectStore && <Button icon="plus" kind={place.isInBucket ? '' : 'primary'} onClick={() => create(place)}>New {place.childKind}</Button>}
+      {place.isInBucket && (
+        <>
+          <Button icon="upload" kind="primary" onClick={() => picker.current.click()}>Upload</Button>
+          <input ref={picker} type="file" multiple hidden onChange={chosen} />
+          <DropTarget place={place} />
+        </>
+      )}
+    </div>
+  );
+}
+
+export function Browse({ path = '/', snapshot = '', compare, file, after }) {
+  const place = new Place(path, snapshot);
+  const page = usePoll('browse', { path: place.path, snapshot: place.snapshot, after }, POLL_MS);
+  // A poll of its own keeps the slider in place while the listing of another moment loads, or fails.
+  const snapshots = usePoll(place.bucket && 'browse', { path: place.bucket }, 10_000).data?.snapshots;
+  const sizes = usePoll(!place.snapshot && 'browse/sizes', { path: place.path }, POLL_MS).data;
+  const isAbsent = place.snapshot && page.error?.status === 404;
+  const entry = page.data?.entries.find((it) => it.name === file && !it.isDirectory);
+  return (
+    <>
+      <div class="page-head">
+        <Trail place={place} />
+        {!place.snapshot && <Tools place={place} isObjectStore={page.data?.isObjectStore} />}
+      </div>
+      {snapshots && <Timeline place={place} snapshots={snapshots} compare={compare} />}
+      {sizes?.size > 0 && (
+        <Card title="Sizes" note={`${size(sizes.size)} in ${counted(sizes.files, 'file')} · ${size(sizes.withCopies)} with copies`}>
+          <Treemap place={place} tiles={sizes.tiles} total={sizes.size} />
+          {!sizes.complete && <p class="muted">This directory is very large: the tiles are the largest of its first entries.</p>}
+        </Card>
+      )}
+      <Card title={place.snapshot ? `Content in ${place.snapshot}` : 'Content'} note={place.snapshot && 'Read-only'}>
+        <Loaded of={isAbsent ? { data: { entries: [] } } : page}>{(data) => <Listing place={place} page={data} after={after} tiles={sizes?.tiles} />}</Loaded>
+      </Card>
+      {file && <Preview key={`${place.child(file)} ${place.snapshot}`} place={place} name={file} entry={entry} />}
+    </>
+  );
+}

@@ -1,0 +1,68 @@
+import { address, usePoll } from '../../api.js';
+import { moment, size } from '../../format.js';
+import { amend } from '../../route.js';
+import { Icon } from '../../ui/icons.jsx';
+import { Badge, Button, IconButton, Table } from '../../ui/parts.jsx';
+import { deleteForGood, rename, restore, trash } from './actions.js';
+
+/** Compares an entry of a snapshot with the current listing. A partial listing cannot prove a deletion. */
+function fateOf(entry, now) {
+  if (now.error?.status === 404) return 'deleted';
+  const current = now.data?.entries.find((it) => it.name === entry.name && it.isDirectory === entry.isDirectory);
+  if (!current) return now.data && !now.data.next ? 'deleted' : null;
+  return current.size !== entry.size || current.modified !== entry.modified ? 'changed' : null;
+}
+
+function Name({ place, entry, after, fate }) {
+  const icon = entry.isDirectory ? (place.isInBucket ? 'folder' : place.childKind) : 'file';
+  return (
+    <div class="entry">
+      <a href={place.linkTo(entry, after)}><Icon name={icon} />{entry.name}</a>
+      {fate === 'deleted' && <Badge tone="critical">Deleted since</Badge>}
+      {fate === 'changed' && <Badge tone="warning">Changed since</Badge>}
+    </div>
+  );
+}
+
+function Actions({ place, entry, fate, isObjectStore }) {
+  const { name, isDirectory } = entry;
+  // A directory of an object store is only a common prefix of keys.
+  const isChangeable = !place.snapshot && !(isObjectStore && isDirectory);
+  const hasTrash = place.isInBucket && !isObjectStore && !place.isTrash(name);
+  const download = address('file', { path: place.child(name), snapshot: place.snapshot });
+  return (
+    <div class="buttons">
+      {place.snapshot && !isDirectory && <IconButton icon="restore" label={`Restore ${name}`} onClick={() => restore(place, name, fate === 'changed')} />}
+      {!isDirectory && <IconButton icon="download" label={`Download ${name}`} href={download} download={name} />}
+      {isChangeable && place.isInBucket && <IconButton icon="rename" label={`Rename ${name}`} onClick={() => rename(place, name)} />}
+      {isChangeable && <IconButton icon="trash" label={`Delete ${name}`} onClick={() => (hasTrash ? trash(place, name) : deleteForGood(place, entry))} />}
+    </div>
+  );
+}
+
+function emptyText(place) {
+  if (place.snapshot) return 'Nothing was here at that moment.';
+  return place.isInBucket ? 'Nothing is here yet. Drop files on this page to upload them.' : `There is no ${place.childKind} yet.`;
+}
+
+/** `tiles` have the sizes of the largest directories. */
+export function Listing({ place, page: { entries, next, isObjectStore }, after, tiles = [] }) {
+  const now = usePoll(place.snapshot && 'browse', { path: place.path, after }, 5000);
+  const sizeOf = (entry) => entry.size ?? tiles.find((tile) => tile.isDirectory && tile.name === entry.name)?.size;
+  const columns = [
+    ['Name', (entry) => <Name place={place} entry={entry} after={after} fate={fateOf(entry, now)} />],
+    ['Size', (entry) => size(sizeOf(entry)), 'number'],
+    ['Owner', (entry) => entry.owner || '–', 'minor'],
+    ['Modified', (entry) => moment(entry.modified), 'minor'],
+    ['Actions', (entry) => <Actions place={place} entry={entry} fate={fateOf(entry, now)} isObjectStore={isObjectStore} />, 'actions'],
+  ];
+  return (
+    <>
+      <Table compact columns={columns} rows={entries} rowKey={(entry) => `${entry.isDirectory} ${entry.name}`} empty={emptyText(place)} />
+      <div class="buttons pages">
+        {after && <Button kind="small" onClick={() => amend({ after: '' })}>First page</Button>}
+        {next && <Button kind="small" onClick={() => amend({ after: next })}>Next page</Button>}
+      </div>
+    </>
+  );
+}

@@ -1,0 +1,50 @@
+import { useEffect, useState } from 'preact/hooks';
+import { address, readText } from '../../api.js';
+import { moment, size } from '../../format.js';
+import { amend } from '../../route.js';
+import { Modal } from '../../ui/dialogs.jsx';
+import { Icon } from '../../ui/icons.jsx';
+import { Button, Empty, Loaded } from '../../ui/parts.jsx';
+import { restore } from './actions.js';
+
+/** Both as in recon/src/api/files.rs. */
+const IMAGE = /\.(png|jpe?g|gif|webp)$/i;
+const PREVIEW_BYTES = 64 << 10;
+
+function Text({ file }) {
+  const [state, setState] = useState({});
+  useEffect(() => void readText('file', file).then((text) => setState({ data: { text } }), (error) => setState({ error })), []);
+  const content = ({ text }) => {
+    if (!text) return <Empty>The file is empty.</Empty>;
+    if (/[\0-\x08]/.test(text)) return <Empty>The file is neither text nor an image, so it has no preview.</Empty>;
+    return <pre class="preview" tabindex="0" role="region" aria-label="Content">{text}</pre>;
+  };
+  return <Loaded of={state}>{content}</Loaded>;
+}
+
+function Picture({ file, name }) {
+  const [hasFailed, setFailed] = useState(false);
+  return hasFailed ? <Text file={file} /> : <img class="preview" src={address('file', file)} alt={name} onError={() => setFailed(true)} />;
+}
+
+/** `entry` is absent if the file is on another page of the listing. */
+export function Preview({ place, name, entry }) {
+  const file = { path: place.child(name), snapshot: place.snapshot };
+  const [close, isImage] = [() => amend({ file: '' }), IMAGE.test(name)];
+  const facts = [
+    entry && `${size(entry.size)} · ${entry.owner} · ${moment(entry.modified)}`,
+    place.snapshot && `in the snapshot ${place.snapshot}`,
+    !isImage && entry?.size > PREVIEW_BYTES && `the preview has the first ${size(PREVIEW_BYTES)}`,
+  ];
+  const View = isImage ? Picture : Text;
+  return (
+    <Modal title={name} wide onClose={close}>
+      <p class="muted">{facts.filter(Boolean).join(' · ')}</p>
+      <View file={{ ...file, preview: true }} name={name} />
+      <div class="buttons">
+        {place.snapshot && <Button icon="restore" onClick={() => restore(place, name)}>Restore</Button>}
+        <a class="button primary" href={address('file', file)} download={name}><Icon name="download" />Download</a>
+      </div>
+    </Modal>
+  );
+}

@@ -1,0 +1,124 @@
+// The queue of uploads. It outlives the page, and sends one file at a time.
+
+import { useEffect, useState } from 'preact/hooks';
+import { refresh, upload } from '../../api.js';
+import { counted, sentence, size } from '../../format.js';
+import { createStore } from '../../store.js';
+import { whenSignedIn } from '../../ui/dialogs.jsx';
+import { notify } from '../../ui/notices.jsx';
+import { Button, IconButton, Meter } from '../../ui/parts.jsx';
+
+const CONFLICT = 409;
+const LISTED = 5;
+/** Each job has a `path` and a `file`, and later the bytes `sent`, or an `error`. A finished job is removed. */
+const jobs = createStore([]);
+let isRunning = false;
+
+const remove = (job) => jobs.set(jobs.get().filter((other) => other !== job));
+const nextJob = () => jobs.get().find((job) => !job.error);
+
+function update(job, changes) {
+  Object.assign(job, changes);
+  jobs.set([...jobs.get()]);
+}
+
+async function run() {
+  if (isRunning) return;
+  isRunning = true;
+  let done = 0;
+  for (let job = nextJob(); job; job = nextJob()) {
+    job.controller = new AbortController();
+    try {
+      await upload(job.path, job.file, { replace: job.replace, signal: job.controller.signal, onProgress: (sent) => update(job, { sent }) });
+      remove(job);
+      done += 1;
+    } catch (error) {
+      update(job, { error });
+    }
+  }
+  isRunning = false;
+  refresh();
+  if (done) notify(`Uploaded ${counted(done, 'file')}.`);
+}
+
+/** `files`: pairs of a path below `place` and a `File`. */
+export function enqueue(place, files) {
+  whenSignedIn(() => {
+    jobs.set([...jobs.get(), ...files.map(([name, file]) => ({ path: place.child(name), file, sent: 0 }))]);
+    run();
+  });
+}
+
+async function filesBelow(entry) {
+  if (entry.isFile) return [[entry.fullPath.slice(1), await new Promise((...settle) => entry.file(...settle))]];
+  const [reader, files] = [entry.createReader(), []];
+  for (;;) {
+    const batch = await new Promise((...settle) => reader.readEntries(...settle));
+    if (!batch.length) return files;
+    files.push(...(await Promise.all(batch.map(filesBelow))).flat());
+  }
+}
+
+function droppedFiles(item) {
+  const [entry, file] = [item.webkitGetAsEntry(), item.getAsFile()];
+  return entry?.isDirectory ? filesBelow(entry) : [[file.name, file]];
+}
+
+/** Uploads the files and directories that are dropped anywhere in the window. */
+export function DropTarget({ place }) {
+  const [isOver, setOver] = useState(false);
+  useEffect(() => {
+    const listening = new AbortController();
+    const on = (type, handle) => addEventListener(type, (event) => {
+      if (!event.dataTransfer.types.includes('Files')) return;
+      event.preventDefault();
+      setOver(type === 'dragover' || (type === 'dragleave' && event.relatedTarget !== null));
+      handle?.([...event.dataTransfer.items].filter((item) => item.kind === 'file'));
+    }, { signal: listening.signal });
+    on('dragover');
+    on('dragleave');
+    on('drop', (items) => Promise.all(items.map(droppedFiles)).then(
+      (files) => enqueue(place, files.flat()),
+      (error) => notify(`The files cannot be read. ${sentence(error.message)}`),
+    ));
+    return () => listening.abort();
+  }, [place.path]);
+  return isOver && <div class="drop"><p>Drop to upload to {place.path}</p></div>;
+}
+
+function Job({ job }) {
+  const { path, file, sent, error } = job;
+  const exists = error?.status === CONFLICT;
+  const retry = () => whenSignedIn(() => {
+    update(job, { error: null, sent: 0, replace: job.replace || exists });
+    run();
+  });
+  const cancel = () => {
+    remove(job);
+    job.controller?.abort();
+  };
+  return (
+    <li>
+      <div>
+        <strong title={path}>{file.name}</strong>
+        {error
+          ? <small class="obstacle" role="alert">{exists ? 'This name exists already.' : sentence(error.message)}</small>
+          : <><Meter value={sent} most={file.size} /><small class="muted">{size(sent)} of {size(file.size)}</small></>}
+      </div>
+      {error && <Button kind="small" onClick={retry}>{exists ? 'Replace' : 'Retry'}</Button>}
+      <IconButton icon="close" label={`Cancel the upload of ${file.name}`} onClick={cancel} />
+    </li>
+  );
+}
+
+addEventListener('beforeunload', (event) => isRunning && event.preventDefault());
+
+export function Uploads() {
+  const all = jobs.use();
+  return all.length > 0 && (
+    <section class="card uploads" aria-label="Uploads">
+      <div class="card-head"><h2>Uploads</h2><span class="muted">{counted(all.length, 'file')} left</span></div>
+      <ul>{all.slice(0, LISTED).map((job) => <Job job={job} />)}</ul>
+    </section>
+  );
+}

@@ -1,0 +1,175 @@
+// Servers, disks, pipelines, containers and long tasks.
+
+import { useState } from 'preact/hooks';
+import { act, usePoll } from '../api.js';
+import { counted, duration, number, sentence, shell, size, words } from '../format.js';
+import { ask, show } from '../ui/dialogs.jsx';
+import { Badge, Button, Card, Choice, Command, Figures, FromLeader, Loaded, Meter, PageHead, Table } from '../ui/parts.jsx';
+
+const CONTAINERS_PER_PAGE = 20;
+const TONES = { HEALTHY: 'healthy', STALE: 'warning', DEAD: 'critical', LEADER: 'healthy', DOWN: 'critical', OPEN: 'healthy', MISSING: 'critical' };
+const State = ({ of, otherwise }) => <Badge tone={TONES[of] ?? otherwise}>{words(of)}</Badge>;
+
+const drain = ({ uuid, address }) => ask({
+  title: `Drain ${address}`,
+  text: 'The cluster copies the containers of this datanode to others. Once it is decommissioned, you can remove it for good.',
+  command: () => shell`ozone admin datanode decommission ${uuid}`,
+  confirm: 'Drain',
+  danger: true,
+  run: () => act({ action: 'decommission', datanode: uuid }).then(() => `Draining ${address}.`),
+});
+
+const maintain = ({ uuid, address }) => ask({
+  title: `Maintain ${address}`,
+  text: 'Once it is in maintenance, you can stop this datanode for a while. The cluster does not replace its copies.',
+  fields: [{ name: 'hours', label: 'Hours', type: 'number', min: 1, optional: true, hint: 'It returns to service after this time. Empty for no end.' }],
+  command: ({ hours }) => `ozone admin datanode maintenance ${hours && `--end ${hours} `}${uuid}`,
+  confirm: 'Start maintenance',
+  run: ({ hours }) => act({ action: 'maintain', datanode: uuid, hours: Number(hours) || null }).then(() => `${address} enters maintenance.`),
+});
+
+const recommission = ({ uuid, address }) => ask({
+  title: `Return ${address} to service`,
+  text: 'The datanode takes new data again.',
+  command: () => shell`ozone admin datanode recommission ${uuid}`,
+  confirm: 'Return to service',
+  run: () => act({ action: 'recommission', datanode: uuid }).then(() => `${address} is in service.`),
+});
+
+const explainAdding = (count) => show({
+  title: 'Add a datanode',
+  text: (
+    <>
+      <p>
+        On the new host, install the package and copy <code>ozone-site.xml</code> from another datanode. With security on, the host also
+        needs <code>join.pem</code> (docs/packaging.md). The datanode appears here once it runs:
+      </p>
+      <Command text="systemctl enable --now ozone-datanode" />
+      <p>For a cluster of <code>ozone up</code>, stop it and start it again with this option:</p>
+      <Command text={`--datanodes ${count + 1}`} label="Copy the option" />
+    </>
+  ),
+});
+
+function Disk({ location, failure, stalled, storage: { capacity, free, blocks } }) {
+  return (
+    <div class="disk">
+      <code>{location}</code>
+      {failure != null && <p><Badge tone="critical">Failed</Badge> {failure}</p>}
+      {stalled && <p><Badge tone="warning">Stalled</Badge></p>}
+      <Meter value={capacity - free} most={capacity} warns />
+      <small class="muted">{size(blocks)} of data · {size(free)} free of {size(capacity)}</small>
+    </div>
+  );
+}
+
+function Datanode({ node }) {
+  const isSilent = node.silent && node.state === 'HEALTHY';
+  const button = (label, open) => <Button kind="small" aria-label={`${label}: ${node.address}`} onClick={() => open(node)}>{label}</Button>;
+  return (
+    <article class="card node">
+      <div class="card-head">
+        <h3>{node.address}</h3>
+        <div class="buttons">
+          {isSilent ? <Badge tone="warning">Silent</Badge> : <State of={node.state} />}
+          {node.opState !== 'IN_SERVICE' && <State of={node.opState} otherwise="notice" />}
+        </div>
+      </div>
+      <p class="muted">
+        {counted(node.containers, 'container')} · {counted(node.pipelines.length, 'pipeline')}
+        {node.version && ` · version ${node.version}`}
+        {node.silent && ` · last heartbeat ${duration(Date.now() - node.lastHeartbeat)} ago`}
+      </p>
+      {node.disks.map((disk) => <Disk {...disk} />)}
+      <div class="buttons">
+        {node.opState === 'IN_SERVICE' ? [button('Maintain', maintain), button('Drain', drain)] : button('Return to service', recommission)}
+      </div>
+    </article>
+  );
+}
+
+const amount = (value, unit) => (unit === 'bytes' ? size(value) : `${number(value)} ${unit}`);
+const TASKS = [
+  ['Task', (task) => <strong>{task.name}</strong>],
+  ['Remaining', (task) => amount(task.remaining, task.unit), 'number'],
+  ['Rate', (task) => (task.perSecond == null ? '–' : `${amount(task.perSecond, task.unit)}/s`), 'number'],
+  ['Expected end', (task) => (task.secondsLeft == null ? 'Unknown' : `in ${duration(task.secondsLeft * 1000)}`), 'number'],
+  ['Obstacle', (task) => (task.obstacle ? <span class="obstacle">{sentence(task.obstacle)}</span> : 'None')],
+];
+const MEMBERS = [
+  ['Server', (member) => <strong>{member.service} {member.name !== member.address && member.name}</strong>],
+  ['Address', (member) => member.address],
+  ['Role', (member) => <State of={member.role} />],
+];
+const PIPELINES = [
+  ['Pipeline', (pipeline) => <code title={pipeline.pipelineId}>{pipeline.pipelineId.slice(0, 8)}</code>],
+  ['State', (pipeline) => <State of={pipeline.status} />],
+  ['Datanodes', (pipeline) => pipeline.datanodes.map((node) => node.address ?? node.hostName).join(', ')],
+  ['Open containers', (pipeline) => number(pipeline.containers), 'number'],
+  ['Age', (pipeline) => duration(pipeline.duration), 'number'],
+];
+const CONTAINERS = [
+  ['Container', (container) => <strong>#{container.ContainerID}</strong>],
+  ['State', (container) => <State of={container.state} />],
+  ['Blocks of files', (container) => number(container.NumberOfKeys), 'number'],
+  ['Size', (container) => size(container.usedBytes), 'number'],
+];
+const UNHEALTHY = [
+  ['Container', (container) => <strong>#{container.containerID}</strong>],
+  ['Health', (container) => [container.containerState].flat().map((state) => <State of={state} otherwise="warning" />)],
+  ['Copies', (container) => `${container.actualReplicaCount} of ${container.expectedReplicaCount}`, 'number'],
+  ['Blocks of files', (container) => number(container.keys), 'number'],
+];
+
+function Containers() {
+  const [[filter, setFilter], [starts, setStarts]] = [useState(''), useState([])];
+  const [limit, after] = [CONTAINERS_PER_PAGE, starts.at(-1)];
+  const page = usePoll(`containers${filter}`, filter ? { limit, minContainerId: after } : { limit, prevKey: after }, 5000);
+  const totals = usePoll('clusterState', {}, 5000).data;
+  const rows = (filter ? page.data : page.data?.data)?.containers;
+  const next = filter ? page.data?.lastKey : rows?.length === limit && page.data.data.prevKey;
+  const choose = (chosen) => {
+    setFilter(chosen);
+    setStarts([]);
+  };
+  return (
+    <Card title="Containers" tools={<Choice label="Containers to list" options={[['', 'All'], ['/unhealthy', 'Unhealthy']]} value={filter} onChange={choose} />}>
+      <Figures items={[['In all', number(totals?.containers)], ['Open', number(totals?.openContainers)], ['Missing', number(totals?.missingContainers)]]} />
+      <Loaded of={page}>{() => <Table compact columns={filter ? UNHEALTHY : CONTAINERS} rows={rows} empty={filter ? 'No unhealthy containers.' : 'No containers.'} />}</Loaded>
+      <div class="buttons pages">
+        {after && <Button kind="small" onClick={() => setStarts(starts.slice(0, -1))}>Previous page</Button>}
+        {next && <Button kind="small" onClick={() => setStarts([...starts, next])}>Next page</Button>}
+      </div>
+    </Card>
+  );
+}
+
+export function Cluster() {
+  const [nodes, live, pipelines] = [usePoll('datanodes'), usePoll('live'), usePoll('pipelines', {}, 5000)];
+  const sorted = (all) => all.toSorted((a, b) => a.address.localeCompare(b.address, 'en', { numeric: true }));
+  return (
+    <>
+      <PageHead title="Cluster" note="The servers, their disks, and the work that they do in the background.">
+        <Button icon="plus" onClick={() => explainAdding(nodes.data?.totalCount ?? 0)}>Add a datanode</Button>
+      </PageHead>
+      <section aria-label="Datanodes">
+        <h2 class="unseen">Datanodes</h2>
+        <Loaded of={nodes}>
+          {({ datanodes }) => <div class="columns three">{sorted(datanodes).map((node) => <Datanode key={node.uuid} node={node} />)}</div>}
+        </Loaded>
+      </section>
+      <Card title="Long tasks">
+        <FromLeader service="SCM" live={live}>
+          {({ rates }) => <Table columns={TASKS} rows={rates.tasks} empty="Nothing is being drained, copied, balanced or deleted." />}
+        </FromLeader>
+      </Card>
+      <div class="columns two">
+        <Containers />
+        <Card title="Metadata servers"><Loaded of={live}>{({ members }) => <Table compact columns={MEMBERS} rows={members} />}</Loaded></Card>
+      </div>
+      <Card title="Pipelines">
+        <Loaded of={pipelines}>{(all) => <Table columns={PIPELINES} rows={all.pipelines} empty="No pipelines." />}</Loaded>
+      </Card>
+    </>
+  );
+}

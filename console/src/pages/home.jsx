@@ -1,0 +1,118 @@
+// The state in one sentence, the findings of `ozone doctor`, the use of space, and the history.
+
+import { useState } from 'preact/hooks';
+import { act, usePoll } from '../api.js';
+import { capitalized, counted, latency, size, throughput } from '../format.js';
+import { Chart } from '../ui/chart.jsx';
+import { ask } from '../ui/dialogs.jsx';
+import { Icon } from '../ui/icons.jsx';
+import { Badge, Button, Card, Choice, Command, Failure, Loaded, Prose } from '../ui/parts.jsx';
+
+const SPANS = [['', '30 minutes'], ['week', '7 days']];
+const CHARTS = [
+  {
+    title: 'Capacity',
+    format: size,
+    isBytes: true,
+    series: [{ field: 'usedBytes', label: 'Stored, with copies', tone: 'blue' }],
+    extra: { field: 'freeBytes', label: 'Free' },
+  },
+  {
+    title: 'Throughput',
+    format: throughput,
+    isBytes: true,
+    series: [
+      { field: 'readBytesPerSecond', label: 'Read', tone: 'teal' },
+      { field: 'writtenBytesPerSecond', label: 'Written', tone: 'violet' },
+    ],
+  },
+  { title: 'Latency', format: latency, series: [{ field: 'meanLatencyMs', label: 'Mean of OM requests', tone: 'amber' }] },
+];
+const SHARES = [
+  ['files', 'Files and copies', 'blue'],
+  ['snapshots', 'Snapshots', 'violet'],
+  ['pendingDeletion', 'Pending deletion', 'rose'],
+  ['metadata', 'Metadata', 'teal'],
+  ['logs', 'Logs', 'amber'],
+];
+
+function State({ findings: { data, error }, totals }) {
+  const state = error || !data ? 'unknown' : data.state;
+  const summary = error ? 'The state of the cluster is unknown.' : data?.summary ?? 'Examining the cluster…';
+  const isFine = state === 'healthy' || state === 'notice';
+  return (
+    <div class={`state ${isFine ? 'healthy' : state}`}>
+      <span class="state-mark"><Icon name={isFine ? 'check' : data || error ? 'alert' : 'pulse'} /></span>
+      <div>
+        <h1 aria-live={isFine ? 'off' : 'polite'}>{summary}</h1>
+        <p class="muted">
+          {totals ? `${counted(totals.keys, 'file')} in ${counted(totals.buckets, 'bucket')} of ${counted(totals.volumes, 'volume')}` : '\u00a0'}
+        </p>
+      </div>
+    </div>
+  );
+}
+
+function Finding({ severity, problem, cause, effect, command, action }) {
+  const confirm = () => ask({
+    title: action.label,
+    text: `${problem} ${cause}`,
+    command: () => command,
+    confirm: action.label,
+    danger: ['deleteSnapshot', 'decommission'].includes(action.request.action),
+    run: () => act(action.request).then(() => `${action.label}: done.`),
+  });
+  return (
+    <article class={`card finding ${severity}`}>
+      <div class="card-head"><Badge tone={severity}>{capitalized(severity)}</Badge><h2>{problem}</h2></div>
+      <dl>
+        <dt>Cause</dt><dd><Prose text={cause} /></dd>
+        <dt>Effect</dt><dd><Prose text={effect} /></dd>
+        <dt>Next step</dt>
+        <dd class="remedy">
+          <Command text={command} />
+          {action && <Button kind="primary" onClick={confirm}>{action.label}</Button>}
+        </dd>
+      </dl>
+    </article>
+  );
+}
+
+function Space({ used, usedTotal, reserved, otherFiles, free, capacity, content }) {
+  const share = ([field, , tone]) => used[field] > 0 && <span class={tone} style={{ flexGrow: used[field] / usedTotal }} />;
+  const figure = ([field, label, tone]) => <div><dt><i class={`swatch ${tone}`} />{label}</dt><dd>{size(used[field])}</dd></div>;
+  return (
+    <>
+      <div class="shares" aria-hidden="true">{SHARES.map(share)}</div>
+      <dl class="figures spread">{SHARES.map(figure)}</dl>
+      <p class="muted footnote">
+        {size(content.logical)} of content takes {size(usedTotal)} in all. The disks hold {size(capacity)}: {size(free)} is
+        free, {size(reserved)} is reserved, and other programs use {size(otherFiles)}.
+      </p>
+    </>
+  );
+}
+
+function History() {
+  const [span, setSpan] = useState('');
+  const history = usePoll('history', { span }, span ? 60_000 : 2000);
+  return (
+    <section aria-label="History">
+      <div class="section-head"><h2>History</h2><Choice label="Period" options={SPANS} value={span} onChange={setSpan} /></div>
+      <Loaded of={history}>{(points) => <div class="columns three">{CHARTS.map((chart) => <Chart {...chart} points={points} />)}</div>}</Loaded>
+    </section>
+  );
+}
+
+export function Home() {
+  const [findings, totals, space] = [usePoll('findings', {}, 1000), usePoll('clusterState'), usePoll('accounting', {}, 5000)];
+  return (
+    <>
+      <State findings={findings} totals={totals.data} />
+      {findings.error?.status > 0 && <Failure error={findings.error} />}
+      {findings.data?.findings.map((finding, at) => <Finding key={`${finding.rule} ${at}`} {...finding} />)}
+      <History />
+      <Card title="Use of space"><Loaded of={space}>{(report) => <Space {...report} />}</Loaded></Card>
+    </>
+  );
+}

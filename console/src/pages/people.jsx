@@ -1,0 +1,158 @@
+// Users, groups, S3 keys, and the quotas and policies of buckets.
+
+import { useState } from 'preact/hooks';
+import { act, read, session, usePoll } from '../api.js';
+import { exactSize, moment, number, parseSize, quoted, sentence, shell, size } from '../format.js';
+import { link } from '../route.js';
+import { ask, show, whenSignedIn } from '../ui/dialogs.jsx';
+import { notify } from '../ui/notices.jsx';
+import { Button, Card, Command, Empty, Loaded, Meter, PageHead, Table } from '../ui/parts.jsx';
+
+const NO_LIMIT = -1;
+const isBucket = (path) => path.lastIndexOf('/') > 0;
+
+const showSecret = (user, { accessKey, secret }) => show({
+  title: `New key of ${user}`,
+  text: (
+    <>
+      <p>Copy the secret now. It is shown only once.</p>
+      <div class="field"><small class="muted">Access key</small><Command text={accessKey} label="Copy the access key" /></div>
+      <div class="field"><small class="muted">Secret</small><Command text={secret} label="Copy the secret" /></div>
+    </>
+  ),
+});
+
+const createKey = (owner, onCreated) => ask({
+  title: 'Create a key',
+  text: 'A key gives the rights of its user to S3 clients, and to this console.',
+  fields: [{ name: 'user', label: 'User', value: owner }],
+  command: ({ user }) => shell`ozone s3 createkey -u ${user}`,
+  confirm: 'Create',
+  run: async ({ user }) => {
+    showSecret(user, await act({ action: 'createKey', user }));
+    onCreated(user);
+  },
+});
+
+const deleteKey = (user, key) => ask({
+  title: 'Delete the key',
+  text: `Clients and console sessions that use ${key} lose their access.`,
+  command: () => shell`ozone s3 deletekey -u ${user} ${key}`,
+  confirm: 'Delete',
+  danger: true,
+  run: () => act({ action: 'deleteKey', user, key }).then(() => 'Deleted the key.'),
+});
+
+/** The commands take only whole numbers. */
+function asArgument(space) {
+  try {
+    return exactSize(parseSize(space)).replace(/[ i]/g, '');
+  } catch {
+    // The text is empty, or not complete yet.
+    return space.trim();
+  }
+}
+
+function quotaCommands(path, { space, names }) {
+  const start = `ozone sh ${isBucket(path) ? 'bucket' : 'volume'}`;
+  const line = (option, value) => `${start} ${value ? shell`setquota ${option} ${value}` : `clrquota ${option}`} ${quoted(path)}`;
+  return `${line('--space-quota', asArgument(space))}\n${line('--namespace-quota', names)}`;
+}
+
+const editQuota = ({ path, spaceQuota, namesQuota }) => ask({
+  title: `Quota of ${path}`,
+  fields: [
+    { name: 'space', label: 'Space', value: spaceQuota ? exactSize(spaceQuota) : '', optional: true, hint: 'Such as 500 GiB. Every copy counts. Empty for no limit.' },
+    { name: 'names', label: isBucket(path) ? 'Files and directories' : 'Buckets', value: namesQuota ?? '', type: 'number', min: 1, optional: true, hint: 'Empty for no limit.' },
+  ],
+  command: (values) => quotaCommands(path, values),
+  confirm: 'Save',
+  run: async ({ space, names }) => {
+    await act({ action: 'setQuota', path, space: space.trim() ? parseSize(space) : NO_LIMIT, names: Number(names) || NO_LIMIT });
+    return `Saved the quota of ${path}.`;
+  },
+});
+
+async function editPolicy({ path }) {
+  const policy = await read('people/policy', { path }).catch((error) => notify(sentence(error.message)));
+  if (!policy) return;
+  show({
+    title: `Policy of ${path}`,
+    wide: true,
+    text: policy.isPublic ? <p class="obstacle">This bucket is public: its policy admits requests without a key.</p> : null,
+    fields: [{ name: 'document', label: 'Policy', value: policy.document, rows: 12, optional: true, hint: 'An S3 bucket policy in JSON. Empty for none.' }],
+    confirm: 'Save',
+    run: ({ document }) => act({ action: 'setPolicy', path, document: document.trim() }).then(() => `Saved the policy of ${path}.`),
+  });
+}
+
+function Limit({ used, limit, format }) {
+  if (limit == null) return <span>{format(used)} <span class="muted">· no limit</span></span>;
+  return <div class="limit">{format(used)} of {format(limit)}<Meter value={used} most={limit} warns /></div>;
+}
+
+const BUCKETS = [
+  ['Volume or bucket', ({ path }) => <a class={isBucket(path) ? 'nested' : 'strong'} href={link('browse', { path })}>{path}</a>],
+  ['Owner', (row) => row.owner],
+  ['Space', (row) => <Limit used={row.space} limit={row.spaceQuota} format={size} />],
+  ['Names', (row) => <Limit used={row.names} limit={row.namesQuota} format={number} />],
+  ['Actions', (row) => (
+    <div class="buttons">
+      {isBucket(row.path) && <Button kind="small" aria-label={`Policy of ${row.path}`} onClick={() => whenSignedIn(() => editPolicy(row))}>Policy</Button>}
+      <Button kind="small" aria-label={`Quota of ${row.path}`} onClick={() => editQuota(row)}>Quota</Button>
+    </div>
+  ), 'actions'],
+];
+const USAGE = [
+  ['Files', (row) => number(row.files), 'number'],
+  ['Size', (row) => size(row.logical), 'number'],
+  ['With copies', (row) => size(row.withCopies), 'number minor'],
+];
+const USERS = [['User', (row) => <strong>{row.name}</strong>], ['Groups', (row) => row.groups.join(', ') || '–', 'minor'], ...USAGE];
+const GROUPS = [['Group', (row) => <strong>{row.name}</strong>], ...USAGE];
+
+function Keys({ users }) {
+  const visitor = session.use();
+  const [user, setUser] = useState(visitor.user ?? '');
+  const keys = usePoll(user && 'people/keys', { user }, 10_000);
+  const columns = [
+    ['Access key', (key) => <code>{key.accessKey}</code>],
+    ['Created', (key) => moment(key.created)],
+    ['Actions', ({ accessKey }) => <Button kind="small" aria-label={`Delete ${accessKey}`} onClick={() => deleteKey(user, accessKey)}>Delete</Button>, 'actions'],
+  ];
+  const tools = (
+    <>
+      {visitor.administrator && <label class="inline">User <input list="users" size="12" defaultValue={user} key={user} onChange={({ target }) => setUser(target.value.trim())} /></label>}
+      <datalist id="users">{users.map(({ name }) => <option value={name} />)}</datalist>
+      <Button icon="plus" kind="small" onClick={() => createKey(user, setUser)}>Create a key</Button>
+    </>
+  );
+  return (
+    <Card title="S3 keys" tools={tools}>
+      {!user && <Empty>{visitor.user ? 'Enter a user.' : 'Sign in to see keys.'}</Empty>}
+      {user && <Loaded of={keys}>{(rows) => <Table columns={columns} rows={rows} rowKey={(key) => key.accessKey} empty={`${user} has no keys.`} />}</Loaded>}
+    </Card>
+  );
+}
+
+export function People() {
+  const [people, buckets] = [usePoll('people', {}, 5000), usePoll('people/buckets', {}, 10_000)];
+  const largestFirst = (rows) => rows.toSorted((a, b) => b.logical - a.logical);
+  return (
+    <>
+      <PageHead title="People" note="The owners of files, their keys, and the limits and rights of their buckets." />
+      <div class="columns two">
+        <Card title="Users">
+          <Loaded of={people}>{({ users }) => <Table compact columns={USERS} rows={largestFirst(users)} empty="No user owns a file yet." />}</Loaded>
+        </Card>
+        <Card title="Groups">
+          <Loaded of={people}>{({ groups }) => <Table compact columns={GROUPS} rows={largestFirst(groups)} empty="No group owns a file yet." />}</Loaded>
+        </Card>
+      </div>
+      <Keys users={people.data?.users ?? []} />
+      <Card title="Quotas and policies">
+        <Loaded of={buckets}>{(rows) => <Table columns={BUCKETS} rows={rows} rowKey={(row) => row.path} empty="No volumes yet." />}</Loaded>
+      </Card>
+    </>
+  );
+}

@@ -1,0 +1,113 @@
+// Modal dialogs, and the forms behind all changes.
+
+import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { session, signIn } from '../api.js';
+import { createStore } from '../store.js';
+import { notify } from './notices.jsx';
+import { Button, Command, Failure, IconButton } from './parts.jsx';
+
+/** The open form, or `null`. */
+const current = createStore(null);
+let opened = 0;
+
+export function Modal({ title, wide, onClose, children }) {
+  const [dialog, id] = [useRef(null), useId()];
+  useLayoutEffect(() => {
+    const [element, opener] = [dialog.current, document.activeElement];
+    element.showModal();
+    element.querySelector('input, textarea, [type=submit]')?.focus();
+    return () => {
+      element.close();
+      opener?.focus();
+    };
+  }, []);
+  const cancel = (event) => {
+    event.preventDefault();
+    onClose();
+  };
+  return (
+    <dialog ref={dialog} class={wide ? 'wide' : ''} aria-labelledby={id} onCancel={cancel}>
+      <div class="dialog-head">
+        <h2 id={id}>{title}</h2>
+        <IconButton icon="close" label="Close" onClick={onClose} />
+      </div>
+      {children}
+    </dialog>
+  );
+}
+
+function Field({ label, hint, optional, rows, ...input }) {
+  const [Tag, id] = [rows ? 'textarea' : 'input', useId()];
+  const plain = { autocomplete: 'off', autocapitalize: 'off', spellcheck: false };
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <Tag id={id} rows={rows} required={!optional} aria-describedby={hint && `${id}-hint`} {...plain} {...input} />
+      {hint && <small id={`${id}-hint`} class="muted">{hint}</small>}
+    </div>
+  );
+}
+
+/**
+ * `run(values)` makes the change and may return a confirmation. If it fails, the form stays and shows the error.
+ * `command(values)` is the same change for a shell. A form without `run` only informs.
+ */
+export function Form({ text, fields = [], command, confirm, danger, run, onClose }) {
+  const [values, setValues] = useState(Object.fromEntries(fields.map(({ name, value = '' }) => [name, value])));
+  const [{ isBusy, error }, setState] = useState({});
+  const submit = async (event) => {
+    event.preventDefault();
+    if (isBusy) return;
+    setState({ isBusy: true });
+    try {
+      const confirmation = await run?.(values);
+      if (confirmation) notify(confirmation);
+      onClose?.();
+    } catch (failure) {
+      setState({ error: failure });
+    }
+  };
+  const edit = ({ target }) => setValues((old) => ({ ...old, [target.name]: target.value }));
+  return (
+    <form onSubmit={submit}>
+      {typeof text === 'string' ? <p>{text}</p> : text}
+      {fields.map((field) => <Field {...field} value={values[field.name]} onInput={edit} />)}
+      {command && <div class="field"><small class="muted">In a terminal</small><Command text={command(values)} /></div>}
+      {error && <Failure error={error} />}
+      <div class="buttons">
+        {run && onClose && <Button onClick={onClose}>Cancel</Button>}
+        <Button type="submit" kind={danger ? 'danger' : 'primary'} aria-disabled={isBusy}>{isBusy ? 'Working…' : confirm ?? 'Done'}</Button>
+      </div>
+    </form>
+  );
+}
+
+export const SIGN_IN = {
+  title: 'Sign in',
+  text: <p>Use an S3 key. <code>ozone s3 createkey</code> makes one.</p>,
+  fields: [
+    { name: 'accessKey', label: 'Access key', autocomplete: 'username' },
+    { name: 'secret', label: 'Secret', type: 'password', autocomplete: 'current-password' },
+  ],
+  confirm: 'Sign in',
+  run: ({ accessKey, secret }) => signIn({ accessKey: accessKey.trim(), secret: secret.trim() }),
+};
+
+/** Opens a dialog with a `title` and the properties of a `Form`. It replaces the open one. */
+export const show = (form) => current.set({ ...form, id: ++opened });
+
+/** Calls `proceed` at once, or after the visitor has signed in. */
+export function whenSignedIn(proceed) {
+  if (session.get().user) proceed();
+  else show({ ...SIGN_IN, title: 'Sign in to make changes', run: (key) => SIGN_IN.run(key).then(() => void proceed()) });
+}
+
+/** Like `show`, for a change. */
+export const ask = (form) => whenSignedIn(() => show(form));
+
+export function Dialogs() {
+  const form = current.use();
+  // The form's `run` may have opened the next dialog.
+  const close = () => current.get() === form && current.set(null);
+  return form && <Modal key={form.id} title={form.title} wide={form.wide} onClose={close}><Form {...form} onClose={close} /></Modal>;
+}

@@ -1,0 +1,103 @@
+// The life of a file in the console, checked in the mount.
+
+import assert from 'node:assert/strict';
+import { mkdir, readFile, readdir } from 'node:fs/promises';
+import { text } from 'node:stream/consumers';
+import { eventually, inMount, runSteps } from './browser.js';
+
+/** Has the characters that a URL must escape. */
+const NAME = 'plan #1 ü+50%&.txt';
+const FIRST = 'The first plan.\n<script>alert(1)</script>\n'.repeat(2000);
+const SECOND = 'The second plan.\n';
+const bucket = inMount('team/documents');
+
+const expectInMount = (path, content) => eventually(async () => assert.equal(await readFile(`${bucket}/${path}`, 'utf8'), content));
+const choose = (tab, name, content) => tab.page.locator('[type=file]').setInputFiles({ name, mimeType: 'text/plain', buffer: Buffer.from(content) });
+
+async function takeSnapshot(tab, name) {
+  await tab.button('Take a snapshot').click();
+  await tab.submit('Take snapshot', { Name: name });
+  await tab.see(name, tab.card('Time'));
+}
+
+await mkdir(inMount('team'));
+
+await runSteps({
+  async 'a change asks for the sign-in, and then continues'(tab) {
+    await tab.open('browse?path=/team');
+    await tab.button('New bucket').click();
+    await tab.enterKey();
+    await tab.submit('Create', { Name: 'documents' });
+    await tab.link('documents').click();
+    await tab.see('Nothing is here yet');
+  },
+
+  async 'a dropped file appears in the mount'(tab) {
+    const dataTransfer = await tab.page.evaluateHandle(([name, content]) => {
+      const transfer = new DataTransfer();
+      transfer.items.add(new File([content], name));
+      return transfer;
+    }, [NAME, FIRST]);
+    await tab.page.dispatchEvent('main', 'dragover', { dataTransfer });
+    await tab.see('Drop to upload to /team/documents');
+    await tab.page.dispatchEvent('main', 'drop', { dataTransfer });
+    await expectInMount(NAME, FIRST);
+  },
+
+  async 'the preview shows markup as text, and the download is complete'(tab) {
+    await tab.link(NAME).click();
+    await tab.see('<script>alert(1)</script>', tab.dialog);
+    await tab.inspect('preview');
+    const [download] = await Promise.all([tab.page.waitForEvent('download'), tab.link('Download', tab.dialog).click()]);
+    assert.equal(await text(await download.createReadStream()), FIRST);
+    await tab.page.keyboard.press('Escape');
+  },
+
+  async 'an upload replaces a file only on request'(tab) {
+    await choose(tab, 'notes.txt', FIRST);
+    await expectInMount('notes.txt', FIRST);
+    await takeSnapshot(tab, 'monday');
+    await choose(tab, 'notes.txt', SECOND);
+    await tab.see('This name exists already');
+    await expectInMount('notes.txt', FIRST);
+    await tab.button('Replace').click();
+    await expectInMount('notes.txt', SECOND);
+  },
+
+  async 'a deleted file moves to the trash'(tab) {
+    await tab.button(`Delete ${NAME}`).click();
+    await tab.submit('Move to trash');
+    await eventually(async () => assert.deepEqual((await readdir(bucket)).sort(), ['.Trash', 'notes.txt']));
+    const [user] = await readdir(`${bucket}/.Trash`);
+    const trashed = await readdir(`${bucket}/.Trash/${user}`, { recursive: true });
+    assert(trashed.some((path) => path.endsWith(NAME)), `the trash has ${trashed}`);
+    await takeSnapshot(tab, 'tuesday');
+  },
+
+  async 'the slider shows the past, and compares two snapshots'(tab) {
+    await tab.page.getByRole('slider').press('ArrowLeft');
+    await tab.card('Content in tuesday').waitFor();
+    await tab.page.keyboard.press('ArrowLeft');
+    await tab.see('Deleted since', tab.card('Content in monday'));
+    await tab.see('Changed since', tab.card('Content in monday'));
+    await tab.page.getByLabel('Compare with').selectOption('tuesday');
+    await tab.see(NAME, tab.card('From monday to tuesday'));
+    await tab.inspect('slider');
+  },
+
+  async 'restored files are in the mount again'(tab) {
+    await tab.button(`Restore ${NAME}`).click();
+    await tab.submit('Restore');
+    await expectInMount(NAME, FIRST);
+    await tab.button('Restore notes.txt').click();
+    await tab.submit('Replace');
+    await expectInMount('notes.txt', FIRST);
+  },
+
+  async 'a renamed file has its new name in the mount'(tab) {
+    await tab.page.getByRole('slider').press('End');
+    await tab.button('Rename notes.txt').click();
+    await tab.submit('Rename', { Name: 'minutes.txt' });
+    await expectInMount('minutes.txt', FIRST);
+  },
+});

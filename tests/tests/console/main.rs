@@ -1,0 +1,146 @@
+//! The web console in headless Chromium, and its committed bundle. The steps in the browser are in `console/test`.
+//!
+//! The screenshots stay in `target/tmp/console`.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use ozone_tests::{Cluster, ClusterOptions};
+use tempfile::TempDir;
+
+const SOURCES: [&str; 6] = [
+    ".npmrc",
+    "package.json",
+    "package-lock.json",
+    "build.js",
+    "src",
+    "test",
+];
+const MAX_COMPRESSED_BYTES: usize = 500_000;
+const SECURITY: &str = "ozone.security.enabled=true";
+
+fn console() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../console")
+}
+
+/// Returns the standard output of a command that must succeed.
+fn output(command: &mut Command) -> Vec<u8> {
+    let program = command.get_program().display().to_string();
+    let done = command
+        .output()
+        .unwrap_or_else(|error| panic!("cannot run {program}: {error}: run scripts/setup.sh test"));
+    let [printed, errors] = [&done.stdout, &done.stderr].map(|text| String::from_utf8_lossy(text));
+    assert!(
+        done.status.success(),
+        "{program} failed:\n{printed}{errors}"
+    );
+    done.stdout
+}
+
+/// Copies the sources and installs their packages. Tests run concurrently, so each has its own copy.
+fn install() -> TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    output(
+        Command::new("cp")
+            .arg("-r")
+            .args(SOURCES)
+            .arg(copy.path())
+            .current_dir(console()),
+    );
+    output(
+        Command::new("npm")
+            .args([
+                "ci",
+                "--include=dev",
+                "--ignore-scripts",
+                "--prefer-offline",
+            ])
+            .current_dir(&copy),
+    );
+    copy
+}
+
+/// Returns the access key and the secret of a new key of `user`, or of the administrator.
+fn create_key(cluster: &Cluster, user: Option<&str>) -> [String; 2] {
+    let site = cluster.dir().join("conf/ozone-site.xml");
+    let mut args = vec!["--conf", site.to_str().unwrap(), "s3", "createkey"];
+    args.extend(user.into_iter().flat_map(|user| ["--user", user]));
+    let done = cluster.ozone(&args);
+    assert!(done.status.success(), "{done:?}");
+    let printed = String::from_utf8(done.stdout).unwrap();
+    let mut values = printed
+        .lines()
+        .map(|line| line.split_once('=').unwrap().1.to_owned());
+    [(); 2].map(|()| values.next().unwrap())
+}
+
+/// Runs a script of `console/test` against a new cluster. With a `user`, security is on and the key is that user's.
+fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) {
+    let copy = install();
+    let sets = user.iter().map(|_| SECURITY.to_owned()).collect();
+    let cluster = Cluster::start(ClusterOptions {
+        datanodes,
+        sets,
+        recon: true,
+        ..ClusterOptions::default()
+    });
+    let [access_key, secret] = create_key(&cluster, user);
+    let printed = output(
+        Command::new("node")
+            .arg(copy.path().join("test").join(script))
+            .env(
+                "CONSOLE_URL",
+                format!("http://127.0.0.1:{}", cluster.recon_port()),
+            )
+            .env("ACCESS_KEY", access_key)
+            .env("SECRET", secret)
+            .env("MOUNT", cluster.mountpoint())
+            .env(
+                "SCREENSHOTS",
+                Path::new(env!("CARGO_TARGET_TMPDIR")).join("console"),
+            ),
+    );
+    print!("{}", String::from_utf8_lossy(&printed));
+}
+
+#[test]
+fn each_page_works_and_is_accessible_at_desktop_and_phone_width() {
+    run_in_browser("pages.js", 3, None);
+}
+
+#[test]
+fn an_uploaded_file_is_found_in_the_mount_deleted_and_restored_by_the_slider() {
+    run_in_browser("files.js", 1, None);
+}
+
+#[test]
+fn with_security_a_guest_sees_only_the_sign_in_and_a_user_no_cluster_pages() {
+    run_in_browser("secure.js", 1, Some("daemon"));
+}
+
+#[test]
+fn the_committed_bundle_is_small_and_equals_a_fresh_build() {
+    let copy = install();
+    output(Command::new("node").arg("build.js").current_dir(&copy));
+    let mut compressed = 0;
+    for built in fs::read_dir(copy.path().join("bundle"))
+        .unwrap()
+        .map(Result::unwrap)
+    {
+        let committed = console().join("bundle").join(built.file_name());
+        assert!(
+            fs::read(built.path()).unwrap() == fs::read(&committed).unwrap(),
+            "{} is out of date: run `npm ci && npm run build` in console/",
+            committed.display()
+        );
+        compressed += output(Command::new("gzip").arg("-c").arg(&committed)).len();
+    }
+    println!("the bundle has {compressed} bytes with gzip");
+    assert!(
+        (1..MAX_COMPRESSED_BYTES).contains(&compressed),
+        "{compressed} bytes"
+    );
+}
