@@ -17,6 +17,7 @@ pub mod net;
 mod properties;
 pub mod request;
 pub mod rng;
+pub mod sampler;
 pub mod size_bins;
 pub mod telemetry;
 pub mod trace;

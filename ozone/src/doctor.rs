@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use ozone_client::ClientConfig;
@@ -16,6 +17,7 @@ use crate::output;
 const WARNING: u8 = 1;
 const CRITICAL: u8 = 2;
 const UNKNOWN: u8 = 3;
+const SCAN_SECONDS: u32 = 60;
 
 /// Arguments of `ozone doctor`.
 #[derive(Args)]
@@ -52,6 +54,20 @@ pub(crate) fn unknown(error: impl Display) -> ExitCode {
     ExitCode::from(UNKNOWN)
 }
 
+/// SCM needs more than one report's time to visit millions of containers.
+async fn observe_all(probe: &Probe) -> Result<Observation, String> {
+    for _ in 0..SCAN_SECONDS {
+        let seen = observe(probe).await?;
+        if seen.scm().is_none_or(|scm| scm.containers.is_some()) {
+            return Ok(seen);
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Err(format!(
+        "SCM has not checked its containers within {SCAN_SECONDS} s: try again"
+    ))
+}
+
 fn paragraph(finding: &Finding) -> String {
     let Finding {
         rule,
@@ -69,7 +85,7 @@ fn paragraph(finding: &Finding) -> String {
 
 pub(crate) async fn run(args: &DoctorArgs, config: Config) -> ExitCode {
     let diagnosed = async {
-        let diagnosis = Diagnosis::of(&observe(&probe(config).await?).await?);
+        let diagnosis = Diagnosis::of(&observe_all(&probe(config).await?).await?);
         let findings: String = diagnosis.findings.iter().map(paragraph).collect();
         output::either(
             args.json,

@@ -31,6 +31,7 @@ use self::barrier::Barriers;
 pub use self::comparison::Comparison;
 pub use self::membership::{Member, MemberRole};
 pub(crate) use self::open::Shared;
+pub use self::report::Directories;
 pub use self::status::{GroupStatus, Leadership, LogPosition};
 pub use self::tenure::Tenure;
 use crate::apply::Adapter;

@@ -31,8 +31,8 @@ pub use config::{GroupConfig, HostConfig, MemberInfo, Peer, RaftOptions, Service
 pub use connect::{ChannelConnect, Connect, PlainConnect};
 pub use error::{RaftError, Result};
 pub use group::{
-    Comparison, Group, GroupStatus, Leadership, LogPosition, MAX_COMMAND_BYTES, Member, MemberRole,
-    Tenure,
+    Comparison, Directories, Group, GroupStatus, Leadership, LogPosition, MAX_COMMAND_BYTES,
+    Member, MemberRole, Tenure,
 };
 pub use host::{CloseMode, RaftHost};
 pub use log::check_log_format;

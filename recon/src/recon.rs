@@ -18,9 +18,6 @@ use crate::mirror::Mirror;
 
 /// With the time of a round, this keeps Recon within a second of the servers.
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
-/// A report that takes a server longer than this is fetched less often, so that it costs a tenth of a core at most.
-const CHEAP_REPORT: Duration = Duration::from_millis(200);
-const PAUSE_FACTOR: u32 = 10;
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,10 +53,6 @@ pub(crate) struct Recon {
     pub(crate) rates: Mutex<Rates>,
     pub(crate) history: Mutex<History>,
     started_ms: u64,
-}
-
-fn pause_after(took: Duration) -> Duration {
-    POLL_INTERVAL + took.saturating_sub(CHEAP_REPORT) * PAUSE_FACTOR
 }
 
 impl Recon {
@@ -118,14 +111,14 @@ impl Recon {
     pub(crate) async fn run(self: Arc<Self>) {
         let oms = async {
             loop {
-                let took = self.observe_oms().await;
-                sleep(pause_after(took)).await;
+                self.observe_oms().await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         let scms = async {
             loop {
-                let took = self.observe_scms().await;
-                sleep(pause_after(took)).await;
+                self.observe_scms().await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         let mirror = async {
@@ -137,18 +130,14 @@ impl Recon {
         tokio::join!(oms, scms, mirror, self.sample());
     }
 
-    pub(crate) async fn observe_oms(&self) -> Duration {
-        let (oms, took) = self.probe.oms().await;
-        let mut seen = self.seen.lock();
-        seen.oms = Arc::new(oms);
-        took
+    pub(crate) async fn observe_oms(&self) {
+        let oms = self.probe.oms().await;
+        self.seen.lock().oms = Arc::new(oms);
     }
 
-    pub(crate) async fn observe_scms(&self) -> Duration {
-        let (scms, took) = self.probe.scms().await;
-        let mut seen = self.seen.lock();
-        seen.scms = Arc::new(scms);
-        took
+    pub(crate) async fn observe_scms(&self) {
+        let scms = self.probe.scms().await;
+        self.seen.lock().scms = Arc::new(scms);
     }
 
     /// Brings the copy of the namespace up to date, or records why it cannot.

@@ -94,7 +94,8 @@ impl ReconServer {
                 names: ("Recon", "ReconMetrics"),
                 prefix: "recon_",
                 config,
-                secure,
+                // The router authenticates.
+                secure: false,
                 health,
             };
             let serving = async {

@@ -40,9 +40,9 @@ pub(crate) const CONTAINER_PAGE: usize = 1000;
 /// The machine of an SCM, as far as its report describes it.
 pub(crate) struct Host {
     pub(crate) transport: ozone_security::tls::Transport,
-    pub(crate) disk: Arc<dyn ozone_common::disk::Disk>,
-    /// The directories of the database and the log.
-    pub(crate) directories: Vec<std::path::PathBuf>,
+    pub(crate) directories: ozone_raft::Directories,
+    /// The parts of the report that visit all containers.
+    pub(crate) scans: ozone_common::sampler::Sampler<ozone_proto::scm::ScmReport>,
 }
 
 /// A running SCM.

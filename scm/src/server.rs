@@ -289,8 +289,11 @@ impl ScmServer {
             channels: Channels::new(options.net.clone(), transport.client.clone()),
             host: crate::scm::Host {
                 transport,
-                disk: options.disk.clone(),
-                directories: vec![layout.db, layout.ratis],
+                directories: ozone_raft::Directories::new(
+                    options.disk.clone(),
+                    vec![layout.db, layout.ratis],
+                ),
+                scans: Default::default(),
             },
             rng: options.rng.clone(),
             log: Log::new(group),

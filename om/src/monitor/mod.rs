@@ -1,4 +1,4 @@
-//! What an OM tells Recon and `ozone doctor` (docs/monitoring.md). Nothing here recalls a delegation, writes the log or
+//! The reports of an OM for Recon and `ozone doctor` (docs/monitoring.md). Nothing here recalls a delegation, writes the log or
 //! waits for a mount.
 
 pub(crate) mod activity;
@@ -8,17 +8,18 @@ mod paths;
 mod space;
 pub(crate) mod waits;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::disk::Disk;
+use futures::future::OptionFuture;
+use ozone_common::sampler::Sampler;
 use ozone_common::version_file::VersionFile;
 use ozone_proto::monitor::om_monitor_service_server::OmMonitorService;
 use ozone_proto::monitor::{
     FollowRequest, FollowResponse, InspectRequest, LeaderReport, OmReport, ReplicaReport,
     StandingRequest, StandingResponse,
 };
+use ozone_raft::Directories;
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
 use ozone_security::tls::Transport;
@@ -29,6 +30,7 @@ use crate::layout::Layout;
 use crate::leader::Leader;
 use crate::replica::Replica;
 use crate::server::OmOptions;
+use crate::store::Store;
 use crate::tenures::Serving;
 
 /// The gRPC service for observers.
@@ -38,9 +40,10 @@ pub(crate) struct MonitorService {
     guard: Guard,
     transport: Transport,
     cluster_id: String,
-    disk: Arc<dyn Disk>,
-    /// The directories of the database and the log.
-    directories: Vec<PathBuf>,
+    directories: Directories,
+    /// The parts of the leader's report. Both read the database, and the second scans tables.
+    clients: Sampler<LeaderReport>,
+    space: Sampler<LeaderReport>,
     /// The age from which a multipart upload is reported.
     stale_upload_age: Duration,
 }
@@ -56,7 +59,7 @@ impl OmMonitorService for MonitorService {
         request: Request<InspectRequest>,
     ) -> Result<Response<OmReport>, Status> {
         self.admit(&request).await?;
-        self.report().await.map(Response::new).map_err(unavailable)
+        Ok(Response::new(self.report().await))
     }
 
     async fn follow(
@@ -110,8 +113,12 @@ impl MonitorService {
             guard: Guard::new(&version.cluster_id, &[Role::Client]),
             transport,
             cluster_id: version.cluster_id.clone(),
-            disk: options.disk.clone(),
-            directories: vec![layout.data.clone(), layout.raft.clone()],
+            directories: Directories::new(
+                options.disk.clone(),
+                vec![layout.data.clone(), layout.raft.clone()],
+            ),
+            clients: Sampler::default(),
+            space: Sampler::default(),
             stale_upload_age: expiry.map_err(crate::server::start)? / 4,
         })
     }
@@ -145,46 +152,75 @@ impl MonitorService {
         })
     }
 
-    async fn report(&self) -> Result<OmReport> {
-        let (group, disk, directories) = (
-            self.replica.group.clone(),
-            self.disk.clone(),
-            self.directories.clone(),
+    async fn report(&self) -> OmReport {
+        let leading = self
+            .serving
+            .runner()
+            .map(|runner| self.leader_report(runner.leader.clone()));
+        let (member, leader) = tokio::join!(
+            self.replica.group.report(&self.directories),
+            OptionFuture::from(leading)
         );
-        let member =
-            crate::server::blocking(move || Ok(group.report(&*disk, &directories))).await?;
-        let leader = match self.serving.runner() {
-            Some(runner) => Some(self.leader_report(runner.leader.clone()).await?),
-            None => None,
-        };
         let replica = ReplicaReport {
             server: Some(self.transport.report(self.replica.clock.wall_ms())),
             cluster_id: self.cluster_id.clone(),
             ..member
         };
-        Ok(OmReport {
+        OmReport {
             replica: Some(replica),
             interfaces: self.replica.activity.interfaces(),
             leader,
-        })
+        }
     }
 
-    async fn leader_report(&self, leader: Arc<Leader>) -> Result<LeaderReport> {
-        let stale_age = self.stale_upload_age;
-        let report = self.replica.read(move |store| {
+    /// Leaves out a part that fails or hangs: the member must still show as the leader.
+    async fn leader_report(&self, leader: Arc<Leader>) -> LeaderReport {
+        let (stale_age, now_ms) = (self.stale_upload_age, leader.clock.wall_ms());
+        let default_replication = leader.default_replication.factor.cast_unsigned();
+        let clients = self.read(move |store| {
             let (rows, now) = (&store.view(), leader.now());
-            let default_replication = leader.default_replication.factor.cast_unsigned();
             Ok(LeaderReport {
                 mounts: mounts::report(&leader, rows)?,
                 waits: leader.waits.report(now, rows),
                 slowest: leader.activity.slowest(now, rows),
-                quotas: space::quotas(rows)?,
-                snapshots: space::snapshots(rows, default_replication)?,
-                uploads: space::stale_uploads(rows, leader.clock.wall_ms(), stale_age)?,
-                default_replication,
+                ..LeaderReport::default()
             })
         });
-        report.await
+        let space = self.read(move |store| {
+            let rows = &store.view();
+            Ok(LeaderReport {
+                quotas: space::quotas(rows)?,
+                snapshots: space::snapshots(rows, default_replication)?,
+                uploads: space::stale_uploads(rows, now_ms, stale_age)?,
+                ..LeaderReport::default()
+            })
+        });
+        let (clients, space) = tokio::join!(self.clients.get(clients), self.space.get(space));
+        let LeaderReport {
+            quotas,
+            snapshots,
+            uploads,
+            ..
+        } = space.unwrap_or_default();
+        LeaderReport {
+            quotas,
+            snapshots,
+            uploads,
+            default_replication,
+            ..clients.unwrap_or_default()
+        }
+    }
+
+    fn read<F>(&self, query: F) -> impl Future<Output = Option<LeaderReport>> + use<F>
+    where
+        F: FnOnce(&Store) -> Result<LeaderReport> + Send + 'static,
+    {
+        let replica = self.replica.clone();
+        async move {
+            let read = replica.read(query).await;
+            read.inspect_err(|error| tracing::debug!(%error, "a part of the report is left out"))
+                .ok()
+        }
     }
 }
 

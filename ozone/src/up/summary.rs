@@ -91,7 +91,19 @@ fn examples(args: &UpArgs, cluster: &Cluster) -> Vec<String> {
         binary.display(),
         cluster.om_address
     );
-    through_mount.into_iter().chain([by_command]).collect()
+    let sign_in = matches!(cluster.recon, Some(Ok(_))).then(|| {
+        let site = args.dir.join("conf/ozone-site.xml");
+        format!(
+            "      {} --conf {} s3 createkey   # signs in to the console",
+            binary.display(),
+            site.display()
+        )
+    });
+    through_mount
+        .into_iter()
+        .chain([by_command])
+        .chain(sign_in)
+        .collect()
 }
 
 /// Formats the space that must be freed before the cluster in `dir` accepts writes. Blocks.

@@ -1,16 +1,54 @@
 //! The report of one member of a service, for monitoring.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use ozone_common::disk::Disk;
+use ozone_common::sampler::Sampler;
 use ozone_proto::monitor::{DirectoryReport, MemberReport, ReplicaReport};
 use tokio::time::{Instant, sleep};
 
 use super::Group;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The directories of a member's database and log.
+pub struct Directories {
+    disk: Arc<dyn Disk>,
+    paths: Vec<PathBuf>,
+    space: Sampler<Vec<DirectoryReport>>,
+}
+
+impl Directories {
+    pub fn new(disk: Arc<dyn Disk>, paths: Vec<PathBuf>) -> Self {
+        Self {
+            disk,
+            paths,
+            space: Sampler::default(),
+        }
+    }
+
+    /// Empty while the disk hangs.
+    async fn report(&self) -> Vec<DirectoryReport> {
+        let (disk, paths) = (self.disk.clone(), self.paths.clone());
+        let directory = move |path: PathBuf| {
+            let space = disk.space(&path).ok()?;
+            Some(DirectoryReport {
+                path: path.display().to_string(),
+                capacity: space.total,
+                available: space.available,
+            })
+        };
+        let query = async {
+            tokio::task::spawn_blocking(|| paths.into_iter().filter_map(directory).collect())
+                .await
+                .ok()
+        };
+        self.space.get(query).await.unwrap_or_default()
+    }
+}
 
 impl Group {
     /// Notes since when this member has entries to apply and applies none. Never returns.
@@ -28,8 +66,9 @@ impl Group {
         }
     }
 
-    /// Describes this member and the filesystems of its `directories`. The caller adds the other fields. Blocks.
-    pub fn report(&self, disk: &dyn Disk, directories: &[PathBuf]) -> ReplicaReport {
+    /// Describes this member and its filesystems. The caller adds the other fields.
+    pub async fn report(&self, directories: &Directories) -> ReplicaReport {
+        let directories = directories.report().await;
         let members = self.members();
         let own = members.iter().find(|member| member.id == self.me.0);
         let stalled = self
@@ -38,20 +77,12 @@ impl Group {
             .lock()
             .map(|since| since.elapsed())
             .unwrap_or_default();
-        let directory = |path: &PathBuf| {
-            let space = disk.space(path).ok()?;
-            Some(DirectoryReport {
-                path: path.display().to_string(),
-                capacity: space.total,
-                available: space.available,
-            })
-        };
         ReplicaReport {
             name: own.map(|own| own.info.name.clone()).unwrap_or_default(),
             in_quorum: self.is_in_quorum(),
             diverged: self.is_diverged(),
             stalled_ms: u64::try_from(stalled.as_millis()).unwrap_or(u64::MAX),
-            directories: directories.iter().filter_map(directory).collect(),
+            directories,
             members: members
                 .into_iter()
                 .map(|member| MemberReport {

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::http::StatusCode;
 use axum::response::Response;
-use ozone_client::objects::{BucketName, KeyName, NewBucket, NewKey, NewSnapshot, QuotaChange};
+use ozone_client::objects::{BucketName, KeyName, NewBucket, NewSnapshot, QuotaChange};
 use ozone_client::ofs::{OfsPath, Trash, TrashOutcome};
-use ozone_client::{Client, Objects, Ofs};
+use ozone_client::{Client, Ofs};
 use ozone_common::audit::{Event, shortened};
 use ozone_common::http::json_response;
 use ozone_common::request::begin_traced;
@@ -19,7 +18,6 @@ use ozone_proto::scm::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio_util::io::StreamReader;
 
 use super::{ApiError, Call, Result, files, key_name, parse_body, within_deadline};
 
@@ -156,12 +154,6 @@ async fn perform(call: &Call, action: Action) -> Result<Value> {
         Action::StopBalancer {} => within_deadline(scm()?.stop_balancer(StopBalancerRequest {}))
             .await
             .map(drop)?,
-        Action::CreateKey { .. } | Action::DeleteKey { .. } if call.visitor.has_temporary_key() => {
-            return Err(ApiError::new(
-                StatusCode::FORBIDDEN,
-                "a temporary key manages no keys: sign in with a permanent one",
-            ));
-        }
         action => return at_om(&call.client().await?, action).await,
     }
     Ok(json!({}))
@@ -193,7 +185,7 @@ async fn at_om(client: &Client, action: Action) -> Result<Value> {
             path,
             snapshot,
             replace,
-        } => restore(objects, key_name(&path), &snapshot, replace).await?,
+        } => files::restore(client, key_name(&path), &snapshot, replace).await?,
         Action::CreateSnapshot { path, name } => drop(
             objects
                 .create_snapshot(
@@ -270,30 +262,4 @@ async fn trash(client: &Client, name: KeyName<'_>) -> Result<Value> {
             "it contains the trash, so it cannot be moved there",
         )),
     }
-}
-
-/// Copies a file of a snapshot to its old place. It appears as a whole.
-async fn restore(
-    objects: &Objects,
-    name: KeyName<'_>,
-    snapshot: &str,
-    replace: bool,
-) -> Result<()> {
-    let (reader, mode) = files::open(objects, name, snapshot).await?;
-    let (size, new) = (
-        reader.size(),
-        NewKey {
-            mode,
-            if_absent: !replace,
-            ..NewKey::default()
-        },
-    );
-    objects
-        .put_key(
-            name,
-            StreamReader::new(files::content(reader, 0, size)),
-            new,
-        )
-        .await?;
-    Ok(())
 }

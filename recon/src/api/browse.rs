@@ -137,13 +137,25 @@ pub(super) fn is_denial(error: &ClientError) -> bool {
     error.om_status() == Some(Status::PermissionDenied)
 }
 
-/// Fails unless the visitor may know the size of all that lies below a bucket or a directory.
+/// Fails unless the visitor may know the size of all that lies below a volume, a bucket or a directory.
 async fn check_may_list(objects: &Objects, path: &str) -> std::result::Result<(), ClientError> {
     let KeyName {
         volume,
         bucket,
         key,
     } = key_name(path);
+    if bucket.is_empty() {
+        return objects
+            .list_buckets(
+                volume,
+                &Page {
+                    limit: 1,
+                    ..Page::default()
+                },
+            )
+            .await
+            .map(drop);
+    }
     let request = ListRequest {
         prefix: directory_prefix(key),
         delimiter: "/".to_owned(),
@@ -169,10 +181,10 @@ pub(super) async fn sizes(call: Call) -> Result<Value> {
     }
     let found = call.read(move |view| {
         view.resolve(&asked)?
-            .map(|node| Ok((view.usage(&node)?, view.children(&node, true)?.0)))
+            .map(|node| Ok((view.usage(&node)?, view.children(&node, true)?)))
             .transpose()
     });
-    let (mut usage, mut tiles) = found.await?.unwrap_or_default();
+    let (mut usage, (mut tiles, is_complete)) = found.await?.unwrap_or_default();
     tiles.truncate(TILES);
     if let Some(client) = checked {
         let visible = |tile: Child| {
@@ -197,7 +209,7 @@ pub(super) async fn sizes(call: Call) -> Result<Value> {
     let tile = |tile: &Child| json!({ "name": tile.name, "isDirectory": !tile.is_key, "size": tile.usage.size });
     let tiles: Vec<_> = tiles.iter().map(tile).collect();
     Ok(
-        json!({ "size": usage.size, "withCopies": usage.space, "files": usage.names - usage.directories, "tiles": tiles }),
+        json!({ "size": usage.size, "withCopies": usage.space, "files": usage.names - usage.directories, "tiles": tiles, "complete": is_complete }),
     )
 }
 

@@ -1,5 +1,7 @@
 //! The cluster's state, datanodes, pipelines and Recon's own tasks, in the form of Apache Ozone's Recon.
 
+use std::collections::HashMap;
+
 use ozone_proto::hdds::{DatanodeDetailsProto, Pipeline, PipelineState};
 use ozone_proto::scm::StatusResponse;
 use serde_json::{Value, json};
@@ -91,17 +93,12 @@ fn open_containers(seen: &Observation, pipeline: &Pipeline) -> u32 {
         .map_or(0, |count| *count)
 }
 
-fn datanode(seen: &Observation, status: &StatusResponse, node: Datanode<'_>) -> Value {
+fn datanode(seen: &Observation, pipelines: &[&Pipeline], node: Datanode<'_>) -> Value {
     let (details, report) = (
         node.0.datanode.clone().unwrap_or_default(),
         node.0.report.clone().unwrap_or_default(),
     );
-    let own = status.pipelines.iter().filter(|pipeline| {
-        pipeline
-            .members
-            .iter()
-            .any(|member| member.uuid() == node.uuid())
-    });
+    let own = pipelines.iter().copied();
     let pipeline = |pipeline: &Pipeline| {
         json!({
             "pipelineID": pipeline.id.text(),
@@ -143,11 +140,20 @@ fn datanode(seen: &Observation, status: &StatusResponse, node: Datanode<'_>) -> 
 
 pub(super) async fn datanodes(call: Call) -> Result<Value> {
     let seen = call.seen();
-    let status = status(&seen)?;
-    let all: Vec<_> = seen
-        .datanodes()
-        .map(|node| datanode(&seen, status, node))
-        .collect();
+    let mut by_member = HashMap::<&str, Vec<&Pipeline>>::new();
+    for pipeline in &status(&seen)?.pipelines {
+        for member in &pipeline.members {
+            by_member.entry(member.uuid()).or_default().push(pipeline);
+        }
+    }
+    let describe = |node: Datanode<'_>| {
+        datanode(
+            &seen,
+            by_member.get(node.uuid()).map_or(&[], Vec::as_slice),
+            node,
+        )
+    };
+    let all: Vec<_> = seen.datanodes().map(describe).collect();
     Ok(json!({ "totalCount": all.len(), "datanodes": all }))
 }
 

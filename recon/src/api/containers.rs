@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use ozone_proto::hdds::{ContainerInfoProto, LifeCycleState};
 use ozone_proto::namespace::BlockRefRow;
 use ozone_proto::scm::{
-    DescribeContainersRequest, GetContainerResponse, ListContainersRequest, ReplicaInfo,
-    ReplicaState,
+    DescribeContainersRequest, DescribeContainersResponse, GetContainerResponse,
+    ListContainersRequest, ReplicaInfo, ReplicaState,
 };
 use ozone_tables as tables;
 use serde_json::{Value, json};
@@ -95,12 +95,24 @@ fn replica(info: &ReplicaInfo) -> Value {
 /// Returns the containers with one of the `health` states, and the id at which the search has stopped, or 0.
 async fn search(call: &Call, health: &[&str]) -> Result<(Vec<Value>, i64)> {
     let after: i64 = call.parsed("minContainerId", 0)?;
-    let request = DescribeContainersRequest {
-        start: after.saturating_add(1),
-        count: call.limit()? as u32,
-        health: health.iter().map(|state| (*state).to_owned()).collect(),
-    };
-    let found = within_deadline(call.scm()?.describe_containers(request)).await?;
+    let (limit, mut found) = (
+        call.limit()?.max(1),
+        DescribeContainersResponse {
+            containers: Vec::new(),
+            next: after.saturating_add(1).max(1),
+        },
+    );
+    // SCM visits a bounded number of containers for each request.
+    while found.next > 0 && found.containers.len() < limit {
+        let request = DescribeContainersRequest {
+            start: found.next,
+            count: (limit - found.containers.len()) as u32,
+            health: health.iter().map(|state| (*state).to_owned()).collect(),
+        };
+        let page = within_deadline(call.scm()?.describe_containers(request)).await?;
+        found.containers.extend(page.containers);
+        found.next = page.next;
+    }
     let id =
         |found: &GetContainerResponse| found.container.as_ref().map_or(0, |info| info.container_id);
     let counts = key_counts(call, found.containers.iter().map(id).collect()).await?;

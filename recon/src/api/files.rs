@@ -6,13 +6,19 @@ use axum::body::{Body, Bytes};
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, TryStreamExt};
+use ozone_client::namespace::location_of;
+use ozone_client::objects::AclTarget;
 use ozone_client::objects::{KeyName, NewKey};
+use ozone_client::{Client, ClientError};
 use ozone_client::{FileReader, Objects};
 use ozone_common::http::json_response;
 use ozone_common::request::{begin_traced, carry};
+use ozone_proto::namespace::{InodeRow, SetAttrRequest};
+use ozone_proto::native_acl::AclEdit;
+use ozone_proto::om::ozone_obj::ObjectType;
 use tokio_util::io::StreamReader;
 
-use super::browse::in_snapshot;
+use super::browse::{in_snapshot, is_denial};
 use super::{ApiError, Call, Result, key_name};
 
 const PIECE_BYTES: u64 = 1 << 20;
@@ -27,26 +33,114 @@ const IMAGES: [(&str, &str); 5] = [
     (".webp", "image/webp"),
 ];
 
-/// Opens a file in a snapshot, or with an empty name the current one. Also returns its permission bits.
-pub(super) async fn open(
+/// Opens a file in a snapshot, or with an empty name the current one.
+async fn open(
     objects: &Objects,
     name: KeyName<'_>,
     snapshot: &str,
-) -> Result<(FileReader, Option<u32>)> {
+) -> Result<(FileReader, InodeRow)> {
     let key = in_snapshot(snapshot, name.key);
     let (info, reader) = objects.read_object(KeyName { key: &key, ..name }).await?;
-    let mode = info
-        .inode
-        .and_then(|inode| inode.row)
-        .map(|row| row.mode & 0o777);
+    let special = || {
+        ApiError::invalid(format!(
+            "{} is not a regular file: use `cp -a` in a mount",
+            name.key
+        ))
+    };
     Ok((
-        reader.ok_or_else(|| ApiError::invalid(format!("{} is a directory", name.key)))?,
-        mode,
+        reader.ok_or_else(special)?,
+        info.inode.and_then(|inode| inode.row).unwrap_or_default(),
     ))
 }
 
+/// Copies a file of a snapshot to its old place, where its content appears as a whole. As with `cp -a`, it keeps the
+/// attributes that the visitor may set; set-uid and set-gid are dropped.
+pub(super) async fn restore(
+    client: &Client,
+    name: KeyName<'_>,
+    snapshot: &str,
+    replace: bool,
+) -> Result<()> {
+    let objects = client.objects();
+    let (reader, old) = open(objects, name, snapshot).await?;
+    // Private until it has its owner and its ACLs.
+    let new = NewKey {
+        mode: Some(0o600),
+        if_absent: !replace,
+        metadata: old.metadata.clone(),
+        tags: old.tags.clone(),
+        ..NewKey::default()
+    };
+    let size = reader.size();
+    objects
+        .put_key(name, StreamReader::new(content(reader, 0, size)), new)
+        .await?;
+    let inode = objects.head_object(name).await?.inode;
+    // The keys of an object store have no location, and only an ACL.
+    let location = inode.as_ref().and_then(|inode| location_of(inode).ok());
+    let set = async |change: SetAttrRequest| match location {
+        Some(location) => unless_denied(
+            client
+                .namespace()
+                .set_attr(SetAttrRequest {
+                    r#ref: Some(location.clone()),
+                    ..change
+                })
+                .await,
+        ),
+        None => Ok(()),
+    };
+    let none = SetAttrRequest::default;
+    set(SetAttrRequest {
+        gid: Some(old.gid),
+        ..none()
+    })
+    .await?;
+    set(SetAttrRequest {
+        uid: Some(old.uid),
+        owner_name: old.owner.clone(),
+        ..none()
+    })
+    .await?;
+    for xattr in &old.xattrs {
+        set(SetAttrRequest {
+            set_xattrs: vec![xattr.clone()],
+            ..none()
+        })
+        .await?;
+    }
+    if !old.acls.is_empty() || location.is_none() {
+        let (key, kind) = (in_snapshot(snapshot, name.key), ObjectType::Key);
+        let copied = async {
+            let (entries, _) = objects
+                .acl(AclTarget {
+                    kind,
+                    name: KeyName { key: &key, ..name },
+                })
+                .await?;
+            objects
+                .edit_acl(AclTarget { kind, name }, AclEdit::Set(&entries))
+                .await
+        };
+        unless_denied(copied.await)?;
+    }
+    set(SetAttrRequest {
+        mode: Some(old.mode & 0o777),
+        mtime_ns: Some(old.mtime_ns),
+        ..none()
+    })
+    .await
+}
+
+fn unless_denied<T>(outcome: std::result::Result<T, ClientError>) -> Result<()> {
+    match outcome {
+        Err(error) if !is_denial(&error) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
 /// Reads the bytes from `start` to `end`.
-pub(super) fn content(
+fn content(
     reader: FileReader,
     start: u64,
     end: u64,

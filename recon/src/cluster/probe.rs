@@ -1,7 +1,8 @@
 //! Asks every OM and SCM for its report. Each is asked once and at the same time, so one that hangs hides no other.
 
+use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::{join, join_all};
 use ozone_client::ClientConfig;
@@ -15,6 +16,9 @@ use ozone_rpc::MAX_MESSAGE;
 use ozone_rpc::channel::Channels;
 use ozone_rpc::failover::{Classify, Verdict};
 use ozone_rpc::trust::describe;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -23,6 +27,8 @@ use crate::ReconError;
 
 /// A server that takes longer counts as silent.
 const TIMEOUT: Duration = Duration::from_millis(2500);
+/// How long a server that was silent may delay the answer of the leader.
+const GRACE: Duration = Duration::from_millis(300);
 
 /// The node id and the address of a server.
 type Node = (String, String);
@@ -33,6 +39,8 @@ pub struct Probe {
     clock: Arc<dyn Clock>,
     oms: Vec<Node>,
     scms: Vec<Node>,
+    /// The addresses that did not answer the last time.
+    silent: Mutex<HashSet<String>>,
 }
 
 /// The reply of one server.
@@ -92,12 +100,8 @@ fn failure(status: &Status) -> Failure {
     }
 }
 
-/// The answers of one service.
-struct Answers<R> {
-    members: Vec<(Member, Option<R>)>,
-    /// How long the slowest answer took.
-    took: Duration,
-}
+/// A member, and its report without the part that every member has.
+type Answer<R> = (Member, Option<R>);
 
 impl Probe {
     /// `client` supplies the network and the credentials, which must be those of an administrator.
@@ -112,25 +116,25 @@ impl Probe {
             clock: client.clock.clone(),
             oms: nodes(om_nodes(config)?),
             scms: nodes(scm_nodes(config)?),
+            silent: Mutex::default(),
         })
     }
 
     /// Takes at most a few seconds, whatever the servers do.
     pub async fn observe(&self) -> Observation {
-        let ((oms, _), (scms, _)) = join(self.oms(), self.scms()).await;
+        let (oms, scms) = join(self.oms(), self.scms()).await;
         Observation {
             oms: Arc::new(oms),
             scms: Arc::new(scms),
         }
     }
 
-    /// Also returns how long the slowest OM took that has answered.
-    pub(crate) async fn oms(&self) -> (Oms, Duration) {
+    pub(crate) async fn oms(&self) -> Oms {
         let mut oms = Oms {
             at_ms: self.clock.wall_ms(),
             ..Oms::default()
         };
-        let Answers { members, took } = self.ask_all::<OmReport>(&self.oms).await;
+        let members = self.ask_all::<OmReport>(&self.oms).await;
         for (member, report) in members {
             let OmReport {
                 interfaces, leader, ..
@@ -143,26 +147,31 @@ impl Probe {
             oms.leader = oms.leader.or(leader);
             oms.members.push(member);
         }
-        (oms, took)
+        oms
     }
 
-    /// Like [`oms`](Self::oms).
-    pub(crate) async fn scms(&self) -> (Scms, Duration) {
+    pub(crate) async fn scms(&self) -> Scms {
         let mut scms = Scms {
             at_ms: self.clock.wall_ms(),
             ..Scms::default()
         };
-        let Answers { members, took } = self.ask_all::<ScmReport>(&self.scms).await;
+        let members = self.ask_all::<ScmReport>(&self.scms).await;
         for (member, report) in members {
             scms.leader = scms.leader.or(report.filter(|_| member.leads));
             scms.members.push(member);
         }
-        (scms, took)
+        scms
     }
 
     /// Asks the configured servers, and then the members that these name besides.
-    async fn ask_all<R: Report>(&self, configured: &[Node]) -> Answers<R> {
-        let mut answers = join_all(configured.iter().map(|node| self.ask::<R>(node))).await;
+    async fn ask_all<R: Report>(&self, configured: &[Node]) -> Vec<Answer<R>> {
+        let has_leader = CancellationToken::new();
+        let mut answers = join_all(
+            configured
+                .iter()
+                .map(|node| self.ask::<R>(node, &has_leader)),
+        )
+        .await;
         let answered = answers
             .iter()
             .filter_map(|(member, ..)| Some((member.leads, member.report.as_ref().ok()?)));
@@ -178,23 +187,28 @@ impl Probe {
         let further: Vec<Node> = further
             .map(|known| (known.name, known.client_address))
             .collect();
-        answers.extend(join_all(further.iter().map(|node| self.ask::<R>(node))).await);
-        Answers {
-            took: answers
-                .iter()
-                .map(|(.., took)| *took)
-                .max()
-                .unwrap_or_default(),
-            members: answers
-                .into_iter()
-                .map(|(member, report, _)| (member, report))
-                .collect(),
-        }
+        answers.extend(join_all(further.iter().map(|node| self.ask::<R>(node, &has_leader))).await);
+        answers
     }
 
-    async fn ask<R: Report>(&self, (name, address): &Node) -> (Member, Option<R>, Duration) {
-        let started = Instant::now();
-        let asked = tokio::time::timeout(TIMEOUT, async { R::ask(self.channel(address)?).await });
+    async fn ask<R: Report>(
+        &self,
+        (name, address): &Node,
+        has_leader: &CancellationToken,
+    ) -> Answer<R> {
+        let was_silent = self.silent.lock().contains(address);
+        let given_up = async {
+            has_leader.cancelled().await;
+            sleep(GRACE).await;
+        };
+        let asked = tokio::select! {
+            asked = timeout(TIMEOUT, async { R::ask(self.channel(address)?).await }) => asked.ok(),
+            () = given_up, if was_silent => None,
+        };
+        match asked {
+            Some(_) => self.silent.lock().remove(address),
+            None => self.silent.lock().insert(address.clone()),
+        };
         let mut member = Member {
             service: R::SERVICE,
             name: name.clone(),
@@ -203,8 +217,8 @@ impl Probe {
             report: Err(Failure::Silent),
             clock_offset_ms: 0,
         };
-        match asked.await {
-            Ok(Ok(response)) => {
+        match asked {
+            Some(Ok(response)) => {
                 let mut report = response.into_inner();
                 let (replica, leads) = report.take_replica();
                 let their_ms = replica.server.as_ref().map_or(0, |server| server.wall_ms);
@@ -213,12 +227,15 @@ impl Probe {
                     member.name.clone_from(&replica.name);
                 }
                 (member.leads, member.report) = (leads, Ok(replica));
-                return (member, Some(report), started.elapsed());
+                if leads {
+                    has_leader.cancel();
+                }
+                return (member, Some(report));
             }
-            Ok(Err(status)) => member.report = Err(failure(&status)),
-            Err(_) => {}
+            Some(Err(status)) => member.report = Err(failure(&status)),
+            None => {}
         }
-        (member, None, Duration::ZERO)
+        (member, None)
     }
 
     fn channel(&self, address: &str) -> Result<Channel, Status> {

@@ -99,9 +99,15 @@ async fn guard_monitoring(request: Request, next: Next) -> Response {
         .get::<Visitor>()
         .cloned()
         .unwrap_or_default();
-    match visitor.check_sees_cluster() {
-        Err(refusal) if request.uri().path() != "/health" => refusal.into_response(),
-        _ => next.run(request).await,
+    let admitted = match request.uri().path() {
+        "/health" => Ok(()),
+        // As in Apache Ozone. Prometheus then needs no administrator's key.
+        "/prom" => visitor.check_sees_anything(),
+        _ => visitor.check_sees_cluster(),
+    };
+    match admitted {
+        Ok(()) => next.run(request).await,
+        Err(refusal) => refusal.into_response(),
     }
 }
 
@@ -138,8 +144,7 @@ async fn admit(app: &App, head: &axum::http::request::Parts) -> Result<Visitor, 
     }
     let visitor = app.sessions.identify(app, &head.headers).await?;
     if ![Method::GET, Method::HEAD].contains(&head.method) {
-        let is_sign_in = head.method == Method::POST && head.uri.path() == SESSION_PATH;
-        visitor.check_may_change(&head.headers, is_sign_in)?;
+        visitor.check_may_change(&head.headers, head.uri.path() == SESSION_PATH)?;
     }
     Ok(visitor)
 }

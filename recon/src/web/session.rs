@@ -13,6 +13,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
+use futures::future::OptionFuture;
 use ozone_client::Client;
 use ozone_common::audit::Event;
 use ozone_common::caller::{Caller, short_name};
@@ -50,10 +51,9 @@ struct Key {
 struct User {
     caller: Caller,
     standing: StandingResponse,
-    /// The end of a temporary key, in ms since the epoch.
-    expires_ms: Option<u64>,
 }
 
+#[derive(Clone)]
 struct Session {
     user: User,
     key: Key,
@@ -70,10 +70,16 @@ pub(crate) struct Visitor {
     token: Option<String>,
     /// Whether security is off, so that everyone on this host may look.
     is_open: bool,
+    /// Whether the OM has failed to confirm that the key still exists.
+    is_unconfirmed: bool,
 }
 
 fn unauthorized(message: &str) -> ApiError {
     ApiError::new(StatusCode::UNAUTHORIZED, message)
+}
+
+fn random_text() -> String {
+    Uuid::new_v4().simple().to_string()
 }
 
 fn equal(a: &str, b: &str) -> bool {
@@ -96,12 +102,6 @@ impl Visitor {
         self.user
             .as_ref()
             .map_or(self.is_open, |user| user.standing.reads_all)
-    }
-
-    pub(crate) fn has_temporary_key(&self) -> bool {
-        self.user
-            .as_ref()
-            .is_some_and(|user| user.expires_ms.is_some())
     }
 
     pub(crate) fn check_sees_anything(&self) -> Result<()> {
@@ -129,16 +129,21 @@ impl Visitor {
         self.is_administrator().then_some(()).ok_or_else(refusal)
     }
 
-    /// Refuses a change without a user, or one that another site may have forged.
-    pub(super) fn check_may_change(&self, headers: &HeaderMap, is_sign_in: bool) -> Result<()> {
-        if self.user.is_none() && !is_sign_in {
+    /// Refuses a change without a user, or one that another site may have forged. A sign-in or sign-out needs only the header.
+    pub(super) fn check_may_change(&self, headers: &HeaderMap, is_of_session: bool) -> Result<()> {
+        if self.user.is_none() && !is_of_session {
             return Err(unauthorized("sign in to change something"));
+        }
+        if self.is_unconfirmed && !is_of_session {
+            return Err(ApiError::unavailable(
+                "the OM does not confirm your key: try again, or use the command line",
+            ));
         }
         let sent = headers
             .get(TOKEN_HEADER)
             .and_then(|token| token.to_str().ok());
         match sent.is_some_and(|sent| {
-            is_sign_in || self.token.as_ref().is_none_or(|own| equal(own, sent))
+            is_of_session || self.token.as_ref().is_none_or(|own| equal(own, sent))
         }) {
             true => Ok(()),
             false => Err(ApiError::new(
@@ -186,16 +191,12 @@ async fn verify(app: &App, key: &Key) -> Result<Option<User>> {
         }
         found => found?,
     };
-    let expires_ms = found.expires_ms.map(i64::unsigned_abs);
     let is_valid = found
         .secret_key
         .as_ref()
         .is_some_and(|secret| equal(secret, &key.secret));
-    // A session policy is meant to narrow the key to some buckets, and says nothing about the console.
-    if !is_valid
-        || found.policy.is_some()
-        || expires_ms.is_some_and(|end| end <= app.recon.now_ms())
-    {
+    // A temporary key is valid only with its token, and within its policy.
+    if !is_valid || found.expires_ms.is_some() || found.policy.is_some() {
         return Ok(None);
     }
     let user = short_name(found.user.as_deref().unwrap_or(&key.access_key)).to_owned();
@@ -208,21 +209,33 @@ async fn verify(app: &App, key: &Key) -> Result<Option<User>> {
     )
     .await?;
     let caller = ozone_kv::blocking(move || Caller::named(&user)).await?;
-    Ok(Some(User {
-        caller,
-        standing,
-        expires_ms,
-    }))
+    Ok(Some(User { caller, standing }))
 }
 
+/// Like [`verify`], with a line in the audit log, and a wrong key is an error.
 async fn require(app: &App, key: &Key) -> Result<User> {
-    if let Some(user) = verify(app, key).await? {
-        return Ok(user);
+    let user = ozone_common::audit::shortened(&key.access_key);
+    let event = Event {
+        user,
+        ip: None,
+        op: "SIGN_IN".to_owned(),
+        params: json!({}),
+        failure: None,
+    };
+    let line = app.audit.as_ref().map(|log| log.begin(event));
+    let wrong = || {
+        unauthorized("the key is wrong or temporary: `ozone s3 createkey` makes a permanent one")
+    };
+    let user = verify(app, key)
+        .await
+        .and_then(|user| user.ok_or_else(wrong));
+    if let Some(line) = line {
+        line.finish(user.as_ref().err().map(ToString::to_string));
     }
-    tokio::time::sleep(REFUSAL_DELAY).await;
-    Err(unauthorized(
-        "the key is wrong, has expired or has a session policy: `ozone s3 createkey` makes a new one",
-    ))
+    if user.is_err() {
+        tokio::time::sleep(REFUSAL_DELAY).await;
+    }
+    user
 }
 
 fn basic_key(headers: &HeaderMap) -> Option<Key> {
@@ -254,7 +267,7 @@ fn session_id(headers: &HeaderMap) -> Option<&str> {
         .find_map(|pair| pair.trim().strip_prefix(COOKIE)?.strip_prefix('='))
 }
 
-/// The sessions of browsers, by id. They end with the process.
+/// The sessions by id. They end with the process.
 pub(crate) struct Sessions {
     lifetime: Duration,
     open: Mutex<HashMap<String, Session>>,
@@ -274,58 +287,52 @@ impl Sessions {
             is_open: !app.secure,
             ..Visitor::default()
         };
-        if let Some(key) = basic_key(headers) {
+        let Some(key) = basic_key(headers) else {
+            let resumed = OptionFuture::from(session_id(headers).map(|id| self.resume(app, id)));
+            return Ok(resumed.await.flatten().unwrap_or(guest));
+        };
+        // A tool has a session too, so that Prometheus still gets the findings while no OM leads.
+        let id = format!("{};{}", key.access_key, key.secret);
+        if let Some(visitor) = self.resume(app, &id).await {
             return Ok(Visitor {
-                user: Some(require(app, &key).await?),
-                ..guest
+                token: None,
+                ..visitor
             });
         }
-        let Some(id) = session_id(headers) else {
-            return Ok(guest);
-        };
-        self.recheck(app, id).await;
-        let is_alive = |session: &&Session| {
-            session.began.elapsed() < self.lifetime
-                && session
-                    .user
-                    .expires_ms
-                    .is_none_or(|end| app.recon.now_ms() < end)
-        };
-        Ok(match self.open.lock().get(id).filter(is_alive) {
-            Some(session) => Visitor {
-                user: Some(session.user.clone()),
-                token: Some(session.token.clone()),
-                ..guest
-            },
-            None => guest,
+        let user = require(app, &key).await?;
+        self.begin(id, user.clone(), key);
+        Ok(Visitor {
+            user: Some(user),
+            ..guest
         })
     }
 
-    async fn recheck(&self, app: &App, id: &str) {
-        let due = self
-            .open
-            .lock()
-            .get_mut(id)
-            .filter(|session| session.checked.elapsed() >= RECHECK_INTERVAL)
-            .map(|session| {
-                session.checked = Instant::now();
-                session.key.clone()
-            });
-        let Some(key) = due else { return };
-        let Ok(Ok(verified)) = tokio::time::timeout(RECHECK_TIMEOUT, verify(app, &key)).await
-        else {
-            return;
-        };
-        let mut open = self.open.lock();
-        match (verified, open.get_mut(id)) {
-            (Some(user), Some(session)) => session.user = user,
-            _ => drop(open.remove(id)),
+    /// Returns the visitor of a session that has not ended. Each request checks the key until one check has succeeded.
+    async fn resume(&self, app: &App, id: &str) -> Option<Visitor> {
+        let is_alive = |session: &&Session| session.began.elapsed() < self.lifetime;
+        let mut session = self.open.lock().get(id).filter(is_alive)?.clone();
+        let (asked, mut is_unconfirmed) = (Instant::now(), false);
+        if session.checked.elapsed() >= RECHECK_INTERVAL {
+            match tokio::time::timeout(RECHECK_TIMEOUT, verify(app, &session.key)).await {
+                Ok(Ok(Some(user))) => {
+                    (session.user, session.checked) = (user, asked);
+                    self.open.lock().get_mut(id)?.clone_from(&session);
+                }
+                Ok(Ok(None)) => return self.open.lock().remove(id).and(None),
+                _ => is_unconfirmed = true,
+            }
         }
+        Some(Visitor {
+            user: Some(session.user),
+            token: Some(session.token),
+            is_open: !app.secure,
+            is_unconfirmed,
+        })
     }
 
-    /// Returns the id and the token of a new session.
-    fn begin(&self, user: User, key: Key) -> (String, String) {
-        let [id, token] = [(); 2].map(|()| Uuid::new_v4().simple().to_string());
+    /// Returns the token of the new session.
+    fn begin(&self, id: String, user: User, key: Key) -> String {
+        let token = random_text();
         let mut open = self.open.lock();
         open.retain(|_, session| session.began.elapsed() < self.lifetime);
         let own = open
@@ -340,7 +347,7 @@ impl Sessions {
         }
         let now = Instant::now();
         open.insert(
-            id.clone(),
+            id,
             Session {
                 user,
                 key,
@@ -349,7 +356,7 @@ impl Sessions {
                 checked: now,
             },
         );
-        (id, token)
+        token
     }
 }
 
@@ -363,21 +370,8 @@ pub(super) async fn sign_in(
     body: Bytes,
 ) -> Result<Response> {
     let key: Key = parse_body(&body)?;
-    let user = ozone_common::audit::shortened(&key.access_key);
-    let line = app.audit.as_ref().map(|log| {
-        log.begin(Event {
-            user,
-            ip: None,
-            op: "SIGN_IN".to_owned(),
-            params: json!({}),
-            failure: None,
-        })
-    });
-    let user = require(&app, &key).await;
-    line.into_iter()
-        .for_each(|line| line.finish(user.as_ref().err().map(ToString::to_string)));
-    let user = user?;
-    let (id, token) = app.sessions.begin(user.clone(), key);
+    let (user, id) = (require(&app, &key).await?, random_text());
+    let token = app.sessions.begin(id.clone(), user.clone(), key);
     let is_encrypted = headers
         .get("x-forwarded-proto")
         .is_some_and(|scheme| scheme == "https");
@@ -389,6 +383,7 @@ pub(super) async fn sign_in(
         user: Some(user),
         token: Some(token),
         is_open: !app.secure,
+        is_unconfirmed: false,
     };
     Ok((
         [(header::SET_COOKIE, cookie)],

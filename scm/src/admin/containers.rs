@@ -90,12 +90,18 @@ impl Scm {
         let (mut groups, nodes) = (BTreeMap::new(), &self.node_views());
         self.for_each_container(|container| {
             let replicas = &self.replicas.of(container);
-            let health = health_of(&ReplicationView {
+            let view = ReplicationView {
                 container,
                 replicas,
                 nodes,
-            });
-            for name in [container.state.as_str_name(), health] {
+            };
+            let health = health_of(&view);
+            // The others still have all copies, but some on datanodes that are being drained.
+            let is_short = health == "UNDER_REPLICATED" && view.has_lost_copies();
+            for name in [container.state.as_str_name(), health]
+                .into_iter()
+                .chain(is_short.then_some("LOST_COPIES"))
+            {
                 add_to_sample(groups.entry(name).or_default(), container.id);
             }
         })

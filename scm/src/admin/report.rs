@@ -9,7 +9,6 @@ use ozone_proto::scm::{
 };
 
 use crate::container::{LifeCycleState, id_to_wire};
-use crate::error::ScmError;
 use crate::replication::{ReplicationView, health_of};
 use crate::scm::{CONTAINER_PAGE, Scm};
 
@@ -18,16 +17,22 @@ const MAX_VISITED: usize = 100_000;
 
 impl Scm {
     pub(crate) fn status(&self) -> StatusResponse {
-        let (mut open, mut closed) = (0, 0);
+        let mut status = self.status_without_containers();
+        for container in self.store.model().containers_from(ContainerId(0)) {
+            match container.state {
+                LifeCycleState::Open => status.open_containers += 1,
+                LifeCycleState::Closed | LifeCycleState::QuasiClosed => {
+                    status.closed_containers += 1
+                }
+                _ => {}
+            }
+        }
+        status
+    }
+
+    fn status_without_containers(&self) -> StatusResponse {
         let (pipelines, pending): (Vec<_>, _) = {
             let model = self.store.model();
-            for container in model.containers_from(ContainerId(0)) {
-                match container.state {
-                    LifeCycleState::Open => open += 1,
-                    LifeCycleState::Closed | LifeCycleState::QuasiClosed => closed += 1,
-                    _ => {}
-                }
-            }
             (model.pipelines().cloned().collect(), model.deleted().blocks)
         };
         let replication_stopped = self.store.model().services().replication_stopped;
@@ -55,35 +60,39 @@ impl Scm {
             datanodes: datanodes.collect(),
             pipelines: pipelines.iter().map(|p| self.pipeline_to_wire(p)).collect(),
             pending_deleted_blocks: pending,
-            open_containers: open,
-            closed_containers: closed,
+            open_containers: 0,
+            closed_containers: 0,
             replication_stopped,
         }
     }
 
-    pub(crate) async fn report(self: &Arc<Self>) -> Result<ScmReport, ScmError> {
-        let scm = self.clone();
-        let member = ozone_kv::blocking(move || {
-            scm.log
-                .group()
-                .report(&*scm.host.disk, &scm.host.directories)
-        });
+    /// `containers` is absent from a leader's report until a scan has ended.
+    pub(crate) async fn report(self: &Arc<Self>) -> ScmReport {
+        let member = self.log.group().report(&self.host.directories).await;
         let replica = Some(ReplicaReport {
             server: Some(self.host.transport.report(self.clock.wall_ms())),
             cluster_id: self.identity.cluster_id.clone(),
             ..member
-                .await
-                .map_err(|error| ScmError::Refused(error.to_string()))?
         });
         if self.log.serving_term().is_none() {
-            return Ok(ScmReport {
+            return ScmReport {
                 replica,
                 ..ScmReport::default()
-            });
+            };
         }
-        Ok(ScmReport {
+        let scanned = self.host.scans.get(self.clone().scan()).await;
+        ScmReport {
             replica,
-            status: Some(self.status()),
+            status: Some(self.status_without_containers()),
+            balancer: Some(self.balancer_status()),
+            dead_interval_ms: crate::reports::millis(self.settings.health_timeouts.dead),
+            open_containers: self.open_containers_by_pipeline().collect(),
+            ..scanned.unwrap_or_default()
+        }
+    }
+
+    async fn scan(self: Arc<Self>) -> Option<ScmReport> {
+        Some(ScmReport {
             containers: Some(self.container_report().await),
             drains: self.all_drain_progress().await.datanodes,
             blocked: self
@@ -92,9 +101,7 @@ impl Scm {
                 .iter()
                 .map(DatanodeId::to_string)
                 .collect(),
-            balancer: Some(self.balancer_status()),
-            dead_interval_ms: crate::reports::millis(self.settings.health_timeouts.dead),
-            open_containers: self.open_containers_by_pipeline().collect(),
+            ..ScmReport::default()
         })
     }
 

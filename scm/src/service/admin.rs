@@ -39,7 +39,7 @@ impl ScmAdminService for AdminService {
         request: Request<InspectRequest>,
     ) -> Result<Response<wire::ScmReport>, Status> {
         self.admit_administrator(&request)?;
-        self.reply(self.0.report().await)
+        self.reply(Ok(self.0.report().await))
     }
 
     async fn describe_containers(

@@ -4,9 +4,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use base64::Engine;
-use ozone_tests::Cluster;
+use nix::sys::signal::Signal;
 use ozone_tests::content::write_durably;
+use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, Daemon, DaemonOptions, Daemons};
 use serde_json::{Value, json};
 
 use crate::fixture::{Api, TIMEOUT, json, succeed, with_recon};
@@ -21,11 +23,14 @@ const CLUSTER_PATHS: [&str; 8] = [
     "accounting",
     "keys/open",
     "namespace/summary?path=/",
-    "/prom",
+    "/conf",
 ];
 
 fn create_key(cluster: &Cluster, user: &str) -> [String; 2] {
-    let printed = succeed(cluster, &["s3", "createkey", "--user", user]);
+    parse_key(&succeed(cluster, &["s3", "createkey", "--user", user]))
+}
+
+fn parse_key(printed: &str) -> [String; 2] {
     let mut values = printed
         .lines()
         .map(|line| line.split_once('=').unwrap().1.to_owned());
@@ -53,6 +58,11 @@ fn sign_in(guest: &Api, [key, secret]: &[String; 2]) -> Api {
     guest
         .with("cookie", cookie.split(';').next().unwrap())
         .with("x-csrf-token", json(&response)["token"].as_str().unwrap())
+}
+
+fn as_tool(guest: &Api, key: &[String; 2]) -> Api {
+    let encoded = base64::engine::general_purpose::STANDARD.encode(key.join(":"));
+    guest.with("authorization", &format!("Basic {encoded}"))
 }
 
 fn act(api: &Api, action: &Value) -> u16 {
@@ -124,13 +134,7 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
     fs::File::open(&bucket).unwrap().sync_all().unwrap();
     let keys = ["root", USER].map(|user| create_key(&cluster, user));
     let [root, user] = [&keys[0], &keys[1]].map(|key| sign_in(&guest, key));
-    let tool = guest.with(
-        "authorization",
-        &format!(
-            "Basic {}",
-            base64::engine::general_purpose::STANDARD.encode(keys[0].join(":"))
-        ),
-    );
+    let tool = as_tool(&guest, &keys[0]);
     root.catch_up();
     for path in CLUSTER_PATHS {
         assert_eq!(
@@ -139,6 +143,8 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
             "{path}"
         );
     }
+    assert_eq!([&guest, &user].map(|api| api.status("/prom")), [401, 200]);
+    assert_eq!(user.get("browse/sizes?path=/")["tiles"][0]["name"], "vol");
     for (directory, of_user) in [("open", 200), ("closed", 403)] {
         for route in [
             "browse?path=/vol/bucket/{}",
@@ -213,4 +219,84 @@ fn a_session_expires() {
         act(&root, &json!({ "action": "create", "path": "/vol" })),
         401
     );
+}
+
+#[test]
+fn while_the_om_hangs_a_known_key_still_reads_the_findings_but_changes_nothing() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    daemons.start_one(Daemon::Recon);
+    let (guest, key) = (
+        Api::of_daemons(&daemons),
+        parse_key(&daemons.succeed(&["s3", "createkey"])),
+    );
+    let temporary = parse_key(&daemons.succeed(&["s3", "createkey", "--valid", "1h"]));
+    assert_eq!(as_tool(&guest, &temporary).status("findings"), 401);
+    let (root, tool) = (sign_in(&guest, &key), as_tool(&guest, &key));
+    assert_eq!(tool.status("/prom"), 200);
+    daemons.signal(Daemon::Om, Signal::SIGSTOP);
+    let start = json!({ "action": "startReplication" });
+    wait_for(TIMEOUT, || {
+        (act(&root, &start) == 503)
+            .then_some(())
+            .ok_or_else(|| "the key counts as confirmed".to_owned())
+    });
+    // A check that has failed must not let the next request pass.
+    assert_eq!(act(&root, &start), 503);
+    tool.until("findings", |reply| reply["state"] == "critical");
+    assert_eq!(tool.status("/prom"), 200);
+}
+
+#[test]
+fn a_restored_file_has_its_old_owner_rights_and_time() {
+    let cluster = with_recon(1, &[]);
+    let (bucket, root) = (
+        cluster.bucket("vol", "bucket"),
+        sign_in(&Api::of(&cluster), &create_key(&cluster, "root")),
+    );
+    let describe = || {
+        run(
+            &bucket,
+            "sh",
+            &[
+                "-c",
+                "stat -c '%U %G %a %y' file && getfattr -d file && cat file",
+            ],
+        ) + &cluster.sh("key getacl vol/bucket/file")
+            + &cluster.sh("key getacl vol/flat/file")
+    };
+    run(
+        &bucket,
+        "sh",
+        &[
+            "-c",
+            "echo old > file && setfattr -n user.note -v kept file && chmod 640 file && chown daemon: file && touch -d 2020-02-02 file",
+        ],
+    );
+    cluster.sh("key addacl -a user:ann:r vol/bucket/file");
+    cluster.sh("bucket create vol/flat --layout OBJECT_STORE");
+    assert_eq!(
+        root.send("PUT", "file?path=/vol/flat/file", "old\n").status,
+        200
+    );
+    let before = describe();
+    for name in ["bucket", "flat"] {
+        cluster.sh(&format!("snapshot create vol/{name} before"));
+        assert_eq!(
+            root.send(
+                "PUT",
+                &format!("file?path=/vol/{name}/file&replace=true"),
+                "new"
+            )
+            .status,
+            200
+        );
+        let restore = |replace| json!({ "action": "restore", "path": format!("/vol/{name}/file"), "snapshot": "before", "replace": replace });
+        assert_eq!(
+            [false, true].map(|replace| act(&root, &restore(replace))),
+            [409, 200],
+            "{name}"
+        );
+        assert_eq!(cluster.sh(&format!("key cat vol/{name}/file")), "old\n");
+    }
+    assert_eq!(describe(), before);
 }

@@ -3,7 +3,7 @@
 use ozone_proto::monitor::QuotaReport;
 use serde_json::json;
 
-use super::size;
+use super::{counted, size};
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::{Notice, Warning};
@@ -18,7 +18,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
 
 fn of_bucket(quota: &QuotaReport) -> Finding {
     let (show, option, field): (fn(u64) -> String, _, _) = match quota.of_names {
-        true => (|count| format!("{count} names"), "namespace", "names"),
+        true => (|count| counted(count, "name"), "namespace", "names"),
         false => (size, "space", "space"),
     };
     let (severity, state, effect) = match quota.used >= quota.limit {
