@@ -110,7 +110,7 @@ fn datanode(seen: &Observation, pipelines: &[&Pipeline], node: Datanode<'_>) -> 
     let disk = |disk: &ozone_proto::scm::StorageReport| {
         json!({
             "location": disk.location,
-            "failure": disk.failed.then_some(&disk.failure),
+            "failure": (disk.failed || !disk.failure.is_empty()).then_some(&disk.failure),
             "stalled": report.stalled.contains(&disk.location),
             "storage": Storage::of(std::iter::once(disk), 0),
         })

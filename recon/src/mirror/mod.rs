@@ -3,6 +3,7 @@
 //! One table of the database holds everything. The first byte of a key tells the kind of row: the position of an OM
 //! table in [`OBSERVED`], or one of the constants here.
 
+mod distribution;
 mod totals;
 mod tree;
 

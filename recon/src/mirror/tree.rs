@@ -1,6 +1,5 @@
 //! Paths in the copy of the namespace, and their usage.
 
-use ozone_common::size_bins::{BINS, bin_of};
 use ozone_kv::{ReadView, key_after};
 use ozone_proto::bucket::OBJECT_STORE;
 use ozone_proto::namespace::{
@@ -12,8 +11,6 @@ use super::{ROWS, Result, Total, View, file_key, key_in};
 
 /// The subdirectories, and likewise the files, that one listing reads at most.
 const MAX_CHILDREN: usize = 10_000;
-/// The rows that one walk of a tree reads at most.
-const MAX_WALKED: usize = 2_000_000;
 const MAX_DEPTH: usize = 1024;
 
 /// The object of a path.
@@ -22,7 +19,7 @@ pub(crate) enum Node {
     Root,
     Volume(VolumeRow),
     Bucket(BucketRow),
-    Directory(BucketRow, InodeRow),
+    Directory(BucketRow, Box<InodeRow>),
     /// The keys of an object store that begin with this text, which ends with a slash.
     Prefix(BucketRow, String),
     Key(InodeRow),
@@ -115,13 +112,13 @@ impl View<'_> {
             }
         }
         Ok(Some(match found {
-            Some(row) => Node::Directory(bucket, row),
+            Some(row) => Node::Directory(bucket, Box::new(row)),
             None => Node::Bucket(bucket),
         }))
     }
 
     /// Follows the name of a file that has several.
-    fn inode(&self, bucket: &BucketRow, row: InodeRow) -> Result<InodeRow> {
+    pub(super) fn inode(&self, bucket: &BucketRow, row: InodeRow) -> Result<InodeRow> {
         match row.kind() {
             InodeKind::HardLink => Ok(self
                 .get(
@@ -289,59 +286,6 @@ impl View<'_> {
         }
         prefixes.append(&mut files);
         Ok((prefixes, is_complete && !with_files))
-    }
-
-    /// Returns the number of files below a node in each size bin, and whether all are counted. Only a directory or a
-    /// prefix needs a walk.
-    pub(crate) fn distribution(&self, node: &Node) -> Result<([i64; BINS], bool)> {
-        let (mut bins, mut walked) = ([0; BINS], 0);
-        let mut count = |row: InodeRow| {
-            bins[bin_of(row.size)] += i64::from(row.kind() == InodeKind::File);
-            walked += 1;
-            Ok(walked < MAX_WALKED)
-        };
-        let is_complete = match node {
-            Node::Key(row) => count(row.clone())?,
-            Node::Prefix(bucket, prefix) => self.visit(
-                tables::KEY,
-                &[&rows_prefix(bucket), prefix.as_bytes()].concat(),
-                |_, row| count(row),
-            )?,
-            Node::Directory(bucket, top) => self.walk(bucket, top.object_id, &mut count)?,
-            above => {
-                for bucket in self.buckets(above)? {
-                    bins.iter_mut()
-                        .zip(self.sizes(&bucket)?)
-                        .for_each(|(sum, count)| *sum += count);
-                }
-                true
-            }
-        };
-        Ok((bins, is_complete))
-    }
-
-    fn walk(
-        &self,
-        bucket: &BucketRow,
-        top: u64,
-        visit: &mut dyn FnMut(InodeRow) -> Result<bool>,
-    ) -> Result<bool> {
-        let mut pending = vec![top];
-        while let Some(id) = pending.pop() {
-            let prefix = tables::children_prefix(bucket.volume_id, bucket.id(), id);
-            let descend = |_: &[u8], row: InodeRow| {
-                pending.push(row.object_id);
-                visit(row)
-            };
-            if !(self.visit(tables::DIRECTORY, &prefix, descend)?
-                && self.visit(tables::FILE, &prefix, |_, row| {
-                    visit(self.inode(bucket, row)?)
-                })?)
-            {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// Returns the usage of each pair of user and group in each bucket.

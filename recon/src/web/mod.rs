@@ -1,6 +1,7 @@
 //! The HTTP front of Recon: the console's files, sign-in, and the checks that every request passes.
 
 mod session;
+mod visitor;
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use axum::routing::get;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::{Config, HostPort};
 
-pub(crate) use self::session::{Sessions, Visitor};
+pub(crate) use self::session::Sessions;
+pub(crate) use self::visitor::Visitor;
 use crate::api::{self, ApiError};
 use crate::recon::Recon;
 

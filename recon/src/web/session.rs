@@ -1,4 +1,4 @@
-//! Sign-in with an S3 key, and the rights of a visitor (docs/monitoring.md).
+//! Sign-in with an S3 key (docs/monitoring.md).
 //!
 //! A browser gets a session cookie, and a token that each change must repeat in a header. A tool sends the key with each
 //! request, by basic authentication.
@@ -10,27 +10,24 @@ use std::time::{Duration, Instant};
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use futures::future::OptionFuture;
-use ozone_client::Client;
 use ozone_common::audit::Event;
 use ozone_common::caller::{Caller, short_name};
 use ozone_common::http::json_response;
-use ozone_proto::monitor::{StandingRequest, StandingResponse};
+use ozone_proto::monitor::StandingRequest;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use serde_json::{Value, json};
-use subtle::ConstantTimeEq;
+use serde_json::json;
 use uuid::Uuid;
 
 use super::App;
-use crate::api::{ApiError, Result, parse_body, within_deadline};
+use super::visitor::{User, Visitor, equal, unauthorized};
+use crate::api::{Result, parse_body, within_deadline};
 
 const COOKIE: &str = "ozone-session";
-/// Browsers do not let other sites send a header of this kind.
-const TOKEN_HEADER: &str = "x-csrf-token";
 /// How long a session lasts after its key was deleted or its user has lost a role.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a request waits for that check. The console must stay usable while the OM hangs.
@@ -46,13 +43,6 @@ struct Key {
     secret: String,
 }
 
-/// A user that has shown a valid key.
-#[derive(Clone)]
-struct User {
-    caller: Caller,
-    standing: StandingResponse,
-}
-
 #[derive(Clone)]
 struct Session {
     user: User,
@@ -62,118 +52,8 @@ struct Session {
     checked: Instant,
 }
 
-/// The sender of a request.
-#[derive(Clone, Default)]
-pub(crate) struct Visitor {
-    user: Option<User>,
-    /// Set if a cookie identifies the user.
-    token: Option<String>,
-    /// Whether security is off, so that everyone on this host may look.
-    is_open: bool,
-    /// Whether the OM has failed to confirm that the key still exists.
-    is_unconfirmed: bool,
-}
-
-fn unauthorized(message: &str) -> ApiError {
-    ApiError::new(StatusCode::UNAUTHORIZED, message)
-}
-
 fn random_text() -> String {
     Uuid::new_v4().simple().to_string()
-}
-
-fn equal(a: &str, b: &str) -> bool {
-    a.as_bytes().ct_eq(b.as_bytes()).into()
-}
-
-impl Visitor {
-    pub(crate) fn name(&self) -> Option<&str> {
-        self.user.as_ref().map(|user| &*user.caller.user)
-    }
-
-    pub(crate) fn is_administrator(&self) -> bool {
-        self.user
-            .as_ref()
-            .is_some_and(|user| user.standing.administrator)
-    }
-
-    /// Whether no ACL limits the reads of the visitor.
-    pub(crate) fn reads_all(&self) -> bool {
-        self.user
-            .as_ref()
-            .map_or(self.is_open, |user| user.standing.reads_all)
-    }
-
-    pub(crate) fn check_sees_anything(&self) -> Result<()> {
-        (self.is_open || self.user.is_some())
-            .then_some(())
-            .ok_or_else(|| unauthorized("sign in first, with a key of `ozone s3 createkey`"))
-    }
-
-    pub(crate) fn check_sees_cluster(&self) -> Result<()> {
-        if self.is_open {
-            Ok(())
-        } else {
-            self.check_administrator()
-        }
-    }
-
-    pub(crate) fn check_administrator(&self) -> Result<()> {
-        self.check_sees_anything()?;
-        let refusal = || {
-            ApiError::new(
-                StatusCode::FORBIDDEN,
-                "only administrators may do this: see ozone.administrators",
-            )
-        };
-        self.is_administrator().then_some(()).ok_or_else(refusal)
-    }
-
-    /// Refuses a change without a user, or one that another site may have forged. A sign-in or sign-out needs only the header.
-    pub(super) fn check_may_change(&self, headers: &HeaderMap, is_of_session: bool) -> Result<()> {
-        if self.user.is_none() && !is_of_session {
-            return Err(unauthorized("sign in to change something"));
-        }
-        if self.is_unconfirmed && !is_of_session {
-            return Err(ApiError::unavailable(
-                "the OM does not confirm your key: try again, or use the command line",
-            ));
-        }
-        let sent = headers
-            .get(TOKEN_HEADER)
-            .and_then(|token| token.to_str().ok());
-        match sent.is_some_and(|sent| {
-            is_of_session || self.token.as_ref().is_none_or(|own| equal(own, sent))
-        }) {
-            true => Ok(()),
-            false => Err(ApiError::new(
-                StatusCode::FORBIDDEN,
-                format!(
-                    "a change needs the header {TOKEN_HEADER}, with the token of its session if it has one"
-                ),
-            )),
-        }
-    }
-
-    /// Returns a client for which the OM applies the visitor's rights. Without a user, it is that of the process.
-    pub(crate) async fn client(&self, app: &App) -> Result<Client> {
-        self.check_sees_anything()?;
-        let own = app.recon.client().await?;
-        Ok(self
-            .user
-            .as_ref()
-            .map_or_else(|| own.clone(), |user| own.as_caller(user.caller.clone())))
-    }
-
-    fn to_json(&self) -> Value {
-        json!({
-            "user": self.name(),
-            "administrator": self.is_administrator(),
-            "seesAnything": self.check_sees_anything().is_ok(),
-            "seesCluster": self.check_sees_cluster().is_ok(),
-            "token": self.token,
-        })
-    }
 }
 
 /// Returns `None` if the key is wrong, and an error if the OM cannot tell.

@@ -15,7 +15,7 @@ const MIB: u64 = 1 << 20;
 /// Waits until the shares add up to `du` within 0.1 %, and `condition` holds for them.
 fn await_sum(cluster: &Cluster, condition: impl Fn(&Value) -> bool) {
     let du = ["-scB1", "--", "datanode-1", "datanode-2", "datanode-3"];
-    wait_for(TIMEOUT, || {
+    let report = wait_for(TIMEOUT, || {
         let used = Api::of(cluster).get("accounting")["used"].clone();
         let sum: u64 = used
             .as_object()
@@ -31,11 +31,10 @@ fn await_sum(cluster: &Cluster, condition: impl Fn(&Value) -> bool) {
         );
         let on_disk: u64 = printed.split('\t').next().unwrap().parse().unwrap();
         let report = format!("{used}: sum {sum}, du {on_disk}");
-        match condition(&used) && sum.abs_diff(on_disk) <= on_disk / 1000 {
-            true => Ok(println!("{report}")),
-            false => Err(report),
-        }
+        let is_met = condition(&used) && sum.abs_diff(on_disk) <= on_disk / 1000;
+        if is_met { Ok(report) } else { Err(report) }
     });
+    println!("{report}");
 }
 
 #[test]

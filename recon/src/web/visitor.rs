@@ -1,0 +1,131 @@
+//! The sender of a request, and its rights (docs/monitoring.md).
+
+use axum::http::{HeaderMap, StatusCode};
+use ozone_client::Client;
+use ozone_common::caller::Caller;
+use ozone_proto::monitor::StandingResponse;
+use serde_json::{Value, json};
+use subtle::ConstantTimeEq;
+
+use super::App;
+use crate::api::{ApiError, Result};
+
+/// Browsers do not let other sites send a header of this kind.
+const TOKEN_HEADER: &str = "x-csrf-token";
+
+/// A user that has shown a valid key.
+#[derive(Clone)]
+pub(super) struct User {
+    pub(super) caller: Caller,
+    pub(super) standing: StandingResponse,
+}
+
+/// The sender of a request.
+#[derive(Clone, Default)]
+pub(crate) struct Visitor {
+    pub(super) user: Option<User>,
+    /// Set if a cookie identifies the user.
+    pub(super) token: Option<String>,
+    /// Whether security is off, so that everyone on this host may look.
+    pub(super) is_open: bool,
+    /// Whether the OM has failed to confirm that the key still exists.
+    pub(super) is_unconfirmed: bool,
+}
+
+pub(super) fn unauthorized(message: &str) -> ApiError {
+    ApiError::new(StatusCode::UNAUTHORIZED, message)
+}
+
+pub(super) fn equal(a: &str, b: &str) -> bool {
+    a.as_bytes().ct_eq(b.as_bytes()).into()
+}
+
+impl Visitor {
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.user.as_ref().map(|user| &*user.caller.user)
+    }
+
+    pub(crate) fn is_administrator(&self) -> bool {
+        self.user
+            .as_ref()
+            .is_some_and(|user| user.standing.administrator)
+    }
+
+    /// Whether no ACL limits the reads of the visitor.
+    pub(crate) fn reads_all(&self) -> bool {
+        self.user
+            .as_ref()
+            .map_or(self.is_open, |user| user.standing.reads_all)
+    }
+
+    pub(crate) fn check_sees_anything(&self) -> Result<()> {
+        (self.is_open || self.user.is_some())
+            .then_some(())
+            .ok_or_else(|| unauthorized("sign in first, with a key of `ozone s3 createkey`"))
+    }
+
+    pub(crate) fn check_sees_cluster(&self) -> Result<()> {
+        if self.is_open {
+            Ok(())
+        } else {
+            self.check_administrator()
+        }
+    }
+
+    pub(crate) fn check_administrator(&self) -> Result<()> {
+        self.check_sees_anything()?;
+        let refusal = || {
+            ApiError::new(
+                StatusCode::FORBIDDEN,
+                "only administrators may do this: see ozone.administrators",
+            )
+        };
+        self.is_administrator().then_some(()).ok_or_else(refusal)
+    }
+
+    /// Refuses a change without a user, or one that another site may have forged. A sign-in or sign-out needs only the header.
+    pub(super) fn check_may_change(&self, headers: &HeaderMap, is_of_session: bool) -> Result<()> {
+        if self.user.is_none() && !is_of_session {
+            return Err(unauthorized("sign in to change something"));
+        }
+        if self.is_unconfirmed && !is_of_session {
+            return Err(ApiError::unavailable(
+                "the OM does not confirm your key: try again, or use the command line",
+            ));
+        }
+        let sent = headers
+            .get(TOKEN_HEADER)
+            .and_then(|token| token.to_str().ok());
+        match sent.is_some_and(|sent| {
+            is_of_session || self.token.as_ref().is_none_or(|own| equal(own, sent))
+        }) {
+            true => Ok(()),
+            false => Err(ApiError::new(
+                StatusCode::FORBIDDEN,
+                format!(
+                    "a change needs the header {TOKEN_HEADER}, with the token of its session if it has one"
+                ),
+            )),
+        }
+    }
+
+    /// Returns a client for which the OM applies the visitor's rights. Without a user, it is that of the process.
+    pub(crate) async fn client(&self, app: &App) -> Result<Client> {
+        self.check_sees_anything()?;
+        let own = app.recon.client().await?;
+        Ok(self
+            .user
+            .as_ref()
+            .map_or_else(|| own.clone(), |user| own.as_caller(user.caller.clone())))
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        json!({
+            "user": self.name(),
+            "administrator": self.is_administrator(),
+            "seesAnything": self.check_sees_anything().is_ok(),
+            "seesCluster": self.check_sees_cluster().is_ok(),
+            "token": self.token,
+        })
+    }
+}

@@ -1,0 +1,94 @@
+//! Disks of datanodes that fail, hang or fill up.
+
+use std::fs::File;
+use std::io::Write;
+
+use ozone_tests::Daemons;
+use ozone_tests::freeze::Frozen;
+use ozone_tests::power::PowerDisk;
+
+use crate::fixture::{Background, MIB, create_bucket, datanode, options, put, store_key};
+
+const RESERVE: u64 = 8 * MIB;
+
+/// Starts a cluster whose only datanode stores on `disk`. Returns the disk as findings name it.
+fn on_disk(disk: &PowerDisk, properties: &[(&'static str, &'static str)]) -> (Daemons, String) {
+    let mut options = options(1);
+    options.properties.extend([
+        ("ozone.scm.container.size", "16MB"),
+        ("ozone.scm.block.size", "4MB"),
+    ]);
+    options.properties.extend(properties);
+    let (mut cluster, dir) = (
+        Daemons::new(options),
+        disk.path().join("data").display().to_string(),
+    );
+    cluster.set(
+        "hdds.datanode.volume.min.free.space",
+        &format!("{RESERVE}B"),
+    );
+    cluster.set_datanode_property(1, "hdds.datanode.dir", &dir);
+    cluster.start_servers();
+    create_bucket(&cluster);
+    store_key(&cluster);
+    let name = format!("disk {dir} of datanode {}", datanode(&cluster, 1));
+    (cluster, name)
+}
+
+#[test]
+fn a_disk_that_returns_errors_has_failed() {
+    let disk = PowerDisk::new();
+    let (cluster, name) = on_disk(&disk, &[]);
+    disk.fail();
+    cluster
+        .doctor()
+        .finds("disk_failed", &[&name, "Input/output error"]);
+}
+
+#[test]
+fn a_frozen_disk_hangs_until_it_is_thawed() {
+    let disk = PowerDisk::new();
+    let (cluster, name) = on_disk(&disk, &[]);
+    let frozen = Frozen::new(&disk);
+    let _writer = Background::start(put(&cluster));
+    cluster.doctor().finds("disk_stalled", &[&name, "frozen"]);
+    drop(frozen);
+    cluster.doctor().clears("disk_stalled");
+}
+
+#[test]
+fn a_disk_that_other_files_have_filled_is_full_and_the_named_command_finds_them() {
+    let disk = PowerDisk::sized(100 * MIB);
+    let (cluster, name) = on_disk(&disk, &[]);
+    let doctor = cluster.doctor();
+    disk.fill_until_free(RESERVE);
+    let found = doctor.finds("disk_full", &[&name, "other files"]);
+    assert_eq!(found.severity, "critical");
+    assert!(doctor.follow(&found).contains("ballast"));
+    disk.free();
+    doctor.clears("disk_full");
+}
+
+#[test]
+fn a_disk_with_a_few_percent_left_is_nearly_full() {
+    let disk = PowerDisk::sized(200 * MIB);
+    let (cluster, name) = on_disk(&disk, &[]);
+    disk.fill_until_free(RESERVE + 6 * MIB);
+    cluster
+        .doctor()
+        .finds("disk_nearly_full", &[&name, "other files"]);
+    disk.free();
+    cluster.doctor().clears("disk_nearly_full");
+}
+
+#[test]
+fn a_disk_that_loses_space_steadily_will_be_full_soon() {
+    let disk = PowerDisk::sized(400 * MIB);
+    let (cluster, name) = on_disk(&disk, &[("hdds.datanode.fill.rate.window", "1s")]);
+    let mut growing = File::create(disk.path().join("growing")).unwrap();
+    let grow = || growing.write_all(&vec![1; 64 << 10]).unwrap();
+    cluster
+        .doctor()
+        .finds_during("disk_filling", &[&name, "will be full in", "a day"], grow);
+    cluster.doctor().clears("disk_filling");
+}

@@ -1,0 +1,15 @@
+//! `ozone doctor`: each test injects the fault of one rule into real processes, and prints the time to the finding.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod clients;
+#[path = "../history/failover/clock.rs"]
+mod clock;
+mod command;
+mod containers;
+mod datanodes;
+mod disks;
+mod fixture;
+mod services;
+mod space;
+mod times;

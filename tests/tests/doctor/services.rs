@@ -1,0 +1,124 @@
+//! Faults of OMs and SCMs.
+
+use std::fs;
+
+use nix::sys::signal::Signal;
+use ozone_tests::freeze::Frozen;
+use ozone_tests::power::PowerDisk;
+use ozone_tests::{Daemon, Daemons};
+
+use crate::fixture::{Background, MIB, options, start};
+
+#[test]
+fn a_killed_om_and_a_paused_scm_leave_no_leader() {
+    let mut cluster = start(options(1));
+    let doctor = cluster.doctor();
+    cluster.kill9(Daemon::Om);
+    let om = cluster.property("ozone.om.address");
+    let found = doctor.finds("no_leader", &["No OM leads", om, "takes no connection"]);
+    assert_eq!(found.severity, "critical");
+    assert!(found.command.starts_with("systemctl start ozone-om "));
+    cluster.start_one(Daemon::Om);
+    doctor.clears("no_leader");
+
+    cluster.signal(Daemon::Scm, Signal::SIGSTOP);
+    let found = doctor.finds("no_leader", &["No SCM leads", "paused"]);
+    assert!(found.command.starts_with("systemctl restart ozone-scm "));
+    cluster.signal(Daemon::Scm, Signal::SIGCONT);
+    doctor.clears("no_leader");
+}
+
+#[test]
+fn a_killed_leader_of_three_oms_is_out_of_service() {
+    let mut cluster = Daemons::with_oms(options(1), 3);
+    let (doctor, leader) = (cluster.doctor(), cluster.om_leader());
+    cluster.kill9(Daemon::OmNode(leader));
+    let name = format!(
+        "OM om{leader} at {}",
+        cluster.om_property("ozone.om.address", leader)
+    );
+    let found = doctor.finds("member_down", &[&name, "takes no connection"]);
+    assert_eq!(found.severity, "warning");
+    cluster.spawn(Daemon::OmNode(leader));
+    doctor.clears("member_down");
+}
+
+/// Starts a cluster whose OM has its log on `disk`.
+fn with_om_log_on(disk: &PowerDisk) -> Daemons {
+    let mut cluster = Daemons::new(options(1));
+    cluster.set(
+        "ozone.om.ratis.storage.dir",
+        disk.path().join("log").to_str().unwrap(),
+    );
+    cluster.start_servers();
+    cluster
+}
+
+#[test]
+fn a_frozen_disk_stalls_the_log_of_an_om() {
+    let disk = PowerDisk::new();
+    let cluster = with_om_log_on(&disk);
+    let frozen = Frozen::new(&disk);
+    let _change = Background::start(cluster.command(&["sh", "volume", "create", "vol"]));
+    let (om, path) = (cluster.property("ozone.om.address"), disk.path());
+    cluster
+        .doctor()
+        .finds("log_stalled", &[om, "hangs", path.to_str().unwrap()]);
+    drop(frozen);
+    cluster.doctor().clears("log_stalled");
+}
+
+#[test]
+fn a_filled_disk_under_the_log_of_an_om_is_nearly_full() {
+    let disk = PowerDisk::sized(200 * MIB);
+    let cluster = with_om_log_on(&disk);
+    disk.fill_until_free(32 * MIB);
+    let (om, path) = (cluster.property("ozone.om.address"), disk.path());
+    let found = cluster
+        .doctor()
+        .finds("metadata_disk_full", &[om, path.to_str().unwrap()]);
+    assert_eq!(found.severity, "critical");
+    assert!(cluster.doctor().follow(&found).contains("ballast"));
+}
+
+#[test]
+fn an_om_that_is_marked_as_diverged_is_named_until_it_has_a_new_copy() {
+    let mut cluster = Daemons::with_oms(options(1), 3);
+    // Without a leader to copy from, the mark stays.
+    (1..=3).for_each(|n| cluster.kill9(Daemon::OmNode(n)));
+    fs::write(cluster.om_dir(2).join("db.checkpoints/diverged"), "").unwrap();
+    cluster.spawn(Daemon::OmNode(2));
+    cluster
+        .doctor()
+        .finds("replica_diverged", &["OM om2 ", "checksum"]);
+    [1, 3]
+        .into_iter()
+        .for_each(|n| cluster.spawn(Daemon::OmNode(n)));
+    cluster.doctor().clears("replica_diverged");
+}
+
+#[test]
+fn safe_mode_is_named_with_its_reason() {
+    let mut cluster = start(options(1));
+    let doctor = cluster.doctor();
+    cluster.succeed(&["admin", "safemode", "enter"]);
+    doctor.cures(&doctor.finds("safe_mode", &["administrator"]));
+
+    cluster.kill9(Daemon::Datanode(1));
+    cluster.kill9(Daemon::Scm);
+    cluster.spawn(Daemon::Scm);
+    let found = doctor.finds("safe_mode", &["0 of 1 datanodes"]);
+    // To force the exit would not bring the datanode back.
+    assert!(!found.command.contains("exit"), "{found:?}");
+    doctor.follow(&found);
+    cluster.start_one(Daemon::Datanode(1));
+    doctor.clears("safe_mode");
+}
+
+#[test]
+fn a_stopped_replication_manager_is_started_by_the_named_command() {
+    let cluster = start(options(1));
+    let doctor = cluster.doctor();
+    cluster.succeed(&["admin", "replicationmanager", "stop"]);
+    doctor.cures(&doctor.finds("replication_stopped", &["replicationmanager stop"]));
+}

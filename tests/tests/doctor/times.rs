@@ -1,0 +1,87 @@
+//! Clocks that differ, and certificates that expire.
+
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, Daemons};
+
+use crate::clock::{Clock, build_library};
+use crate::fixture::{TIMEOUT, datanode, options, start};
+
+/// Starts a server with a clock of its own.
+fn start_with_clock(cluster: &mut Daemons, server: Daemon) -> Clock {
+    build_library(cluster.dir());
+    let mut command = cluster.daemon_command(server);
+    let clock = Clock::preload(&mut command, cluster.dir(), &server.to_string());
+    cluster.spawn_command(server, command);
+    wait_for(TIMEOUT, || cluster.ready(server));
+    clock
+}
+
+/// Starts SCM with security on, and formats the OM.
+fn secure_scm(properties: &[(&'static str, &'static str)]) -> Daemons {
+    let mut options = options(1);
+    options.properties.push(("ozone.security.enabled", "true"));
+    options.properties.extend(properties);
+    let mut cluster = Daemons::new(options);
+    cluster.start_secure_scm();
+    cluster.succeed(&["om", "--init"]);
+    cluster
+}
+
+#[test]
+fn the_datanode_whose_clock_is_set_back_is_named() {
+    let mut cluster = start(options(1));
+    cluster.kill9(Daemon::Datanode(1));
+    let (clock, doctor) = (
+        start_with_clock(&mut cluster, Daemon::Datanode(1)),
+        cluster.doctor(),
+    );
+    clock.shift(-2);
+    doctor.finds(
+        "clock_skew",
+        &[&datanode(&cluster, 1), "behind", "synchronise"],
+    );
+    clock.shift(0);
+    doctor.clears("clock_skew");
+}
+
+#[test]
+fn a_certificate_that_is_not_renewed_in_time_is_named() {
+    let mut cluster = secure_scm(&[
+        ("hdds.x509.default.duration", "6d"),
+        ("hdds.x509.renew.grace.duration", "1h"),
+    ]);
+    let (clock, doctor) = (start_with_clock(&mut cluster, Daemon::Om), cluster.doctor());
+    doctor.clears("certificate_expiry");
+    clock.shift(5 * 24);
+    let om = cluster.property("ozone.om.address");
+    doctor.finds("certificate_expiry", &[om, "not been renewed"]);
+}
+
+#[test]
+fn an_authority_that_expires_within_weeks_is_named() {
+    let cluster = secure_scm(&[
+        ("hdds.x509.max.duration", "30d"),
+        ("hdds.x509.default.duration", "10d"),
+    ]);
+    let doctor = cluster.doctor();
+    doctor.follow(&doctor.finds(
+        "certificate_expiry",
+        &["authority", "hdds.x509.max.duration"],
+    ));
+}
+
+#[test]
+fn an_ordinary_user_gets_the_exit_code_for_unknown() {
+    let mut cluster = secure_scm(&[]);
+    let file = cluster.dir().join("daemon.pem").display().to_string();
+    cluster.succeed(&["admin", "cert", "client", "daemon", &file]);
+    cluster.set("ozone.security.client.certificate.file", &file);
+    let output = wait_for(TIMEOUT, || match cluster.doctor().run(&[]) {
+        output if output.status.code() == Some(3) => Ok(output),
+        output => Err(format!("{output:?}")),
+    });
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("administrator"),
+        "{output:?}"
+    );
+}
