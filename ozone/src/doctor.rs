@@ -17,6 +17,10 @@ use crate::output;
 const WARNING: u8 = 1;
 const CRITICAL: u8 = 2;
 const UNKNOWN: u8 = 3;
+const ADDRESS_KEYS: [[&str; 2]; 2] = [
+    ["ozone.om.address", "ozone.om.service.ids"],
+    ["ozone.scm.client.address", "ozone.scm.service.ids"],
+];
 const SCAN_SECONDS: u32 = 60;
 
 /// Arguments of `ozone doctor`.
@@ -42,10 +46,23 @@ pub(crate) async fn observe(probe: &Probe) -> Result<Observation, String> {
     let seen = probe.observe().await;
     match seen.denial() {
         Some(denial) => Err(format!(
-            "only administrators may inspect the cluster: {denial}"
+            "the servers refuse this caller, which needs the security settings of the cluster and an administrator's certificate: {denial}"
         )),
         None => Ok(seen),
     }
+}
+
+/// Exits for a usage error. clap's exit code would mean "critical" to a monitor.
+pub(crate) fn exit_for_usage(error: &clap::Error) -> ExitCode {
+    let usage = error
+        .get(clap::error::ContextKind::Usage)
+        .map(ToString::to_string);
+    let is_of_doctor = usage.is_some_and(|usage| usage.contains(" doctor"));
+    if !(is_of_doctor && error.use_stderr()) {
+        error.exit();
+    }
+    eprint!("{error}");
+    ExitCode::from(UNKNOWN)
 }
 
 /// Reports that the state of the cluster could not be found out.
@@ -84,8 +101,15 @@ fn paragraph(finding: &Finding) -> String {
 }
 
 pub(crate) async fn run(args: &DoctorArgs, config: Config) -> ExitCode {
+    let is_configured = |keys: &[&str; 2]| keys.iter().any(|key| config.is_set(key));
+    let unset = ADDRESS_KEYS.iter().find(|keys| !is_configured(keys));
     let diagnosed = async {
         let diagnosis = Diagnosis::of(&observe_all(&probe(config).await?).await?);
+        if let (Some([key, _]), Some(Severity::Critical)) = (unset, diagnosis.severity()) {
+            eprintln!(
+                "ozone: {key} has its default value. For another cluster, set OZONE_CONF_DIR (for `ozone up`: DIR/conf)."
+            );
+        }
         let findings: String = diagnosis.findings.iter().map(paragraph).collect();
         output::either(
             args.json,

@@ -138,7 +138,10 @@ fn main() -> ExitCode {
         return mount_helper::run(line);
     }
     let mut sets = leading_sets(&line);
-    let mut args = Args::parse_from(admin::expand_options(escape_fs_args(line)));
+    let mut args = match Args::try_parse_from(admin::expand_options(escape_fs_args(line))) {
+        Ok(args) => args,
+        Err(error) => return doctor::exit_for_usage(&error),
+    };
     sets.append(&mut args.sets);
     args.sets = sets;
     let runtime = match tokio::runtime::Builder::new_multi_thread()

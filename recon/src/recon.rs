@@ -238,6 +238,8 @@ impl Recon {
                 .count();
             metrics::gauge!(metric::RECON_FINDINGS, "rule" => rule, "severity" => severity.as_str()).set(count as f64);
         }
+        // Without SCM these figures are unknown, not 0.
+        let known = |value: f64| seen.status().map_or(f64::NAN, |_| value);
         let space = seen.storage();
         let kinds = ["capacity", "blocks", "metadata", "logs", "reserved", "free"].into_iter();
         for (kind, bytes) in kinds.zip([
@@ -248,14 +250,14 @@ impl Recon {
             space.reserved,
             space.free,
         ]) {
-            metrics::gauge!(metric::RECON_STORAGE_BYTES, "kind" => kind).set(bytes as f64);
+            metrics::gauge!(metric::RECON_STORAGE_BYTES, "kind" => kind).set(known(bytes as f64));
         }
         for state in ["HEALTHY", "STALE", "DEAD"] {
             let count = seen
                 .datanodes()
                 .filter(|node| node.0.health == state)
                 .count();
-            metrics::gauge!(metric::RECON_DATANODES, "state" => state).set(count as f64);
+            metrics::gauge!(metric::RECON_DATANODES, "state" => state).set(known(count as f64));
         }
         metrics::gauge!(metric::RECON_LAG_SECONDS).set(self.lag());
     }

@@ -19,7 +19,7 @@ use ozone_proto::scm::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{ApiError, Call, Result, files, key_name, parse_body, within_deadline};
+use super::{ApiError, Call, Result, key_name, parse_body, restore, within_deadline};
 
 /// How long a reply waits until Recon shows the change.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -124,6 +124,11 @@ async fn perform(call: &Call, action: Action) -> Result<Value> {
     use NodeOperationalState::{Decommissioning, EnteringMaintenance, InService};
     let scm = || call.visitor.check_administrator().and_then(|()| call.scm());
     let set_state = async |datanode, state: NodeOperationalState, hours: Option<f64>| {
+        if hours.is_some_and(|hours| hours <= 0.0) {
+            return Err(ApiError::invalid(
+                "hours must be above 0: leave it out for a maintenance without an end",
+            ));
+        }
         let duration_ms = (hours.unwrap_or(0.0) * HOUR_MS).ceil() as u64;
         let request = SetOperationalStateRequest {
             datanodes: vec![datanode],
@@ -185,7 +190,7 @@ async fn at_om(client: &Client, action: Action) -> Result<Value> {
             path,
             snapshot,
             replace,
-        } => files::restore(client, key_name(&path), &snapshot, replace).await?,
+        } => restore::file(client, key_name(&path), &snapshot, replace).await?,
         Action::CreateSnapshot { path, name } => drop(
             objects
                 .create_snapshot(

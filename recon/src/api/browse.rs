@@ -95,6 +95,14 @@ async fn in_bucket(
         limit: LISTED,
     };
     let page = objects.list_objects(volume, bucket, &request).await?;
+    let is_flat = objects
+        .info_bucket(volume, bucket)
+        .await
+        .is_ok_and(|info| info.bucket_layout() == BucketLayoutProto::ObjectStore);
+    if !is_flat && !key.is_empty() && page.objects.is_empty() && page.common_prefixes.is_empty() {
+        // Tells an empty directory from a missing one.
+        objects.head_object(KeyName { key: &full, ..name }).await?;
+    }
     let own_name = |listed: &str| {
         listed
             .strip_prefix(&full)
@@ -121,10 +129,6 @@ async fn in_bucket(
         listed => listed?,
     };
     snapshots.sort_by_key(|it| it.creation_time());
-    let is_flat = objects
-        .info_bucket(volume, bucket)
-        .await
-        .is_ok_and(|info| info.bucket_layout() == BucketLayoutProto::ObjectStore);
     Ok(json!({
         "entries": directories.chain(files).collect::<Vec<_>>(),
         "next": page.more().then(|| String::from_utf8_lossy(page.last()).into_owned()),
@@ -222,6 +226,9 @@ pub(super) async fn diff(call: Call) -> Result<Value> {
         from: call.text("from"),
         to: call.text("to"),
     };
+    if pair.from == pair.to {
+        return Ok(json!({ "changes": [], "more": false }));
+    }
     client.objects().submit_snapshot_diff(pair).await?;
     for _ in 0..DIFF_POLLS {
         let response = client

@@ -3,22 +3,17 @@
 use std::io;
 
 use axum::body::{Body, Bytes};
-use axum::http::{HeaderName, header};
+use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, TryStreamExt};
-use ozone_client::namespace::location_of;
-use ozone_client::objects::AclTarget;
 use ozone_client::objects::{KeyName, NewKey};
-use ozone_client::{Client, ClientError};
 use ozone_client::{FileReader, Objects};
 use ozone_common::http::json_response;
 use ozone_common::request::{begin_traced, carry};
-use ozone_proto::namespace::{InodeRow, SetAttrRequest};
-use ozone_proto::native_acl::AclEdit;
-use ozone_proto::om::ozone_obj::ObjectType;
+use ozone_proto::namespace::InodeRow;
 use tokio_util::io::StreamReader;
 
-use super::browse::{in_snapshot, is_denial};
+use super::browse::in_snapshot;
 use super::{ApiError, Call, Result, key_name};
 
 const PIECE_BYTES: u64 = 1 << 20;
@@ -34,7 +29,7 @@ const IMAGES: [(&str, &str); 5] = [
 ];
 
 /// Opens a file in a snapshot, or with an empty name the current one.
-async fn open(
+pub(super) async fn open(
     objects: &Objects,
     name: KeyName<'_>,
     snapshot: &str,
@@ -53,94 +48,19 @@ async fn open(
     ))
 }
 
-/// Copies a file of a snapshot to its old place, where its content appears as a whole. As with `cp -a`, it keeps the
-/// attributes that the visitor may set; set-uid and set-gid are dropped.
-pub(super) async fn restore(
-    client: &Client,
-    name: KeyName<'_>,
-    snapshot: &str,
-    replace: bool,
-) -> Result<()> {
-    let objects = client.objects();
-    let (reader, old) = open(objects, name, snapshot).await?;
-    // Private until it has its owner and its ACLs.
-    let new = NewKey {
-        mode: Some(0o600),
-        if_absent: !replace,
-        metadata: old.metadata.clone(),
-        tags: old.tags.clone(),
-        ..NewKey::default()
-    };
-    let size = reader.size();
-    objects
-        .put_key(name, StreamReader::new(content(reader, 0, size)), new)
-        .await?;
-    let inode = objects.head_object(name).await?.inode;
-    // The keys of an object store have no location, and only an ACL.
-    let location = inode.as_ref().and_then(|inode| location_of(inode).ok());
-    let set = async |change: SetAttrRequest| match location {
-        Some(location) => unless_denied(
-            client
-                .namespace()
-                .set_attr(SetAttrRequest {
-                    r#ref: Some(location.clone()),
-                    ..change
-                })
-                .await,
-        ),
-        None => Ok(()),
-    };
-    let none = SetAttrRequest::default;
-    set(SetAttrRequest {
-        gid: Some(old.gid),
-        ..none()
-    })
-    .await?;
-    set(SetAttrRequest {
-        uid: Some(old.uid),
-        owner_name: old.owner.clone(),
-        ..none()
-    })
-    .await?;
-    for xattr in &old.xattrs {
-        set(SetAttrRequest {
-            set_xattrs: vec![xattr.clone()],
-            ..none()
-        })
-        .await?;
-    }
-    if !old.acls.is_empty() || location.is_none() {
-        let (key, kind) = (in_snapshot(snapshot, name.key), ObjectType::Key);
-        let copied = async {
-            let (entries, _) = objects
-                .acl(AclTarget {
-                    kind,
-                    name: KeyName { key: &key, ..name },
-                })
-                .await?;
-            objects
-                .edit_acl(AclTarget { kind, name }, AclEdit::Set(&entries))
-                .await
-        };
-        unless_denied(copied.await)?;
-    }
-    set(SetAttrRequest {
-        mode: Some(old.mode & 0o777),
-        mtime_ns: Some(old.mtime_ns),
-        ..none()
-    })
-    .await
-}
-
-fn unless_denied<T>(outcome: std::result::Result<T, ClientError>) -> Result<()> {
-    match outcome {
-        Err(error) if !is_denial(&error) => Err(error.into()),
-        _ => Ok(()),
+/// Fails with 409 if the name is taken. The commit checks that too, but only after all content is stored.
+pub(super) async fn check_absent(objects: &Objects, name: KeyName<'_>) -> Result<()> {
+    match objects.head_object(name).await {
+        Ok(_) => Err(ApiError::new(
+            StatusCode::CONFLICT,
+            format!("{} exists", name.key),
+        )),
+        Err(_) => Ok(()),
     }
 }
 
 /// Reads the bytes from `start` to `end`.
-fn content(
+pub(super) fn content(
     reader: FileReader,
     start: u64,
     end: u64,
@@ -210,7 +130,14 @@ pub(super) async fn upload(call: Call, body: Body) -> Result<Response> {
             if_absent: !call.parsed("replace", false)?,
             ..NewKey::default()
         };
-        let source = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
+        let mut source = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
+        if new.if_absent
+            && let Err(exists) = check_absent(client.objects(), name).await
+        {
+            // A browser reads no reply before it has sent the whole body.
+            let _ = tokio::io::copy(&mut source, &mut tokio::io::sink()).await;
+            return Err(exists);
+        }
         let size = client.objects().put_key(name, source, new).await?;
         Ok(json_response(serde_json::json!({ "size": size })))
     };

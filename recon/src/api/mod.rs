@@ -11,6 +11,7 @@ mod keys;
 mod live;
 mod namespace;
 mod people;
+mod restore;
 
 use std::collections::HashMap;
 use std::str::FromStr;

@@ -70,6 +70,7 @@ fn the_text_has_problem_cause_effect_and_command_and_the_exit_code_follows_the_w
     );
     let unreadable = doctor.run(&["--set", "ozone.om.address=:::"]);
     assert_eq!(unreadable.status.code(), Some(3), "{unreadable:?}");
+    assert_eq!(doctor.run(&["--bogus"]).status.code(), Some(3));
 }
 
 /// Writes files through one mount, and reads and deletes them through the other.

@@ -6,7 +6,6 @@ use std::os::unix::fs::PermissionsExt;
 use base64::Engine;
 use nix::sys::signal::Signal;
 use ozone_tests::content::write_durably;
-use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, Daemon, DaemonOptions, Daemons};
 use serde_json::{Value, json};
@@ -14,7 +13,7 @@ use serde_json::{Value, json};
 use crate::fixture::{Api, TIMEOUT, json, succeed, with_recon};
 
 /// Exists on every Debian system.
-const USER: &str = "daemon";
+pub(crate) const USER: &str = "daemon";
 const CLUSTER_PATHS: [&str; 8] = [
     "clusterState",
     "findings",
@@ -26,7 +25,7 @@ const CLUSTER_PATHS: [&str; 8] = [
     "/conf",
 ];
 
-fn create_key(cluster: &Cluster, user: &str) -> [String; 2] {
+pub(crate) fn create_key(cluster: &Cluster, user: &str) -> [String; 2] {
     parse_key(&succeed(cluster, &["s3", "createkey", "--user", user]))
 }
 
@@ -37,7 +36,7 @@ fn parse_key(printed: &str) -> [String; 2] {
     [(); 2].map(|()| values.next().unwrap())
 }
 
-fn sign_in(guest: &Api, [key, secret]: &[String; 2]) -> Api {
+pub(crate) fn sign_in(guest: &Api, [key, secret]: &[String; 2]) -> Api {
     let body = json!({ "accessKey": key, "secret": secret }).to_string();
     let response = wait_for(TIMEOUT, || {
         match guest
@@ -65,7 +64,7 @@ fn as_tool(guest: &Api, key: &[String; 2]) -> Api {
     guest.with("authorization", &format!("Basic {encoded}"))
 }
 
-fn act(api: &Api, action: &Value) -> u16 {
+pub(crate) fn act(api: &Api, action: &Value) -> u16 {
     api.send("POST", "actions", action.to_string()).status
 }
 
@@ -244,59 +243,4 @@ fn while_the_om_hangs_a_known_key_still_reads_the_findings_but_changes_nothing()
     assert_eq!(act(&root, &start), 503);
     tool.until("findings", |reply| reply["state"] == "critical");
     assert_eq!(tool.status("/prom"), 200);
-}
-
-#[test]
-fn a_restored_file_has_its_old_owner_rights_and_time() {
-    let cluster = with_recon(1, &[]);
-    let (bucket, root) = (
-        cluster.bucket("vol", "bucket"),
-        sign_in(&Api::of(&cluster), &create_key(&cluster, "root")),
-    );
-    let describe = || {
-        run(
-            &bucket,
-            "sh",
-            &[
-                "-c",
-                "stat -c '%U %G %a %y' file && getfattr -d file && cat file",
-            ],
-        ) + &cluster.sh("key getacl vol/bucket/file")
-            + &cluster.sh("key getacl vol/flat/file")
-    };
-    run(
-        &bucket,
-        "sh",
-        &[
-            "-c",
-            "echo old > file && setfattr -n user.note -v kept file && chmod 640 file && chown daemon: file && touch -d 2020-02-02 file",
-        ],
-    );
-    cluster.sh("key addacl -a user:ann:r vol/bucket/file");
-    cluster.sh("bucket create vol/flat --layout OBJECT_STORE");
-    assert_eq!(
-        root.send("PUT", "file?path=/vol/flat/file", "old\n").status,
-        200
-    );
-    let before = describe();
-    for name in ["bucket", "flat"] {
-        cluster.sh(&format!("snapshot create vol/{name} before"));
-        assert_eq!(
-            root.send(
-                "PUT",
-                &format!("file?path=/vol/{name}/file&replace=true"),
-                "new"
-            )
-            .status,
-            200
-        );
-        let restore = |replace| json!({ "action": "restore", "path": format!("/vol/{name}/file"), "snapshot": "before", "replace": replace });
-        assert_eq!(
-            [false, true].map(|replace| act(&root, &restore(replace))),
-            [409, 200],
-            "{name}"
-        );
-        assert_eq!(cluster.sh(&format!("key cat vol/{name}/file")), "old\n");
-    }
-    assert_eq!(describe(), before);
 }

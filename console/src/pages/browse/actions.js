@@ -6,6 +6,7 @@ import { amend } from '../../route.js';
 import { ask } from '../../ui/dialogs.jsx';
 
 const CONFLICT = 409;
+const NO_SPACE = 507;
 const nameField = (value) => ({ name: 'name', label: 'Name', value, pattern: '[^\\/]+', title: 'A name without a slash' });
 
 export const create = (place) => ask({
@@ -29,12 +30,15 @@ export const trash = (place, name) => ask({
   text: 'It moves to the directory .Trash of its bucket.',
   confirm: 'Move to trash',
   danger: true,
-  run: () => act({ action: 'trash', path: place.child(name) }).then(({ path }) => `Moved to ${path}.`),
+  run: () => act({ action: 'trash', path: place.child(name) }).then(({ path }) => `Moved to ${path}.`, (error) => {
+    if (error.status !== NO_SPACE) throw error;
+    deleteForGood(place, { name }, 'The quota leaves no room for the trash. ');
+  }),
 });
 
-export const deleteForGood = (place, { name, isDirectory }) => ask({
+export const deleteForGood = (place, { name, isDirectory }, reason = '') => ask({
   title: `Delete ${name} for good`,
-  text: isDirectory ? `The ${place.childKind} must be empty.` : 'It does not go to the trash. Only a snapshot can bring it back.',
+  text: isDirectory ? `The ${place.childKind} must be empty.` : `${reason}It does not go to the trash. Only a snapshot can bring it back.`,
   confirm: 'Delete for good',
   danger: true,
   run: () => act({ action: 'delete', path: place.child(name) }).then(() => `Deleted ${name}.`),
@@ -53,7 +57,7 @@ export function restore(place, name, replace = false) {
   ask({
     title: `Restore ${name}`,
     text: replace
-      ? `${place.child(name)} exists. Its current content is replaced by that of the snapshot ${place.snapshot}.`
+      ? `${place.child(name)} exists. It is replaced by a copy from the snapshot ${place.snapshot}. Other hard links keep the current content.`
       : `The file is copied from the snapshot ${place.snapshot} to ${place.child(name)}.`,
     confirm: replace ? 'Replace' : 'Restore',
     danger: replace,

@@ -102,7 +102,7 @@ fn restart(member: &Member) -> String {
         "restart"
     };
     format!(
-        "systemctl {verb} ozone-{}   # on the host of {member}",
+        "systemctl {verb} ozone-{}   # on the host of {member}; or start `ozone up` again",
         member.service.word()
     )
 }

@@ -1,16 +1,15 @@
 //! A server runs another release than this one.
 
-use crate::cluster::{Failure, Observation};
+use crate::cluster::{Failure, Member, Observation, Service};
 use crate::doctor::Finding;
-use crate::doctor::Severity::Notice;
+use crate::doctor::Severity::{Notice, Warning};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let members = seen.members().filter_map(|member| match &member.report {
-        Ok(report) => Some((member.to_string(), report.server.as_ref())),
-        Err(failure) => (*failure == Failure::Old).then(|| (member.to_string(), None)),
-    });
+    let members = seen
+        .replicas()
+        .map(|(member, report)| (member.to_string(), report.server.as_ref()));
     let datanodes = seen
         .datanodes()
         .filter(|node| node.0.heard && !node.is_silent());
@@ -34,5 +33,18 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 .effect("features that all servers must support stay off, and this report may lack some of its problems")
                 .command(format!("apt install ./ozone_*.deb && systemctl restart 'ozone-*'   # on the host of {name}"))
         })
+        .chain(seen.members().filter(|member| member.report == Err(Failure::Old)).map(without_report))
         .collect()
+}
+
+/// A wrong port gives the same answer, and must not pass for a healthy cluster.
+fn without_report(member: &Member) -> Finding {
+    let key = match member.service {
+        Service::Om => "ozone.om.address",
+        Service::Scm => "ozone.scm.client.address",
+    };
+    Finding::new(Warning, format!("{member} answers, but has no report"))
+        .cause("it runs an older release, and an upgrade is not finished; or another service has this port")
+        .effect("this report lacks its problems")
+        .command(format!("ozone getconf confKey {key}   # if that is right, upgrade the server"))
 }

@@ -21,7 +21,9 @@ fn of_bucket(quota: &QuotaReport) -> Finding {
         true => (|count| counted(count, "name"), "namespace", "names"),
         false => (size, "space", "space"),
     };
-    let (severity, state, effect) = match quota.used >= quota.limit {
+    // A refused write leaves a little space.
+    let slack = if quota.of_names { 0 } else { quota.limit / 100 };
+    let (severity, state, effect) = match quota.used >= quota.limit - slack {
         true => (
             Warning,
             "has reached",

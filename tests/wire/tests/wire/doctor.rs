@@ -48,6 +48,6 @@ fn an_om_without_the_service_for_reports_is_old_and_not_down() {
     let found = cluster
         .doctor()
         .finds("old_server", &[&address, "an older release", "upgrade"]);
-    assert_eq!(found.severity, "notice");
+    assert_eq!(found.severity, "warning");
     cluster.doctor().clears("member_down");
 }

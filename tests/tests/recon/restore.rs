@@ -1,0 +1,119 @@
+//! Restoring a file from a snapshot.
+
+use std::fs;
+
+use ozone_tests::shell::run;
+use serde_json::json;
+
+use crate::fixture::{Api, succeed, with_recon};
+use crate::sign_in::{USER, act, create_key, sign_in};
+
+#[test]
+fn a_restored_file_has_its_old_owner_rights_and_time() {
+    let cluster = with_recon(1, &[]);
+    let (bucket, root) = (
+        cluster.bucket("vol", "bucket"),
+        sign_in(&Api::of(&cluster), &create_key(&cluster, "root")),
+    );
+    let describe = || {
+        run(
+            &bucket,
+            "sh",
+            &[
+                "-c",
+                "stat -c '%U %G %a %y' file && getfattr -d file && cat file",
+            ],
+        ) + &cluster.sh("key getacl vol/bucket/file")
+            + &cluster.sh("key getacl vol/flat/file")
+    };
+    run(
+        &bucket,
+        "sh",
+        &[
+            "-c",
+            "echo old > file && setfattr -n user.note -v kept file && chmod 640 file && chown daemon: file && touch -d 2020-02-02 file",
+        ],
+    );
+    cluster.sh("key addacl -a user:ann:r vol/bucket/file");
+    cluster.sh("bucket create vol/flat --layout OBJECT_STORE");
+    assert_eq!(
+        root.send("PUT", "file?path=/vol/flat/file", "old\n").status,
+        200
+    );
+    let before = describe();
+    for name in ["bucket", "flat"] {
+        cluster.sh(&format!("snapshot create vol/{name} before"));
+        assert_eq!(
+            root.send(
+                "PUT",
+                &format!("file?path=/vol/{name}/file&replace=true"),
+                "new"
+            )
+            .status,
+            200
+        );
+        let restore = |replace| json!({ "action": "restore", "path": format!("/vol/{name}/file"), "snapshot": "before", "replace": replace });
+        assert_eq!(
+            [false, true].map(|replace| act(&root, &restore(replace))),
+            [409, 200],
+            "{name}"
+        );
+        assert_eq!(cluster.sh(&format!("key cat vol/{name}/file")), "old\n");
+    }
+    assert_eq!(describe(), before);
+}
+
+#[test]
+fn a_file_that_is_restored_into_a_deleted_private_directory_stays_private() {
+    let cluster = with_recon(1, &["ozone.security.enabled=true"]);
+    let (guest, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
+    run(
+        &bucket,
+        "sh",
+        &[
+            "-c",
+            "chmod 1777 . && mkdir -p private/sub && echo secret > private/sub/file && chmod 700 private && chown -R bin: private",
+        ],
+    );
+    let describe = || {
+        run(
+            &bucket,
+            "stat",
+            &[
+                "-c",
+                "%U %G %a",
+                "private",
+                "private/sub",
+                "private/sub/file",
+            ],
+        )
+    };
+    let before = describe();
+    succeed(
+        &cluster,
+        &["sh", "snapshot", "create", "vol/bucket", "before"],
+    );
+    fs::remove_dir_all(bucket.join("private")).unwrap();
+    let [root, user] = ["root", USER].map(|user| sign_in(&guest, &create_key(&cluster, user)));
+    assert_eq!(root.status("browse?path=/vol/bucket/private"), 404);
+    let path = "/vol/bucket/private/sub/file";
+    assert_eq!(
+        act(
+            &root,
+            &json!({ "action": "restore", "path": path, "snapshot": "before" })
+        ),
+        200
+    );
+    assert_eq!(
+        [&root, &user].map(|api| api.status(&format!("file?path={path}"))),
+        [200, 403]
+    );
+    assert_eq!(describe(), before);
+    assert_eq!(
+        root.send("PUT", &format!("file?path={path}"), "other")
+            .status,
+        409
+    );
+    root.catch_up();
+    assert_eq!(root.get("keys/open/summary")["totalOpenKeys"], 0);
+}
