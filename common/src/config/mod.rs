@@ -327,10 +327,10 @@ mod tests {
     fn unknown_keys_fail_and_ignored_keys_warn() {
         let error = Config::from_pairs([("ozone.om.adress", "h")]).unwrap_err();
         assert!(error.to_string().contains("ozone.om.address"), "{error}");
-        let config = Config::from_pairs([("ozone.recon.http-address", "h:1")]).unwrap();
+        let config = Config::from_pairs([("ozone.recon.https-address", "h:1")]).unwrap();
         let warning = config.warning().unwrap();
-        assert!(warning.contains("ozone.recon.http-address"), "{warning}");
-        assert_eq!(config.get("ozone.recon.http-address"), Some("h:1"));
+        assert!(warning.contains("ozone.recon.https-address"), "{warning}");
+        assert_eq!(config.get("ozone.recon.https-address"), Some("h:1"));
     }
 
     #[test]
@@ -342,12 +342,12 @@ mod tests {
         assert_eq!(quiet.unwrap().warning(), None);
         let config = Config::from_pairs([
             ("ozone.client.checksum.type", "MD5"),
-            ("ozone.recon.db.dir", "/r"),
+            ("ozone.recon.om.db.dir", "/r"),
             ("ozone.om.address", "h:1"),
         ]);
         let warning = config.unwrap().warning().unwrap();
         assert!(warning.contains("ozone.client.checksum.type (command line)"));
-        assert!(warning.contains("ozone.recon.db.dir"), "{warning}");
+        assert!(warning.contains("ozone.recon.om.db.dir"), "{warning}");
         assert!(!warning.contains("ozone.om.address"), "{warning}");
     }
 

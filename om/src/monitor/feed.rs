@@ -255,7 +255,7 @@ mod tests {
                 (
                     tables::FILE,
                     key,
-                    rng.random_ratio(4, 5).then(|| vec![rng.random(); 8 << 10]),
+                    rng.random_ratio(4, 5).then(|| vec![rng.random(); 16 << 10]),
                 )
             };
             write(&store, index, (0..rows).map(random));

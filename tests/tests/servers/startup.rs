@@ -189,7 +189,7 @@ fn one_corrupt_pipeline_log_of_three_is_reported_and_tolerated() {
 fn unused_settings_warn_once() {
     let idle = [
         "ozone.client.checksum.type=MD5",
-        "ozone.recon.db.dir=/r",
+        "ozone.recon.om.db.dir=/r",
         "hdds.block.token.enabled=false",
     ];
     let set = idle.map(|pair| format!("--set={pair}"));

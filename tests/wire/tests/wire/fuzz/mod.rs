@@ -288,7 +288,7 @@ impl Fuzzer {
         let datanode = members.choose(rng).unwrap();
         let local = |key| format!("127.0.0.1:{}", cluster.property(key));
         match (verb.service().as_str(), rng.random_range(0..3)) {
-            (OM, _) => cluster.property("ozone.om.address").to_owned(),
+            (OM | "OmMonitorService", _) => cluster.property("ozone.om.address").to_owned(),
             (DATANODE, _) => datanode.address(CLIENT_PORT).unwrap(),
             ("RaftService", 0) | ("OzoneManagerPeerService", _) => local("ozone.om.ratis.port"),
             ("RaftService", 1) => local("ozone.scm.ratis.port"),
