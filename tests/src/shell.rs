@@ -27,10 +27,29 @@ impl Cluster {
         String::from_utf8(output.stderr).expect("text")
     }
 
+    /// Runs a command with the cluster's site file, asserts success, and returns its stdout.
+    pub fn succeed(&self, args: &[&str]) -> String {
+        let site = self.dir().join("conf/ozone-site.xml").display().to_string();
+        let output = self.ozone(&[&["--conf", &site], args].concat());
+        assert!(output.status.success(), "{args:?}: {output:?}");
+        String::from_utf8(output.stdout).expect("text")
+    }
+
+    /// Returns the access key and the secret of a new S3 key of `user`.
+    pub fn create_key(&self, user: &str) -> [String; 2] {
+        parse_key(&self.succeed(&["s3", "createkey", "--user", user]))
+    }
+
     fn run_sh(&self, line: &str) -> Output {
         let words: Vec<_> = ["sh"].into_iter().chain(line.split(' ')).collect();
         self.ozone(&words)
     }
+}
+
+/// Returns the access key and the secret in the output of `ozone s3 createkey`.
+pub fn parse_key(printed: &str) -> [String; 2] {
+    let mut values = printed.lines().filter_map(|line| line.split_once('='));
+    [(); 2].map(|()| values.next().expect("a key and a secret").1.to_owned())
 }
 
 /// Returns the errno of a call that must have failed.

@@ -10,7 +10,7 @@ use super::{ApiError, Call, Result, cluster, containers};
 use crate::cluster::{Datanode, Storage};
 use crate::mirror::{Node, Total};
 
-fn content(usage: Usage) -> Value {
+pub(super) fn content(usage: Usage) -> Value {
     json!({ "files": usage.names - usage.directories, "logical": usage.size, "withCopies": usage.space })
 }
 

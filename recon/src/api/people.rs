@@ -9,13 +9,15 @@ use ozone_proto::om::BucketInfo;
 use serde_json::{Value, json};
 
 use super::browse::is_denial;
-use super::{Call, PAGE, Result, key_name};
+use super::{Call, PAGE, Result, accounting, key_name};
 
 /// Each volume costs a request.
 const LISTED_VOLUMES: u32 = 100;
 
 fn owner(name: &str, usage: Usage) -> Value {
-    json!({ "name": name, "files": usage.names - usage.directories, "logical": usage.size, "withCopies": usage.space })
+    let mut owner = accounting::content(usage);
+    owner["name"] = name.into();
+    owner
 }
 
 /// The owners of files, with the groups that Recon's host knows. Other visitors than operators see only their own files.

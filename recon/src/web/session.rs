@@ -163,10 +163,7 @@ impl Sessions {
 
     /// Fails only for a wrong key. A session that has ended counts as none.
     pub(super) async fn identify(&self, app: &App, headers: &HeaderMap) -> Result<Visitor> {
-        let guest = Visitor {
-            is_open: !app.secure,
-            ..Visitor::default()
-        };
+        let guest = Visitor::guest(app);
         let Some(key) = basic_key(headers) else {
             let resumed = OptionFuture::from(session_id(headers).map(|id| self.resume(app, id)));
             return Ok(resumed.await.flatten().unwrap_or(guest));
@@ -205,8 +202,8 @@ impl Sessions {
         Some(Visitor {
             user: Some(session.user),
             token: Some(session.token),
-            is_open: !app.secure,
             is_unconfirmed,
+            ..Visitor::guest(app)
         })
     }
 
@@ -262,8 +259,7 @@ pub(super) async fn sign_in(
     let visitor = Visitor {
         user: Some(user),
         token: Some(token),
-        is_open: !app.secure,
-        is_unconfirmed: false,
+        ..Visitor::guest(&app)
     };
     Ok((
         [(header::SET_COOKIE, cookie)],
@@ -276,13 +272,9 @@ pub(super) async fn sign_out(State(app): State<Arc<App>>, headers: HeaderMap) ->
     if let Some(id) = session_id(&headers) {
         app.sessions.open.lock().remove(id);
     }
-    let guest = Visitor {
-        is_open: !app.secure,
-        ..Visitor::default()
-    };
     (
         [(header::SET_COOKIE, format!("{COOKIE}=; Path=/; Max-Age=0"))],
-        json_response(guest.to_json()),
+        json_response(Visitor::guest(&app).to_json()),
     )
         .into_response()
 }

@@ -41,6 +41,13 @@ pub(super) fn equal(a: &str, b: &str) -> bool {
 }
 
 impl Visitor {
+    pub(super) fn guest(app: &App) -> Self {
+        Self {
+            is_open: !app.secure,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn name(&self) -> Option<&str> {
         self.user.as_ref().map(|user| &*user.caller.user)
     }

@@ -63,20 +63,6 @@ fn install() -> TempDir {
     copy
 }
 
-/// Returns the access key and the secret of a new key of `user`, or of the administrator.
-fn create_key(cluster: &Cluster, user: Option<&str>) -> [String; 2] {
-    let site = cluster.dir().join("conf/ozone-site.xml");
-    let mut args = vec!["--conf", site.to_str().unwrap(), "s3", "createkey"];
-    args.extend(user.into_iter().flat_map(|user| ["--user", user]));
-    let done = cluster.ozone(&args);
-    assert!(done.status.success(), "{done:?}");
-    let printed = String::from_utf8(done.stdout).unwrap();
-    let mut values = printed
-        .lines()
-        .map(|line| line.split_once('=').unwrap().1.to_owned());
-    [(); 2].map(|()| values.next().unwrap())
-}
-
 /// Runs a script of `console/test` against a new cluster. With a `user`, security is on and the key is that user's.
 fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) {
     let copy = install();
@@ -87,7 +73,7 @@ fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) {
         recon: true,
         ..ClusterOptions::default()
     });
-    let [access_key, secret] = create_key(&cluster, user);
+    let [access_key, secret] = cluster.create_key(user.unwrap_or("root"));
     let printed = output(
         Command::new("node")
             .arg(copy.path().join("test").join(script))

@@ -18,14 +18,6 @@ pub(crate) fn with_recon(datanodes: u16, sets: &[&str]) -> Cluster {
     })
 }
 
-/// Runs a command with the cluster's site file, asserts success, and returns its stdout.
-pub(crate) fn succeed(cluster: &Cluster, args: &[&str]) -> String {
-    let site = cluster.dir().join("conf/ozone-site.xml");
-    let output = cluster.ozone(&[&["--conf", site.to_str().unwrap()], args].concat());
-    assert!(output.status.success(), "{args:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
-}
-
 pub(crate) fn json(response: &Response) -> Value {
     serde_json::from_slice(&response.body).unwrap_or_else(|_| panic!("not JSON: {}", response.text))
 }

@@ -5,15 +5,15 @@ use std::fs;
 use ozone_tests::shell::run;
 use serde_json::json;
 
-use crate::fixture::{Api, succeed, with_recon};
-use crate::sign_in::{USER, act, create_key, sign_in};
+use crate::fixture::{Api, with_recon};
+use crate::sign_in::{USER, act, sign_in};
 
 #[test]
 fn a_restored_file_has_its_old_owner_rights_and_time() {
     let cluster = with_recon(1, &[]);
     let (bucket, root) = (
         cluster.bucket("vol", "bucket"),
-        sign_in(&Api::of(&cluster), &create_key(&cluster, "root")),
+        sign_in(&Api::of(&cluster), &cluster.create_key("root")),
     );
     let describe = || {
         run(
@@ -89,12 +89,9 @@ fn a_file_that_is_restored_into_a_deleted_private_directory_stays_private() {
         )
     };
     let before = describe();
-    succeed(
-        &cluster,
-        &["sh", "snapshot", "create", "vol/bucket", "before"],
-    );
+    cluster.succeed(&["sh", "snapshot", "create", "vol/bucket", "before"]);
     fs::remove_dir_all(bucket.join("private")).unwrap();
-    let [root, user] = ["root", USER].map(|user| sign_in(&guest, &create_key(&cluster, user)));
+    let [root, user] = ["root", USER].map(|user| sign_in(&guest, &cluster.create_key(user)));
     assert_eq!(root.status("browse?path=/vol/bucket/private"), 404);
     let path = "/vol/bucket/private/sub/file";
     assert_eq!(

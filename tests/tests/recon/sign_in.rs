@@ -6,11 +6,12 @@ use std::os::unix::fs::PermissionsExt;
 use base64::Engine;
 use nix::sys::signal::Signal;
 use ozone_tests::content::write_durably;
+use ozone_tests::shell::parse_key;
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, Daemon, DaemonOptions, Daemons};
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use serde_json::{Value, json};
 
-use crate::fixture::{Api, TIMEOUT, json, succeed, with_recon};
+use crate::fixture::{Api, TIMEOUT, json, with_recon};
 
 /// Exists on every Debian system.
 pub(crate) const USER: &str = "daemon";
@@ -24,17 +25,6 @@ const CLUSTER_PATHS: [&str; 8] = [
     "namespace/summary?path=/",
     "/conf",
 ];
-
-pub(crate) fn create_key(cluster: &Cluster, user: &str) -> [String; 2] {
-    parse_key(&succeed(cluster, &["s3", "createkey", "--user", user]))
-}
-
-fn parse_key(printed: &str) -> [String; 2] {
-    let mut values = printed
-        .lines()
-        .map(|line| line.split_once('=').unwrap().1.to_owned());
-    [(); 2].map(|()| values.next().unwrap())
-}
 
 pub(crate) fn sign_in(guest: &Api, [key, secret]: &[String; 2]) -> Api {
     let body = json!({ "accessKey": key, "secret": secret }).to_string();
@@ -100,7 +90,7 @@ fn without_security_a_guest_only_reads_and_no_other_site_acts_for_a_user() {
         401
     );
 
-    let key = create_key(&cluster, "root");
+    let key = cluster.create_key("root");
     let wrong = json!({ "accessKey": key[0], "secret": "wrong" }).to_string();
     assert_eq!(
         guest
@@ -131,7 +121,7 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
         fs::set_permissions(bucket.join(name), fs::Permissions::from_mode(mode)).unwrap();
     }
     fs::File::open(&bucket).unwrap().sync_all().unwrap();
-    let keys = ["root", USER].map(|user| create_key(&cluster, user));
+    let keys = ["root", USER].map(|user| cluster.create_key(user));
     let [root, user] = [&keys[0], &keys[1]].map(|key| sign_in(&guest, key));
     let tool = as_tool(&guest, &keys[0]);
     root.catch_up();
@@ -212,7 +202,7 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
 #[test]
 fn a_session_expires() {
     let cluster = with_recon(1, &["ozone.recon.session.lifetime=1s"]);
-    let root = sign_in(&Api::of(&cluster), &create_key(&cluster, "root"));
+    let root = sign_in(&Api::of(&cluster), &cluster.create_key("root"));
     root.until("session", |session| session["user"].is_null());
     assert_eq!(
         act(&root, &json!({ "action": "create", "path": "/vol" })),

@@ -8,7 +8,7 @@ use ozone_tests::wait::{SetOnDrop, wait_for};
 use ozone_tests::{Cluster, ClusterOptions};
 use serde_json::Value;
 
-use crate::fixture::{TIMEOUT, succeed};
+use crate::fixture::TIMEOUT;
 
 /// Runs `watch` while a program rewrites the file `/vol/bucket/busy`.
 fn under_load(watch: impl FnOnce(&Cluster)) {
@@ -32,7 +32,7 @@ fn under_load(watch: impl FnOnce(&Cluster)) {
 fn top_shows_the_load_and_its_client_without_recon() {
     under_load(|cluster| {
         let frame = wait_for(TIMEOUT, || {
-            let frame = succeed(cluster, &["top", "-n", "1", "-d", "1s"]);
+            let frame = cluster.succeed(&["top", "-n", "1", "-d", "1s"]);
             let of_mount = frame.lines().find(|line| line.ends_with(" mount")).unwrap();
             match of_mount.trim_start().starts_with("0 ") || frame.contains("write 0 B/s") {
                 true => Err(frame),
@@ -55,10 +55,8 @@ fn a_profile_names_the_calls_and_the_file_that_take_the_time() {
     under_load(|cluster| {
         let mount = cluster.mountpoint();
         wait_for(TIMEOUT, || {
-            let printed = succeed(
-                cluster,
-                &["profile", mount.to_str().unwrap(), "-d", "500ms", "--json"],
-            );
+            let printed =
+                cluster.succeed(&["profile", mount.to_str().unwrap(), "-d", "500ms", "--json"]);
             let profile: Value = serde_json::from_str(&printed).unwrap();
             let syncs = profile["calls"]
                 .as_array()
@@ -69,15 +67,12 @@ fn a_profile_names_the_calls_and_the_file_that_take_the_time() {
                 .then_some(())
                 .ok_or(printed)
         });
-        let text = succeed(
-            cluster,
-            &[
-                "profile",
-                mount.join("vol").to_str().unwrap(),
-                "-d",
-                "100ms",
-            ],
-        );
+        let text = cluster.succeed(&[
+            "profile",
+            mount.join("vol").to_str().unwrap(),
+            "-d",
+            "100ms",
+        ]);
         assert!(text.contains("TOTAL MS"), "{text}");
         let elsewhere = cluster.scratch().join("local");
         fs::create_dir(&elsewhere).unwrap();
