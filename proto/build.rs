@@ -31,6 +31,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     )?;
     tonic_prost_build::configure()
         .bytes(".") // bulk data is shared, never copied
+        .skip_debug([".ozone.namespace.Secret"])
         .compile_fds(descriptors)?;
     Ok(())
 }

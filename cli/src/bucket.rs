@@ -4,6 +4,7 @@ use clap::builder::EnumValueParser;
 use clap::{Subcommand, ValueEnum};
 use ozone_client::objects::{BucketName, Page};
 use ozone_client::proto::Replication;
+use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
@@ -96,6 +97,9 @@ pub(crate) struct Create {
         value_parser = WithUsage(EnumValueParser::<Layout>::new())
     )]
     layout: Option<Layout>,
+    /// Encrypt each key with a secret that is dropped when the key is deleted
+    #[arg(short = 'g', long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    enforcegdpr: Option<bool>,
     /// Owner of the bucket (default: the current user)
     #[arg(short, long)]
     user: Option<String>,
@@ -167,7 +171,9 @@ impl Create {
         let (space, namespace) = (self.quota.space()?, self.quota.namespace()?);
         let client = shell.client(&address).await?;
         let user = &client.caller().user;
+        let gdpr = self.enforcegdpr == Some(true);
         let info = BucketInfo {
+            metadata: Vec::from_iter(gdpr.then(gdpr_flag)),
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
             storage_type: StorageTypeProto::Disk.into(),

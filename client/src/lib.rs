@@ -42,7 +42,7 @@ pub use session::{Session, WantedBuckets};
 
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {
-    pub use ozone_proto::{UNFENCED, hdds, om};
+    pub use ozone_proto::{UNFENCED, bucket, hdds, om};
 }
 
 /// A connection to a cluster, on behalf of one caller. Cheap to clone.

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use ozone_kv::{Db, Overlay, WriteTarget};
-use ozone_proto::bucket::OBJECT_STORE;
+use ozone_proto::bucket::ID_LIMIT;
 use ozone_proto::namespace::{
     BucketRow, Change, DirRef, Inode, InodeRow, OrphanRow, Replication, VolumeRow,
 };
@@ -210,7 +210,7 @@ impl Apply<'_> {
         self.rows.delete(table.0, key.to_vec());
     }
 
-    /// Allocates an object id. Ids start at 2, are never reused, and stay below the `OBJECT_STORE` flag bit.
+    /// Allocates an object id. Ids start at 2, are never reused, and stay below the flag bits of bucket ids.
     pub fn next_id(&mut self) -> Result<u64> {
         self.next_ids(1)
     }
@@ -218,7 +218,7 @@ impl Apply<'_> {
     /// Allocates `count` consecutive object ids and returns the first. Fails with `NO_SPACE` if the ids are exhausted.
     pub fn next_ids(&mut self, count: u64) -> Result<u64> {
         let next = first_unused_id(self)?;
-        if next.saturating_add(count) > OBJECT_STORE {
+        if next.saturating_add(count) > ID_LIMIT {
             let message = format!(
                 "cannot allocate {count} object ids from {next}: the id space is exhausted"
             );

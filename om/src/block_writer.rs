@@ -57,6 +57,7 @@ impl BlockWriter {
             local: location.local,
             offset: 0,
             bcsid: put,
+            secret: None,
         })
     }
 

@@ -77,13 +77,14 @@ fn join(map: &mut Vec<Extent>, at: usize) {
     }
 }
 
-/// Extends `left` by `right` if they are contiguous both in the file and in one block. Returns whether it did.
+/// Extends `left` by `right` if they are contiguous both in the file and in one block, under one secret. Returns
+/// whether it did.
 pub(crate) fn try_merge(left: &mut Extent, right: &Extent) -> bool {
     let reach = (end(left), left.length);
     let (Some(Source::Block(a)), Some(Source::Block(b))) = (&mut left.source, &right.source) else {
         return false;
     };
-    let one_block = (a.container, a.local) == (b.container, b.local);
+    let one_block = (a.container, a.local, a.secret) == (b.container, b.local, b.secret);
     if !one_block || (reach.0, a.offset.saturating_add(reach.1)) != (right.file_offset, b.offset) {
         return false;
     }
@@ -130,6 +131,7 @@ mod tests {
             local,
             offset,
             bcsid: 0,
+            secret: None,
         });
         Extent {
             file_offset,

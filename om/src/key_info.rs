@@ -1,7 +1,9 @@
 //! Converts volumes, buckets and inodes to the messages of Apache Ozone's client protocol.
 
+use ozone_proto::bucket::{GDPR_FLAG, gdpr_flag, is_gdpr};
 use ozone_proto::hdds::{
-    BlockId, ContainerBlockId, DefaultReplicationConfig, ReplicationFactor, ReplicationType,
+    BlockId, ContainerBlockId, DefaultReplicationConfig, KeyValue, ReplicationFactor,
+    ReplicationType,
 };
 use ozone_proto::namespace::{
     AclType, BucketRow, Extent, Inode, InodeKind, InodeRow, VolumeRow, extent::Source,
@@ -58,7 +60,7 @@ pub fn of(names: Names<'_>, row: InodeRow, inode_ref: Option<Inode>) -> KeyInfo 
         modification_time: ms(row.mtime_ns),
         latest_version: Some(0),
         etag: (!directory).then(|| etag::of(&row)),
-        metadata: etag::metadata(&row),
+        metadata: metadata(&row, inode_ref.as_ref()),
         tags: row.tags.clone(),
         object_id: Some(row.object_id),
         update_id: Some(row.update_id),
@@ -67,6 +69,17 @@ pub fn of(names: Names<'_>, row: InodeRow, inode_ref: Option<Inode>) -> KeyInfo 
         inode: inode_ref,
         ..Default::default()
     }
+}
+
+/// Returns the metadata of a key. The GDPR flag follows from the bucket, whatever a client has stored.
+fn metadata(row: &InodeRow, inode: Option<&Inode>) -> Vec<KeyValue> {
+    let mut metadata = etag::metadata(row);
+    metadata.retain(|pair| pair.key != GDPR_FLAG);
+    let dir = inode.and_then(|inode| inode.r#ref.as_ref()?.dir);
+    if dir.is_some_and(|dir| is_gdpr(dir.bucket_id)) && !namespace::is_dir(row) {
+        metadata.push(gdpr_flag());
+    }
+    metadata
 }
 
 fn location(extent: &Extent) -> Option<KeyLocation> {
@@ -115,6 +128,7 @@ pub fn bucket(row: BucketRow) -> BucketInfo {
         volume_name: row.volume,
         bucket_name: row.name,
         is_version_enabled: false,
+        metadata: Vec::from_iter(is_gdpr(inode.object_id).then(gdpr_flag)),
         storage_type: StorageTypeProto::Disk.into(),
         creation_time: Some(ms(inode.btime_ns)),
         object_id: Some(inode.object_id),

@@ -12,7 +12,9 @@ use uuid::Uuid;
 use crate::error::{OmError, Result};
 
 /// Layout of the data that this software reads and writes. Layout 2 added bucket ids to keys (docs/adr/0009).
-pub const LAYOUT_VERSION: u32 = OWNER_LAYOUT;
+pub const LAYOUT_VERSION: u32 = GDPR_LAYOUT;
+/// The layout that has GDPR buckets, whose block extents hold secrets.
+pub const GDPR_LAYOUT: u32 = 6;
 /// The layout that counts the usage of users and groups, has delegation tokens, and keeps the first id of an overwritten key.
 pub const OWNER_LAYOUT: u32 = 5;
 /// The layout that has native ACLs, policies and several S3 keys, and that checks rights when it applies a command.

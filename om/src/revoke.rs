@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use ozone_common::checksum::crc32c;
 use ozone_common::metric;
-use ozone_proto::bucket::OBJECT_STORE;
+use ozone_proto::bucket::{GDPR, OBJECT_STORE};
 use ozone_proto::namespace::Change;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse};
@@ -103,7 +103,7 @@ impl Leader {
 pub(crate) fn contradicted(changes: &[Change], first_new: u64) -> Vec<Change> {
     let old = changes
         .iter()
-        .filter(|change| change.object_id & !OBJECT_STORE < first_new);
+        .filter(|change| change.object_id & !(OBJECT_STORE | GDPR) < first_new);
     let keys: BTreeSet<_> = old.map(|c| (c.object_id, c.name.clone())).collect();
     let change = |(object_id, name)| Change {
         object_id,

@@ -26,7 +26,7 @@ use crate::operation::{
 use crate::revoke::Applied;
 use crate::state_machine::{build_response, client_of};
 use crate::targets::RequestTargets;
-use crate::{admins, limits, ops, snapshots, targets};
+use crate::{admins, gdpr, limits, ops, snapshots, targets};
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
 const MAX_LOOKUP_ATTEMPTS: u32 = 4;
@@ -103,6 +103,9 @@ impl Runner {
             );
         }
         admins::authorize(request, access, &self.leader).await?;
+        if gdpr::is_from_old_client(request) {
+            Box::pin(gdpr::check_old_client(body, &self.leader)).await?;
+        }
         let principal = Principal::of(request).map(Arc::new);
         if kind == Kind::Write && targets.snapshot.is_some() {
             return Err(snapshots::reads::read_only());

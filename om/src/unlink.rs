@@ -9,7 +9,7 @@ use crate::file_id::FileId;
 use crate::layout::ACL_LAYOUT;
 use crate::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, layout};
 use crate::rows::Rows;
-use crate::{links, retained_sessions, tables, usage};
+use crate::{gdpr, links, retained_sessions, tables, usage};
 
 /// Removes the entry `name` of `dir`, whose inode `found` is not a directory. Returns the updated row.
 ///
@@ -161,7 +161,8 @@ pub fn referrer(apply: &Apply<'_>, file: FileId, slot: &Slot) -> Result<Referrer
 pub const NEVER_LINKED: u64 = 1;
 
 /// Queues an unlinked inode for the background purge. Snapshots created after the log index `death` do not contain it.
-pub fn reclaim(apply: &mut Apply<'_>, volume: u64, bucket: u64, row: InodeRow, death: u64) {
+pub fn reclaim(apply: &mut Apply<'_>, volume: u64, bucket: u64, mut row: InodeRow, death: u64) {
+    gdpr::drop_secrets(&mut row);
     let key = tables::id_key(volume, bucket, row.object_id);
     let table = match namespace::kind(&row) {
         InodeKind::Directory => tables::DELETED_DIRECTORY,

@@ -49,6 +49,7 @@ mod commit;
 mod lock;
 pub mod native_acl;
 mod quota;
+mod secret;
 pub mod space;
 mod verbs;
 
@@ -65,7 +66,9 @@ pub use generated::ozone::namespace;
 pub use generated::ozone::scm;
 
 /// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
-pub const CLIENT_VERSION: u32 = 4;
+pub const CLIENT_VERSION: u32 = GDPR_CLIENT_VERSION;
+/// The first version whose clients encrypt and decrypt the blocks of GDPR buckets.
+pub const GDPR_CLIENT_VERSION: u32 = 5;
 
 /// A fencing token that no stamp voids: that of stores to a shared mapping, which have no quota reserved either.
 pub const UNFENCED: u64 = u64::MAX;

@@ -3,6 +3,7 @@
 //! As in Ozone, user metadata and HTTP headers share one list of name-value pairs. They cannot collide: the header
 //! names contain capitals, and user metadata names are lower case.
 
+use ozone_client::wire::bucket::GDPR_FLAG;
 use s3s::dto::*;
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
@@ -119,7 +120,7 @@ pub(crate) fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> H
     let mut metadata = Metadata::default();
     for (name, value) in pairs {
         match name.as_str() {
-            ETAG => {}
+            ETAG | GDPR_FLAG => {}
             TYPE => headers.content_type = Some(value),
             CACHE => headers.cache_control = Some(value),
             DISPOSITION => headers.content_disposition = Some(value),

@@ -93,8 +93,7 @@ impl LocatedBlock {
         BlockSource {
             container: self.container,
             local: self.local,
-            offset: 0,
-            bcsid: 0,
+            ..Default::default()
         }
     }
 

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use ozone_common::checksum::Checksums;
 use ozone_common::checksum::crc32c;
 use ozone_proto::hdds::datanode::{ChecksumData, ChecksumType};
-use ozone_proto::namespace::{Extent, InlineSource, extent::Source};
+use ozone_proto::namespace::{Extent, InlineSource, Secret, extent::Source};
 
 use super::overlay::Overlay;
 
@@ -26,6 +26,8 @@ pub(super) struct Chunk {
     pub(super) runs: Vec<Run>,
     pub(super) data: Bytes,
     pub(super) checksums: ChecksumData,
+    /// Decrypts `data` at offset 0, if it is encrypted.
+    pub(super) secret: Option<Secret>,
 }
 
 /// Buffers writes for the next chunk.
@@ -33,9 +35,19 @@ pub(super) struct Chunk {
 pub(super) struct ChunkBuilder {
     parts: Vec<(u64, Bytes)>,
     length: usize,
+    /// Encrypts the next chunk at offset 0.
+    secret: Option<Secret>,
 }
 
 impl ChunkBuilder {
+    /// With a `secret`, the chunks are encrypted with consecutive parts of its keystream.
+    pub(super) fn new(secret: Option<Secret>) -> Self {
+        Self {
+            secret,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.length
     }
@@ -54,7 +66,12 @@ impl ChunkBuilder {
         let length = std::mem::take(&mut self.length);
         let parts = std::mem::take(&mut self.parts);
         let runs = runs(&parts);
-        let data = join(parts.into_iter().map(|(_, data)| data), length);
+        let mut data = join(parts.into_iter().map(|(_, data)| data), length);
+        let secret = self.secret;
+        if let Some(secret) = secret {
+            data = apply_secret(&secret, 0, data);
+            self.secret = Some(secret.moved(length as u64, 0));
+        }
         debug_assert_eq!(
             runs.iter().map(|run| run.length).sum::<u64>(),
             data.len() as u64,
@@ -66,6 +83,7 @@ impl ChunkBuilder {
             runs,
             data,
             checksums,
+            secret,
         }
     }
 
@@ -144,6 +162,13 @@ pub(super) fn join(parts: impl IntoIterator<Item = Bytes>, length: usize) -> Byt
     whole.freeze()
 }
 
+/// Encrypts or decrypts `data` at `offset` of its block. A shared buffer is copied first.
+pub(super) fn apply_secret(secret: &Secret, offset: u64, data: Bytes) -> Bytes {
+    let mut data = BytesMut::from(data);
+    secret.apply(offset, &mut data);
+    data.freeze()
+}
+
 fn checksum_data(data: &[u8], bytes_per_checksum: u32) -> ChecksumData {
     let checksums = Checksums::compute(data, bytes_per_checksum);
     let all: Bytes = checksums.to_be_bytes().concat().into();
@@ -162,6 +187,17 @@ mod tests {
 
     fn bytes(n: usize, fill: u8) -> Bytes {
         vec![fill; n].into()
+    }
+
+    #[test]
+    fn no_two_chunks_share_a_part_of_the_keystream() {
+        let secret = Secret::generate(|| 7);
+        let mut builder = ChunkBuilder::new(Some(secret));
+        let chunks = [1, 2].map(|seq| {
+            builder.push(0, bytes(21, 0));
+            builder.build(seq, 4).data
+        });
+        assert_eq!(chunks.concat(), apply_secret(&secret, 0, bytes(42, 0)));
     }
 
     #[test]

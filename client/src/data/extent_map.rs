@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_common::checksum::crc32c;
-use ozone_proto::namespace::{Extent, GetExtentsResponse, extent::Source};
+use ozone_proto::namespace::{Extent, GetExtentsResponse, Secret, extent::Source};
 
 use super::block_location::LocatedBlock;
+use super::chunk_builder::apply_secret;
 use super::overlay::{end_of, part};
 use crate::{ClientError, Result};
 
@@ -32,6 +33,21 @@ pub(super) struct BlockRange {
     pub(super) length: u64,
     /// Minimum block commit sequence id that a replica needs to serve the read.
     pub(super) bcsid: u64,
+    pub(super) secret: Option<Secret>,
+}
+
+impl BlockRange {
+    /// Converts the stored bytes of the whole range to the content of the file.
+    pub(super) fn decrypt(&self, mut pieces: Vec<Bytes>) -> Vec<Bytes> {
+        if let Some(secret) = &self.secret {
+            let mut offset = self.offset;
+            for piece in &mut pieces {
+                *piece = apply_secret(secret, offset, std::mem::take(piece));
+                offset += piece.len() as u64;
+            }
+        }
+        pieces
+    }
 }
 
 /// Extents of one data version, complete within `cached`.
@@ -170,6 +186,7 @@ impl ExtentMap {
                     offset: block.offset,
                     length,
                     bcsid: block.bcsid,
+                    secret: block.secret,
                 }))
             }
             _ => Err(ClientError::protocol("OM", "extent has no valid source")),

@@ -117,6 +117,11 @@ impl Data {
         Self { namespace, env }
     }
 
+    /// Returns the client's time in milliseconds since the epoch.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.env.config.clock.wall_ms()
+    }
+
     /// Creates a writer for one file, with the bucket's replication. `bucket` may be any directory in the bucket.
     pub fn writer(&self, bucket: DirRef, session: &Arc<Session>) -> FileWriter {
         self.writer_with(bucket, session, None)

@@ -99,7 +99,7 @@ fn continues(extent: &Extent, next: &Extent) -> bool {
         return false;
     };
     end_of(extent) == next.file_offset
-        && (a.container, a.local) == (b.container, b.local)
+        && (a.container, a.local, a.secret) == (b.container, b.local, b.secret)
         && a.offset + extent.length == b.offset
 }
 
@@ -122,6 +122,7 @@ mod tests {
             local,
             offset,
             bcsid: local,
+            secret: None,
         };
         Extent {
             file_offset,

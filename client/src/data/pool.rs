@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::request::carry;
+use ozone_proto::bucket::is_gdpr;
 use ozone_proto::namespace::{
-    AllocateBlocksRequest, BlockLocation, BlockSource, DirRef, Replication,
+    AllocateBlocksRequest, BlockLocation, BlockSource, DirRef, Replication, Secret,
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -81,6 +82,11 @@ impl BlockPool {
 
     pub(crate) fn key(&self) -> &PoolKey {
         &self.key
+    }
+
+    /// Draws the secret for a new writer, if the bucket enforces GDPR.
+    pub(super) fn new_secret(&self) -> Option<Secret> {
+        is_gdpr(self.key.bucket.bucket_id).then(|| Secret::generate(|| self.env.config.rng.u64()))
     }
 
     /// Returns a block to write to. Its pipeline may be excluded if the OM has no other.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::DataEnv;
 use super::chunk_builder::join;
-use super::extent_map::{BlockRange, ExtentMap, Piece};
+use super::extent_map::{ExtentMap, Piece};
 use super::read_ahead::{self, Part, ReadAhead};
 use super::replica;
 use super::short_circuit::read::LocalFileCache;
@@ -185,14 +185,10 @@ impl FileReader {
         }
     }
 
-    /// Returns the block range if the whole file is a single extent at the start of a block.
-    pub(super) async fn whole_block(&self) -> Result<Option<BlockRange>> {
+    /// Returns the pieces of the whole file.
+    pub(super) async fn all_pieces(&self) -> Result<Vec<Piece>> {
         let size = self.shared.file_size().await?;
-        let (mut pieces, _) = self.shared.pieces(0..size).await?;
-        Ok(match (pieces.pop(), pieces.is_empty()) {
-            (Some(Piece::Block(range)), true) if range.offset == 0 => Some(range),
-            _ => None,
-        })
+        Ok(self.shared.pieces(0..size).await?.0)
     }
 
     pub(super) fn env(&self) -> &Arc<DataEnv> {
@@ -248,10 +244,8 @@ impl Shared {
         let (pieces, of) = self.pieces(range.clone()).await?;
         *generation = of;
         let fetches = pieces.into_iter().map(|piece| self.fetch(piece));
-        let data: Vec<Vec<Bytes>> = futures::stream::iter(fetches)
-            .buffered(MAX_CONCURRENT_FETCHES)
-            .try_collect()
-            .await?;
+        let fetches = futures::stream::iter(fetches).buffered(MAX_CONCURRENT_FETCHES);
+        let data: Vec<Vec<Bytes>> = fetches.try_collect().await?;
         Ok(data.into_iter().flatten().collect())
     }
 
@@ -259,7 +253,10 @@ impl Shared {
         match piece {
             Piece::Hole(length) => Ok(zeros(length)),
             Piece::Inline(data) => Ok(vec![data]),
-            Piece::Block(range) => replica::fetch(&self.env, &self.local_files, &range).await,
+            Piece::Block(range) => {
+                let stored = replica::fetch(&self.env, &self.local_files, &range).await?;
+                Ok(range.decrypt(stored))
+            }
         }
     }
 

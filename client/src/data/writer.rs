@@ -55,10 +55,10 @@ pub struct FileWriter {
 impl FileWriter {
     pub(super) fn new(env: Arc<DataEnv>, session: Arc<Session>, pool: Arc<BlockPool>) -> Self {
         Self {
+            builder: ChunkBuilder::new(pool.new_secret()),
             env,
             session,
             pool,
-            builder: ChunkBuilder::default(),
             queue: VecDeque::new(),
             blocks: VecDeque::new(),
             used: Vec::new(),

@@ -1,5 +1,6 @@
 //! Buckets.
 
+use ozone_proto::bucket::gdpr_flag;
 use ozone_proto::hdds::DefaultReplicationConfig;
 use ozone_proto::namespace::{AclEntry, Replication};
 use ozone_proto::om::om_request::Body as Request;
@@ -55,8 +56,22 @@ impl Objects {
 
     /// Creates a bucket from a full description, including quotas.
     pub async fn create_bucket_with(&self, bucket_info: BucketInfo) -> Result<()> {
+        let is_gdpr = |info: &BucketInfo| info.metadata.contains(&gdpr_flag());
+        let wants_gdpr = is_gdpr(&bucket_info);
+        let (volume, bucket) = (
+            bucket_info.volume_name.clone(),
+            bucket_info.bucket_name.clone(),
+        );
         let request = CreateBucketRequest { bucket_info };
-        call!(self, CreateBucketRequest, CreateBucketResponse, request).map(drop)
+        call!(self, CreateBucketRequest, CreateBucketResponse, request)?;
+        // An older OM ignores the flag.
+        if wants_gdpr && !is_gdpr(&self.info_bucket(&volume, &bucket).await?) {
+            let what = format!(
+                "{volume}/{bucket} was created without GDPR: delete it, and upgrade the OMs"
+            );
+            return Err(ClientError::protocol("OM", what));
+        }
+        Ok(())
     }
 
     /// Returns the metadata of a bucket.

@@ -1,6 +1,7 @@
 //! The object interface: volumes, buckets and keys, as the shell and the gateways use them.
 
 mod buckets;
+mod data_copy;
 mod keys;
 mod multipart;
 mod quotas;

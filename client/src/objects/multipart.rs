@@ -1,16 +1,17 @@
-//! Multipart uploads, tags, and server-side copies, which move no data.
+//! Multipart uploads, tags, and server-side copies, which share blocks where they can.
 
 use std::ops::Range;
 
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
-    CopyKeyRequest, KeyArgs, ListMultipartUploadsRequest, ListMultipartUploadsResponse,
-    MultipartCommitUploadPartRequest, MultipartInfoInitiateRequest, MultipartUploadAbortRequest,
-    MultipartUploadCompleteRequest, MultipartUploadListPartsRequest,
+    CopyKeyRequest, CopyKeyResponse, KeyArgs, ListMultipartUploadsRequest,
+    ListMultipartUploadsResponse, MultipartCommitUploadPartRequest, MultipartInfoInitiateRequest,
+    MultipartUploadAbortRequest, MultipartUploadCompleteRequest, MultipartUploadListPartsRequest,
     MultipartUploadListPartsResponse, Part, PutObjectTaggingRequest, Status,
 };
 
+use super::data_copy::cannot_share;
 use super::s3::{S3Key, pairs};
 use super::upload::Upload;
 use super::{KeyName, Objects, call, call_until_resolved};
@@ -108,8 +109,11 @@ impl Objects {
             replace_tags: Some(from.replace_tags),
             ..Default::default()
         };
-        let copied = call_until_resolved!(self, CopyKey, CopyKey, request)?;
-        Ok((copied.modification_time(), copied.etag().to_owned()))
+        match self.copy_key(request).await {
+            Ok(copied) => Ok((copied.modification_time(), copied.etag().to_owned())),
+            Err(error) if cannot_share(&error) => Box::pin(self.copy_data(from, to, key)).await,
+            Err(error) => Err(error),
+        }
     }
 
     /// Copies a key or a range of it to `part`: upload id, part number and ETag. Returns the modification time in
@@ -124,10 +128,20 @@ impl Objects {
             source: from.args(),
             key_args: part_args(to.args(), part),
             offset: range.as_ref().map(|range| range.start),
-            length: range.map(|range| range.end - range.start),
+            length: range.as_ref().map(|range| range.end - range.start),
             ..Default::default()
         };
-        Ok(call_until_resolved!(self, CopyKey, CopyKey, request)?.modification_time())
+        match self.copy_key(request).await {
+            Ok(copied) => Ok(copied.modification_time()),
+            Err(error) if cannot_share(&error) => {
+                Box::pin(self.copy_part_data((from, range), to, part)).await
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn copy_key(&self, request: CopyKeyRequest) -> Result<CopyKeyResponse> {
+        call_until_resolved!(self, CopyKey, CopyKey, request)
     }
 
     /// Sets a key's tags.

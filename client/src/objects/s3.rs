@@ -18,7 +18,7 @@ use crate::data::FileReader;
 use crate::{ClientError, Result};
 
 /// The metadata entry that holds a key's ETag.
-const ETAG: &str = "ETag";
+pub(super) const ETAG: &str = "ETag";
 /// `expectedDataGeneration` of a key that must not exist yet.
 pub(super) const GENERATION_ABSENT: u64 = u64::MAX;
 

@@ -385,6 +385,7 @@ mod tests {
             local,
             offset,
             bcsid: 9,
+            secret: None,
         };
         Extent {
             file_offset,

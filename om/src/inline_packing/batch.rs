@@ -6,8 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
+use ozone_common::rng::Rng;
+use ozone_proto::bucket::is_gdpr;
 use ozone_proto::namespace::{
-    Extent, InodeRow, PackQueueRow, PackedFile, PackedRange, Replication, extent::Source,
+    Extent, InodeRow, PackQueueRow, PackedFile, PackedRange, Replication, Secret, extent::Source,
 };
 
 use super::queue;
@@ -121,6 +123,17 @@ impl Batch {
 }
 
 impl BlockContent {
+    /// Encrypts the data of each file in a GDPR bucket, with a new secret for each file.
+    pub(super) fn encrypt(&mut self, rng: &dyn Rng) {
+        for file in self.files.iter_mut().filter(|file| is_gdpr(file.bucket_id)) {
+            let secret = file.secret.insert(Secret::generate(|| rng.u64()));
+            for range in &file.ranges {
+                let data = &mut self.data[range.block_offset as usize..][..range.length as usize];
+                secret.apply(range.block_offset, data);
+            }
+        }
+    }
+
     fn is_full(&self) -> bool {
         self.data.len() >= BLOCK_BYTES || self.pieces >= MAX_PIECES
     }

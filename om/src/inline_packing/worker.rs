@@ -182,8 +182,9 @@ impl InlinePacker {
         &self,
         session: u64,
         replication: Replication,
-        group: BlockContent,
+        mut group: BlockContent,
     ) -> Result<()> {
+        group.encrypt(&*self.runner.leader.rng);
         let data: Bytes = group.data.freeze();
         let (bytes, files) = (data.len(), group.files.len());
         let location = self.block(session, replication, bytes).await?;

@@ -1,7 +1,7 @@
 //! CreateBucket: a bucket, or a link to one.
 
 use ozone_common::names;
-use ozone_proto::bucket::OBJECT_STORE;
+use ozone_proto::bucket::{GDPR, OBJECT_STORE, gdpr_flag};
 use ozone_proto::namespace::{Accounting, BucketRow, InodeKind, InodeRow, Replication, VolumeRow};
 use ozone_proto::om::{
     BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, OzoneAclInfo, Status,
@@ -11,7 +11,7 @@ use super::volume_create::container_inode;
 use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
-use crate::layout::{ACL_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
+use crate::layout::{ACL_LAYOUT, GDPR_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
 use crate::namespace::{self, ROW_VERSION, Slot};
 use crate::operation::{
     Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
@@ -26,6 +26,8 @@ pub struct NewBucket {
     pub name: String,
     pub owner: String,
     pub layout: BucketLayoutProto,
+    /// Whether its blocks are encrypted.
+    pub gdpr: bool,
     /// `None` selects the cluster's default.
     pub replication: Option<Replication>,
     /// -1 for no quota.
@@ -61,7 +63,10 @@ impl WriteOperation for CreateBucketRequest {
     }
 
     fn since_layout(&self) -> u32 {
-        new_objects::since_layout(&self.bucket_info.acls)
+        match self.bucket_info.metadata.contains(&gdpr_flag()) {
+            true => GDPR_LAYOUT,
+            false => new_objects::since_layout(&self.bucket_info.acls),
+        }
     }
 
     fn new_owner(&self) -> Option<&str> {
@@ -107,6 +112,7 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
         name: info.bucket_name.clone(),
         owner,
         layout,
+        gdpr: apply.command.layout >= GDPR_LAYOUT && info.metadata.contains(&gdpr_flag()),
         replication: info
             .default_replication_config
             .as_ref()
@@ -144,6 +150,9 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
     let mut row = container_inode(apply)?;
     if new.layout == BucketLayoutProto::ObjectStore {
         row.object_id |= OBJECT_STORE;
+    }
+    if new.gdpr {
+        row.object_id |= GDPR;
     }
     let volume_id = volume.inode.as_ref().map_or(0, |i| i.object_id);
     let bucket = BucketRow {

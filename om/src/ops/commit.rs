@@ -243,7 +243,9 @@ fn store_with_limit(
                 if !allowed {
                     return Err(refuse::block(block));
                 }
-                stored.push(extent.clone());
+                let block = crate::gdpr::admit(block, file.bucket, apply.command.layout)?;
+                let source = Some(Source::Block(block));
+                stored.push(Extent { source, ..*extent });
             }
             Some(Source::Inline(_)) => inline.store(apply, file, extent, &mut stored)?,
             None => return Err(refuse::invalid("an extent without a source")),

@@ -165,6 +165,7 @@ fn create_bucket(request: &CreateRequest, apply: &mut Apply<'_>, dir: &DirRef) -
         name: name.clone(),
         owner: apply.command.caller.user.clone(),
         layout: BucketLayoutProto::FileSystemOptimized,
+        gdpr: false,
         replication: None,
         quota_bytes: -1,
         quota_namespace: -1,

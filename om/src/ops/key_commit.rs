@@ -271,6 +271,7 @@ fn from_locations(locations: &[KeyLocation]) -> Vec<Extent> {
                 local: id.container_block_id.local_id as u64,
                 offset: location.offset,
                 bcsid: id.block_commit_sequence_id(),
+                secret: None,
             });
             let extent = Extent {
                 file_offset: at,

@@ -90,7 +90,9 @@ fn pack_file(apply: &mut Apply<'_>, block: &BlockSource, file: &PackedFile) -> R
     };
     let mut row = found.row;
     let referrer = unlink::referrer(apply, id, &found.slot)?;
-    let packed = file_map::pack_inline(apply, referrer, &mut row, block, &file.ranges)?;
+    let secret = file.secret;
+    let block = BlockSource { secret, ..*block };
+    let packed = file_map::pack_inline(apply, referrer, &mut row, &block, &file.ranges)?;
     if packed > 0 {
         apply.store_unchanged(&found.slot, row)?;
     }

@@ -181,7 +181,7 @@ fn exhausted_object_ids_cause_a_refusal() {
     let (root, session) = om.bucket();
     let store = om.state.store().unwrap();
     let mut rows = store.overlay();
-    let last = (ozone_proto::bucket::OBJECT_STORE - 1).to_be_bytes();
+    let last = (ozone_proto::bucket::ID_LIMIT - 1).to_be_bytes();
     rows.put(tables::META.0, tables::NEXT_ID_KEY.to_vec(), last.to_vec());
     store.write(rows).unwrap();
     drop(store);

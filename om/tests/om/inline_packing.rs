@@ -98,6 +98,7 @@ fn pack(om: &mut Om, session: u64, local: u64, files: Vec<PackedFile>) -> OmResp
         local,
         offset: 0,
         bcsid: 5,
+        secret: None,
     };
     om.call(Body::PackInline(PackInlineRequest {
         session,
@@ -255,7 +256,8 @@ fn a_file_with_many_small_appends_is_due_at_once_and_ends_as_one_extent() {
                 container: 1,
                 local: 9,
                 offset: 0,
-                bcsid: 5
+                bcsid: 5,
+                secret: None,
             })),
             ..extent(0, 2000, 9, 0)
         }]

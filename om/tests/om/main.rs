@@ -8,6 +8,7 @@ mod bucket_links;
 mod extreme_numbers;
 mod file_servers;
 mod fixture;
+mod gdpr;
 mod inline_packing;
 mod locations;
 mod locks;

@@ -197,7 +197,7 @@ impl Fixture {
                 bucket_id: self.dir.bucket_id,
                 object_id: id(&self.small),
                 ranges: vec![piece],
-                more: false,
+                ..Default::default()
             }],
         };
         let allocate = AllocateBlocksRequest {

@@ -284,6 +284,7 @@ pub(crate) fn extent(file_offset: u64, length: u64, local: u64, offset: u64) -> 
         local,
         offset,
         bcsid: 1,
+        secret: None,
     };
     Extent {
         file_offset,

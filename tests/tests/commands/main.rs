@@ -8,6 +8,7 @@ mod bucket_links;
 mod conformance;
 mod examples;
 mod freon;
+mod gdpr;
 mod key_commands;
 mod om_checksum;
 mod owner_usage;

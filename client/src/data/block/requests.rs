@@ -97,10 +97,12 @@ impl OpenBlock {
 /// Returns the extents of a committed chunk.
 pub(super) fn extents(location: &LocatedBlock, sent: &SentChunk, bcsid: u64) -> Vec<DurableExtent> {
     let mut offset = sent.offset;
+    let secret = sent.chunk.secret.map(|secret| secret.moved(0, sent.offset));
     let runs = sent.chunk.runs.iter().map(|run| {
         let source = BlockSource {
             offset,
             bcsid,
+            secret,
             ..location.source()
         };
         offset += run.length;

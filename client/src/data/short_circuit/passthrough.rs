@@ -17,7 +17,7 @@ use ozone_proto::namespace::{BlockSource, Extent, extent::Source};
 
 use super::{LocalDatanode, LocalReply, SHARE_TIMEOUT};
 use crate::data::DataEnv;
-use crate::data::extent_map::BlockRange;
+use crate::data::extent_map::{BlockRange, Piece};
 use crate::data::reader::FileReader;
 use crate::data::replica;
 use crate::{ClientError, Result};
@@ -51,10 +51,10 @@ pub enum ShareOutcome {
 }
 
 impl FileReader {
-    /// Requests a backing file. The file must consist of one block with a replica on this host.
+    /// Requests a backing file. The file must consist of one unencrypted block with a replica on this host.
     pub fn backing_file(&self) -> BoxFuture<'_, Result<ShareOutcome>> {
         Box::pin(async move {
-            let Some(range) = self.whole_block().await? else {
+            let Some(range) = whole_block(self.all_pieces().await?) else {
                 return Ok(ShareOutcome::Unavailable);
             };
             let env = self.env().clone();
@@ -64,6 +64,14 @@ impl FileReader {
             in_time.unwrap_or(Ok(ShareOutcome::Unavailable))
         })
     }
+}
+
+/// Returns the block range if a block starts with exactly the content of the file.
+fn whole_block(mut pieces: Vec<Piece>) -> Option<BlockRange> {
+    let (Some(Piece::Block(range)), true) = (pieces.pop(), pieces.is_empty()) else {
+        return None;
+    };
+    (range.offset == 0 && range.secret.is_none()).then_some(range)
 }
 
 /// Tries the block's datanodes in the same order as reads do.
@@ -128,6 +136,7 @@ impl SharedBlockFile {
             local: self.request.local as u64,
             offset: 0,
             bcsid,
+            secret: None,
         };
         Extent {
             file_offset: 0,

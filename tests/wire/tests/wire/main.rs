@@ -9,6 +9,7 @@ mod doctor;
 mod expensive_requests;
 mod fuzz;
 mod incremental;
+mod older_client;
 mod older_member;
 mod probe;
 mod replication;

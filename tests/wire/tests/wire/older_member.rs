@@ -111,6 +111,16 @@ fn a_newer_command_waits_for_the_oldest_scm() {
 }
 
 #[test]
+fn a_gdpr_bucket_waits_for_the_oldest_om() {
+    let (cluster, create) = (start(), ["sh", "bucket", "create", "-g", "vol/gdpr"]);
+    cluster.succeed(&["sh", "volume", "create", "vol"]);
+    with_older_member(&cluster, "om", "metadata/ratis", || {
+        assert_needs_upgrade(&cluster, &create);
+    });
+    cluster.succeed(&create);
+}
+
+#[test]
 fn quotas_wait_for_the_oldest_om() {
     let cluster = start();
     let limit = [

@@ -1,0 +1,85 @@
+//! Copies that read and write the data. The OM shares no blocks between a GDPR bucket and an ordinary one.
+
+use std::ops::Range;
+
+use ozone_proto::bucket::GDPR_FLAG;
+use ozone_proto::hdds::KeyValue;
+use ozone_proto::om::{KeyInfo, Status};
+
+use super::multipart::CopyFrom;
+use super::s3::{ETAG, S3Key};
+use super::upload::Upload;
+use super::{KeyName, Objects};
+use crate::{ClientError, Result};
+
+/// Bytes per read of the source.
+const STEP: u64 = 4 << 20;
+
+/// Whether the OM has refused `CopyKey` because the destination cannot share the blocks.
+pub(super) fn cannot_share(error: &ClientError) -> bool {
+    error.om_status() == Some(Status::NotSupportedOperation)
+}
+
+impl Objects {
+    /// Like [`copy_object`](Self::copy_object), with new blocks.
+    pub(super) async fn copy_data(
+        &self,
+        from: CopyFrom<'_>,
+        to: KeyName<'_>,
+        mut key: S3Key,
+    ) -> Result<(u64, String)> {
+        let (source, upload) = self.transfer(from, None, to).await?;
+        let etag = source.etag().to_owned();
+        key.etag = Some(etag.clone());
+        if !from.replace_metadata {
+            key.metadata = source.metadata.into_iter().map(pair).collect();
+            key.metadata
+                .retain(|(name, _)| name != ETAG && name != GDPR_FLAG);
+        }
+        if !from.replace_tags {
+            key.tags = source.tags.into_iter().map(pair).collect();
+        }
+        Ok((upload.put(key).await?, etag))
+    }
+
+    /// Like [`copy_part`](Self::copy_part), with new blocks.
+    pub(super) async fn copy_part_data(
+        &self,
+        (from, range): (CopyFrom<'_>, Option<Range<u64>>),
+        to: KeyName<'_>,
+        (id, number, etag): (&str, u32, &str),
+    ) -> Result<u64> {
+        let (_, upload) = self.transfer(from, range, to).await?;
+        upload.put_part(id, number, etag).await?;
+        Ok(self.data.now_ms())
+    }
+
+    /// Writes the source, or a range of it, to an uncommitted upload.
+    async fn transfer(
+        &self,
+        from: CopyFrom<'_>,
+        range: Option<Range<u64>>,
+        to: KeyName<'_>,
+    ) -> Result<(KeyInfo, Upload)> {
+        let changed =
+            || ClientError::unavailable(from.name.key, "the source changed during the copy");
+        let (source, reader) = self.read_object(from.name).await?;
+        let is_expected = from.etag.is_none_or(|etag| etag == source.etag());
+        let reader = reader.filter(|_| is_expected).ok_or_else(changed)?;
+        let range = range.unwrap_or(0..source.data_size);
+        let mut upload = self.upload(to, None);
+        for offset in range.clone().step_by(STEP as usize) {
+            let length = STEP.min(range.end - offset) as usize;
+            let data = reader.read(offset, length).await?;
+            if data.len() != length {
+                return Err(changed());
+            }
+            upload.write(data).await?;
+        }
+        Ok((source, upload))
+    }
+}
+
+fn pair(pair: KeyValue) -> (String, String) {
+    (pair.key, pair.value.unwrap_or_default())
+}

@@ -1,0 +1,93 @@
+//! The secrets of GDPR buckets in the OM's tables.
+
+use ozone_om::layout::GDPR_LAYOUT;
+use ozone_om::namespace;
+use ozone_proto::bucket::{gdpr_flag, is_gdpr};
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{DirRef, Extent, InodeKind, OpenHolders, Secret};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{BucketInfo, CreateBucketRequest, Status};
+
+use crate::support::{Om, extent, id, unlink};
+
+const KEY_BYTES: [u8; 8] = *b"the key!";
+
+fn create_gdpr_bucket(om: &mut Om) -> DirRef {
+    let bucket_info = BucketInfo {
+        volume_name: "vol".to_owned(),
+        bucket_name: "gdpr".to_owned(),
+        metadata: vec![gdpr_flag()],
+        ..Default::default()
+    };
+    let create = Body::CreateBucketRequest(CreateBucketRequest { bucket_info });
+    assert_eq!(om.call(create).status(), Status::Ok);
+    namespace::root_of(&*om.state.store().unwrap(), "vol", "gdpr").unwrap()
+}
+
+/// Returns 100 bytes at the same offset of the file and of block 1.
+fn encrypted(offset: u64, shift: u64) -> Extent {
+    let mut extent = extent(offset, 100, 1, offset);
+    if let Some(Source::Block(block)) = &mut extent.source {
+        let secret = Secret::generate(|| u64::from_le_bytes(KEY_BYTES));
+        block.secret = Some(secret.moved(shift, 0));
+    }
+    extent
+}
+
+fn holds_key(om: &Om) -> bool {
+    let mut rows = om.dump().into_values().flatten();
+    rows.any(|(_, value)| value.windows(8).any(|bytes| bytes == KEY_BYTES))
+}
+
+#[test]
+fn only_a_gdpr_bucket_takes_encrypted_blocks_and_it_takes_no_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (plain, session) = om.bucket();
+    let gdpr = create_gdpr_bucket(&mut om);
+    om.block(session, 1);
+    for (root, wrong) in [(plain, encrypted(0, 0)), (gdpr, extent(0, 100, 1, 0))] {
+        let file = om.create(root, "file", InodeKind::File);
+        let refused = om.commit(&file, session, vec![wrong]);
+        assert_eq!(refused.status(), Status::NotSupportedOperation);
+    }
+}
+
+#[test]
+fn extents_merge_only_under_one_secret_and_deletion_drops_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (_, session) = om.bucket();
+    let root = create_gdpr_bucket(&mut om);
+    om.block(session, 1);
+    let file = om.create(root, "file", InodeKind::File);
+    let extents = vec![encrypted(0, 0), encrypted(100, 0), encrypted(200, 1)];
+    assert_eq!(om.commit(&file, session, extents).status(), Status::Ok);
+    let found = namespace::child(&*om.state.store().unwrap(), &root, b"file");
+    let stored = found.unwrap().unwrap().row.extents;
+    let lengths: Vec<_> = stored.iter().map(|extent| extent.length).collect();
+    assert_eq!(lengths, [200, 100]);
+    assert!(holds_key(&om));
+    let no_holders = OpenHolders {
+        object_id: id(&file),
+        sessions: Vec::new(),
+    };
+    let removed = om.call(unlink(root, "file", false, Some(no_holders)));
+    assert_eq!(removed.status(), Status::Ok);
+    assert!(!holds_key(&om));
+}
+
+#[test]
+fn a_command_of_an_older_layout_ignores_the_flag_and_the_secret() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    om.layout = Some(GDPR_LAYOUT - 1);
+    let (_, session) = om.bucket();
+    let root = create_gdpr_bucket(&mut om);
+    assert!(!is_gdpr(root.bucket_id));
+    om.block(session, 1);
+    let file = om.create(root, "file", InodeKind::File);
+    let committed = om.commit(&file, session, vec![encrypted(0, 0)]);
+    assert_eq!(committed.status(), Status::Ok);
+    assert!(!holds_key(&om));
+}

@@ -1,0 +1,303 @@
+//! GDPR buckets: every interface reads what another has written, and no datanode stores it in plain text.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use ozone_tests::content::{rng, write_durably};
+use ozone_tests::s3::S3;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions};
+use rand::Rng;
+use serde_json::Value;
+
+const MARKER: &str = "personal data";
+const MIB: usize = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Returns text in which each line has the marker and differs from all others.
+fn text(name: &str, length: usize) -> Vec<u8> {
+    let mut text = Vec::new();
+    while text.len() < length {
+        writeln!(text, "{MARKER} of {name} at {}", text.len()).unwrap();
+    }
+    text.truncate(length);
+    text
+}
+
+/// Starts a cluster with the buckets `s3v/gdpr` and `s3v/plain`.
+fn start(datanodes: u16, layout: &str) -> (Cluster, S3) {
+    let cluster = Cluster::start(ClusterOptions {
+        datanodes,
+        ..ClusterOptions::default()
+    });
+    cluster.sh("volume create s3v");
+    cluster.sh(&format!("bucket create -g -l {layout} s3v/gdpr"));
+    cluster.sh("bucket create --enforcegdpr=false s3v/plain");
+    let s3 = S3::of(&cluster, "bilbo");
+    (cluster, s3)
+}
+
+fn json(cluster: &Cluster, line: &str) -> Value {
+    serde_json::from_str(&cluster.sh(line)).unwrap()
+}
+
+/// Whether a file of any datanode contains `wanted`.
+fn datanodes_hold(cluster: &Cluster, wanted: &str) -> bool {
+    let script = r#"ls -d datanode-* >/dev/null || exit 9; grep -rqsF "$0" datanode-*"#;
+    let mut grep = std::process::Command::new("sh");
+    let grep = grep.args(["-c", script, wanted]).current_dir(cluster.dir());
+    let status = grep.status().unwrap();
+    assert_ne!(status.code(), Some(9), "no datanode directory");
+    status.success()
+}
+
+fn put(cluster: &Cluster, key: &str, content: &[u8]) {
+    let file = cluster.scratch().join("file");
+    fs::write(&file, content).unwrap();
+    cluster.sh(&format!("key put s3v/{key} {}", file.display()));
+}
+
+/// Reads `bucket/key` through the shell, S3 and the mount.
+fn assert_content(cluster: &Cluster, s3: &S3, key: &str, content: &[u8]) {
+    let by_shell = cluster.ozone(&["sh", "key", "cat", &format!("s3v/{key}")]);
+    assert!(by_shell.stdout == content, "{key} by the shell");
+    assert!(
+        s3.call("GET", &format!("/{key}"), b"").body == content,
+        "{key} by S3"
+    );
+    let path = cluster.mountpoint().join("s3v").join(key);
+    assert!(fs::read(path).unwrap() == content, "{key} by the mount");
+    let from = content.len() / 3 + 1;
+    let range = [("range", &*format!("bytes={from}-"))];
+    let part = s3.call_with_headers(("GET", &format!("/{key}"), &[]), &range, b"");
+    assert!(part.body == content[from..], "a range of {key}");
+}
+
+/// Uploads parts, each with its headers and its body.
+fn multipart(s3: &S3, path: &str, parts: &[(&[(&str, &str)], &[u8])]) {
+    let begun = s3.call_with_query("POST", (path, &[("uploads", "")]), b"");
+    let id = ("uploadId", begun.element("UploadId"));
+    let mut list = String::new();
+    for (number, (headers, body)) in (1..).zip(parts) {
+        let query = [("partNumber", &*format!("{number}")), id];
+        let stored = s3.call_with_headers(("PUT", path, &query), headers, body);
+        let etag = stored
+            .header("etag")
+            .unwrap_or_else(|| stored.element("ETag"));
+        list += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
+    }
+    let list = format!("<CompleteMultipartUpload>{list}</CompleteMultipartUpload>");
+    let done = s3.call_with_query("POST", (path, &[id]), list.as_bytes());
+    assert_eq!(done.status, 200);
+}
+
+/// Overwrites, extends and truncates the file at random, and returns its content.
+fn edit(file: &File) -> Vec<u8> {
+    let (mut rng, mut content) = (rng(), text("edited", 3 * MIB));
+    file.write_all_at(&content, 0).unwrap();
+    for round in 0..30 {
+        let length = [100, 5000, 70_000, MIB + 3][rng.random_range(0..4)];
+        let offset = match round % 3 {
+            0 => content.len(),
+            _ => rng.random_range(0..content.len()),
+        };
+        let data = text(&format!("round {round}"), length);
+        file.write_all_at(&data, offset as u64).unwrap();
+        content.resize(content.len().max(offset + length), 0);
+        content[offset..offset + length].copy_from_slice(&data);
+        if round % 10 == 5 {
+            content.truncate(content.len() - 12_345);
+            file.set_len(content.len() as u64).unwrap();
+        }
+        if rng.random() {
+            file.sync_all().unwrap();
+        }
+    }
+    file.sync_all().unwrap();
+    content
+}
+
+/// Waits until the OM has moved the inline data of the key to blocks.
+fn wait_until_packed(cluster: &Cluster, key: &str) {
+    wait_for(TIMEOUT, || {
+        let info = json(cluster, &format!("key info s3v/{key}"));
+        let blocks = info["ozoneKeyLocations"].as_array().unwrap().iter();
+        let packed: u64 = blocks.map(|block| block["length"].as_u64().unwrap()).sum();
+        (info["dataSize"] == packed)
+            .then_some(())
+            .ok_or(format!("{packed} bytes of {key} are in blocks"))
+    });
+}
+
+#[test]
+fn data_of_every_interface_survives_a_kill_and_reaches_no_datanode_in_plain_text() {
+    let (mut cluster, mut s3) = start(3, "fso");
+    let dir = cluster.mountpoint().join("s3v/gdpr");
+    let sizes = [
+        ("gdpr/s3-small", 500),
+        ("gdpr/s3-large", 2 * MIB + 1),
+        ("gdpr/multipart", 6 * MIB),
+        ("gdpr/shell", 5 * MIB + 7),
+        ("gdpr/mount-small", 900),
+        ("gdpr/mount-queued", 60_000),
+    ];
+    let mut keys = sizes.map(|(key, size)| (key, text(key, size))).to_vec();
+    // The OM packs this one into the same block as the small GDPR keys.
+    assert_eq!(s3.call("PUT", "/plain/small", b"public data").status, 200);
+    for (key, content) in &keys[..2] {
+        assert_eq!(s3.call("PUT", &format!("/{key}"), content).status, 200);
+    }
+    let (first, second) = keys[2].1.split_at(5 * MIB + 3);
+    multipart(&s3, "/gdpr/multipart", &[(&[], first), (&[], second)]);
+    put(&cluster, "gdpr/shell", &keys[3].1);
+    write_durably(&dir.join("mount-small"), &keys[4].1).unwrap();
+    fs::write(dir.join("mount-queued"), &keys[5].1).unwrap();
+    keys.push((
+        "gdpr/edited",
+        edit(&File::create(dir.join("edited")).unwrap()),
+    ));
+    for (key, content) in &keys {
+        assert_content(&cluster, &s3, key, content);
+    }
+    for (key, _) in &keys {
+        wait_until_packed(&cluster, key);
+    }
+    wait_until_packed(&cluster, "plain/small");
+    cluster.kill9();
+    cluster.restart();
+    s3.update_endpoint(&cluster);
+    for (key, content) in &keys {
+        assert_content(&cluster, &s3, key, content);
+    }
+    assert_content(&cluster, &s3, "plain/small", b"public data");
+    assert!(datanodes_hold(&cluster, "public data"));
+    assert!(!datanodes_hold(&cluster, MARKER));
+    put(&cluster, "plain/shell", &keys[3].1);
+    assert!(datanodes_hold(&cluster, MARKER));
+}
+
+#[test]
+fn short_circuits_carry_ciphertext_and_the_kernel_gets_no_block_file() {
+    let (cluster, _) = start(1, "fso");
+    let path = cluster.mountpoint().join("s3v/gdpr/stream");
+    let content = text("stream", 48 * MIB);
+    // The client falls back to RPCs if the datanode is slow to share the block file.
+    wait_for(TIMEOUT, || {
+        write_durably(&path, &content).unwrap();
+        let written = cluster.metric("datanode_short_circuit_write_bytes_total", &[]);
+        (written > 0)
+            .then_some(())
+            .ok_or("no short-circuit write".to_owned())
+    });
+    put(&cluster, "gdpr/one-block", &content[..2 * MIB]);
+    // An ordinary file would use passthrough after it has been read once.
+    for _ in 0..3 {
+        assert!(fs::read(&path).unwrap() == content);
+        assert!(fs::read(path.with_file_name("one-block")).unwrap() == content[..2 * MIB]);
+    }
+    assert_eq!(cluster.metric("fs_passthrough_files_total", &[]), 0);
+    assert!(!datanodes_hold(&cluster, MARKER));
+}
+
+#[test]
+fn chunks_that_are_resent_to_a_new_block_stay_readable() {
+    let (cluster, s3) = start(1, "fso");
+    let content = text("resent", 6 * MIB);
+    let mut file = File::create(cluster.mountpoint().join("s3v/gdpr/resent")).unwrap();
+    let (first, rest) = content.split_at(MIB + 5);
+    file.write_all(first).unwrap();
+    file.sync_all().unwrap();
+    let info = json(&cluster, "key info s3v/gdpr/resent");
+    let container = info["ozoneKeyLocations"][0]["containerID"].to_string();
+    cluster.succeed(&["admin", "container", "close", &container]);
+    wait_for(TIMEOUT, || {
+        let info = cluster.succeed(&["admin", "container", "info", &container]);
+        info.contains("CLOSED").then_some(()).ok_or(info)
+    });
+    file.write_all(rest).unwrap();
+    file.sync_all().unwrap();
+    assert!(cluster.log().contains("retrying on a new block"));
+    assert_content(&cluster, &s3, "gdpr/resent", &content);
+    assert!(!datanodes_hold(&cluster, MARKER));
+}
+
+#[test]
+fn a_copy_follows_the_rule_of_its_destination() {
+    let (cluster, s3) = start(1, "obs");
+    let content = text("source", 5 * MIB + 9);
+    let colour = [("x-amz-meta-colour", "red")];
+    let stored = s3.call_with_headers(("PUT", "/plain/source", &[]), &colour, &content);
+    let copy = |from: &str, to: &str| {
+        let copied = s3.call_with_headers(("PUT", to, &[]), &[("x-amz-copy-source", from)], b"");
+        assert_eq!(copied.status, 200, "{from} to {to}");
+        assert_content(&cluster, &s3, &to[1..], &content);
+        let head = s3.call("HEAD", to, b"");
+        assert_eq!(head.header("etag"), stored.header("etag"));
+        assert_eq!(head.header("x-amz-meta-colour"), Some("red"));
+        assert_eq!(head.header("x-amz-meta-gdprenabled"), None);
+        json(&cluster, &format!("key info s3v{to}"))["ozoneKeyLocations"].clone()
+    };
+    let plain = copy("/plain/source", "/plain/shared");
+    let encrypted = copy("/plain/source", "/gdpr/copy");
+    assert_ne!(encrypted, plain);
+    assert_eq!(copy("/gdpr/copy", "/gdpr/shared"), encrypted);
+    assert_ne!(copy("/gdpr/copy", "/plain/back"), encrypted);
+    let whole = [("x-amz-copy-source", "/gdpr/copy")];
+    let range = [
+        ("x-amz-copy-source", "/plain/source"),
+        ("x-amz-copy-source-range", "bytes=7-99999"),
+    ];
+    multipart(&s3, "/gdpr/parts", &[(&whole, b""), (&range, b"")]);
+    let joined = [&content, &content[7..100_000]].concat();
+    assert_content(&cluster, &s3, "gdpr/parts", &joined);
+}
+
+#[test]
+fn a_snapshot_still_reads_a_deleted_key() {
+    let (cluster, _) = start(1, "fso");
+    let dir = cluster.mountpoint().join("s3v/gdpr");
+    let mut content = text("key", MIB);
+    put(&cluster, "gdpr/key", &content);
+    let mut file = OpenOptions::new()
+        .append(true)
+        .open(dir.join("key"))
+        .unwrap();
+    file.write_all(&text("appended", 100_000)).unwrap();
+    drop(file);
+    content.extend(text("appended", 100_000));
+    cluster.sh("snapshot create s3v/gdpr snap1");
+    fs::remove_file(dir.join("key")).unwrap();
+    assert!(
+        cluster
+            .sh_refused("key cat s3v/gdpr/key")
+            .contains("KEY_NOT_FOUND")
+    );
+    assert!(
+        cluster
+            .sh("key cat s3v/gdpr/.snapshot/snap1/key")
+            .as_bytes()
+            == content
+    );
+    assert!(fs::read(dir.join(".snapshot/snap1/key")).unwrap() == content);
+    assert!(!datanodes_hold(&cluster, MARKER));
+}
+
+#[test]
+fn buckets_and_keys_show_the_flag_and_no_secret() {
+    let (cluster, _) = start(1, "fso");
+    let flag = serde_json::json!({ "gdprEnabled": "true" });
+    let none = serde_json::json!({});
+    let buckets = json(&cluster, "bucket list s3v");
+    for (index, (bucket, metadata)) in [("gdpr", flag), ("plain", none)].into_iter().enumerate() {
+        put(&cluster, &format!("{bucket}/key"), &text("key", 100));
+        assert_eq!(buckets[index]["metadata"], metadata);
+        for line in [
+            format!("bucket info s3v/{bucket}"),
+            format!("key info s3v/{bucket}/key"),
+        ] {
+            assert_eq!(json(&cluster, &line)["metadata"], metadata, "{line}");
+        }
+    }
+}
