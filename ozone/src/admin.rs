@@ -5,6 +5,7 @@ mod balancer;
 mod container;
 mod datanode;
 mod drain;
+mod node_json;
 mod pipeline;
 mod safemode;
 mod scm;
@@ -137,7 +138,8 @@ impl std::fmt::Display for ServerRole {
 
 /// Translates the long options that Apache Ozone's `admin` commands write with one dash, which clap cannot parse.
 pub(crate) fn expand_options(mut words: Vec<OsString>) -> Vec<OsString> {
-    const OPTIONS: [(&str, &str); 3] = [
+    const OPTIONS: [(&str, &str); 4] = [
+        ("-host", "--service-host"),
         ("-id", "--service-id"),
         ("-nodeid", "--nodeid"),
         ("-hostname", "--hostname"),

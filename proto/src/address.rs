@@ -38,6 +38,13 @@ impl PipelineId {
 }
 
 impl hdds::Pipeline {
+    /// Returns the UUID of the member that SCM has suggested as the leader.
+    pub fn suggested_leader_text(&self) -> Option<String> {
+        self.suggested_leader_id
+            .as_ref()
+            .map(|id| text(None, Some(id)))
+    }
+
     /// Returns the id and addresses of each member, sorted, so that a comparison detects address changes.
     pub fn member_addresses(&self) -> Vec<String> {
         let place = |member: &DatanodeDetailsProto| {

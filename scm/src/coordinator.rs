@@ -218,10 +218,13 @@ impl Coordinator {
             ..ReportCounts::default()
         };
         for pipeline in self.pipelines().iter().filter(|p| p.is_open()) {
+            let three = usize::from(pipeline.replication.replicas() > 1);
             if self.scm.reports.is_reported(pipeline) {
                 counts.pipelines_reported += 1;
+                counts.threes_reported += three;
             } else if waiting {
                 counts.pipelines_awaited += 1;
+                counts.threes_awaited += three;
             }
         }
         if safemode.check_exit(counts) {

@@ -4,12 +4,13 @@
 //! containers has a reported replica, and the open pipelines (at least one) are reported. Every coordinator pass checks
 //! these rules, on followers too. After that only an administrator can put a running SCM into safe mode.
 
+mod status;
+
 use std::collections::HashSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_common::ids::ContainerId;
-use ozone_proto::scm::SafeModeRule;
 
 use crate::deleted_blocks;
 use crate::lock::Mutex;
@@ -41,6 +42,10 @@ pub(crate) struct ReportCounts {
     pub(crate) pipelines_reported: usize,
     /// Unreported open pipelines that are still within the grace period.
     pub(crate) pipelines_awaited: usize,
+    /// The part of `pipelines_reported` with three members.
+    pub(crate) threes_reported: usize,
+    /// The part of `pipelines_awaited` with three members.
+    pub(crate) threes_awaited: usize,
 }
 
 /// An exit rule that is not met.
@@ -195,73 +200,6 @@ impl SafeMode {
         self.on.store(false, Ordering::Release);
         self.state.lock().unseen = HashSet::new();
     }
-
-    /// Describes the rules as of their last check, under Apache Ozone's names.
-    fn rules(&self) -> Vec<SafeModeRule> {
-        let checked = self.state.lock().counts;
-        let counts = checked.unwrap_or_default();
-        let Rules {
-            min_datanodes,
-            container_share,
-            ..
-        } = self.rules;
-        let ReportCounts {
-            datanodes,
-            containers,
-            pipelines_reported,
-            pipelines_awaited,
-            ..
-        } = counts;
-        let seen = containers.saturating_sub(counts.containers_unseen);
-        let share = if containers == 0 {
-            1.0
-        } else {
-            seen as f64 / containers as f64
-        };
-        let percent = share * 100.0;
-        vec![
-            rule(
-                "DataNodeSafeModeRule",
-                datanodes >= min_datanodes,
-                format!(
-                    "registered datanodes (={datanodes}) >= required datanodes (={min_datanodes})"
-                ),
-            ),
-            rule(
-                "RatisContainerSafeModeRule",
-                share >= container_share,
-                format!(
-                    "{percent:.2}% of [RATIS] Containers({seen} / {containers}) with at least N reported replica \
-                     (={share:.2}) >= safeModeCutoff (={container_share:.2})"
-                ),
-            ),
-            rule(
-                "HealthyPipelineSafeModeRule",
-                pipelines_reported > 0,
-                format!(
-                    "reported open pipelines (={pipelines_reported}) >= required pipelines (=1)"
-                ),
-            ),
-            rule(
-                "OneReplicaPipelineSafeModeRule",
-                pipelines_awaited == 0,
-                format!("open pipelines that await their first report (={pipelines_awaited})"),
-            ),
-            rule(
-                "StateMachineReadyRule",
-                checked.is_some(),
-                format!("caught up with the Raft log: {}", checked.is_some()),
-            ),
-        ]
-    }
-}
-
-fn rule(name: &str, validated: bool, text: String) -> SafeModeRule {
-    SafeModeRule {
-        name: name.to_owned(),
-        validated,
-        text,
-    }
 }
 
 impl Scm {
@@ -275,14 +213,6 @@ impl Scm {
 
     pub(crate) fn in_safe_mode(&self) -> bool {
         self.safemode.is_on() || self.store.model().safe_mode().entered
-    }
-
-    pub(crate) fn safe_mode_rules(&self) -> Vec<SafeModeRule> {
-        let mut rules = self.safemode.rules();
-        if self.store.model().safe_mode().entered {
-            rules.push(rule("AdministratorSafeModeRule", false, ENTERED.to_owned()));
-        }
-        rules
     }
 
     /// Wakes the workers that rest during safe mode and on followers.
@@ -309,6 +239,8 @@ mod tests {
         containers_unseen: 1,
         pipelines_reported: 1,
         pipelines_awaited: 0,
+        threes_reported: 0,
+        threes_awaited: 0,
     };
 
     #[test]

@@ -14,8 +14,8 @@ use crate::safemode::Rules;
 pub(crate) struct Settings {
     /// Maximum container size in bytes.
     pub(crate) container_size: u64,
-    /// Target number of open containers per pipeline.
-    pub(crate) containers_per_pipeline: usize,
+    /// Target number of open containers per data disk. The pipelines of a datanode share them.
+    pub(crate) containers_per_disk: usize,
     pub(crate) pipelines: Limits,
     pub(crate) health_timeouts: HealthTimeouts,
     /// Interval between checks for missed heartbeats.
@@ -45,7 +45,7 @@ impl Settings {
         };
         Ok(Self {
             container_size: config.get_size("ozone.scm.container.size")?,
-            containers_per_pipeline: count("ozone.scm.pipeline.owner.container.count")?.max(1),
+            containers_per_disk: count("ozone.scm.pipeline.owner.container.count")?.max(1),
             pipelines: Limits {
                 three_per_node: count("ozone.scm.datanode.pipeline.limit")?,
                 ones: config.get_bool("ozone.scm.pipeline.creation.auto.factor.one")?,

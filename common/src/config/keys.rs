@@ -206,7 +206,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.scm.dead.node.interval", "10m", Kind::Duration, "Time without heartbeats after which a datanode's containers are re-replicated.").above_zero(),
     KeySpec::new("ozone.scm.heartbeat.thread.interval", "3s", Kind::Duration, "How often the SCM checks for missed heartbeats.").above_zero(),
     KeySpec::new("ozone.scm.datanode.pipeline.limit", "2", Kind::Int, "Maximum number of three-way pipelines of one datanode."),
-    KeySpec::new("ozone.scm.pipeline.owner.container.count", "3", Kind::Int, "Open containers per pipeline.").above_zero(),
+    KeySpec::new("ozone.scm.pipeline.owner.container.count", "3", Kind::Int, "Open containers per data disk. A pipeline gets its share by ozone.scm.datanode.pipeline.limit, rounded up.").above_zero(),
     KeySpec::new("ozone.scm.pipeline.creation.interval", "120s", Kind::Duration, "How often missing pipelines are created.").unused(),
     KeySpec::new("ozone.scm.pipeline.creation.auto.factor.one", "true", Kind::Bool, "Whether single-node pipelines are created automatically."),
     KeySpec::new("hdds.scm.safemode.enabled", "true", Kind::Bool, "Whether the SCM waits for reports before it allocates blocks."),

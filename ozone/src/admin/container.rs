@@ -9,9 +9,10 @@ use ozone_proto::scm::{
 };
 use serde_json::{Value, json};
 
+use super::node_json::{NodeJson, id_json};
 use super::target::{Admin, call, or_stdin, print_json};
 use super::view::{
-    ReplicationArgs, node_json, pipeline_json, pipeline_line, pipeline_state, replication_json,
+    ReplicationArgs, pipeline_json, pipeline_line, pipeline_state, replication_json,
 };
 
 const STATES: [&str; 7] = [
@@ -23,15 +24,23 @@ const STATES: [&str; 7] = [
     "DELETED",
     "RECOVERING",
 ];
-const HEALTH_STATES: [&str; 8] = [
+const HEALTH_STATES: [&str; 16] = [
     "HEALTHY",
     "UNDER_REPLICATED",
+    "MIS_REPLICATED",
     "OVER_REPLICATED",
     "MISSING",
     "UNHEALTHY",
     "EMPTY",
     "OPEN_UNHEALTHY",
     "QUASI_CLOSED_STUCK",
+    "OPEN_WITHOUT_PIPELINE",
+    "UNHEALTHY_UNDER_REPLICATED",
+    "UNHEALTHY_OVER_REPLICATED",
+    "MISSING_UNDER_REPLICATED",
+    "QUASI_CLOSED_STUCK_UNDER_REPLICATED",
+    "QUASI_CLOSED_STUCK_OVER_REPLICATED",
+    "QUASI_CLOSED_STUCK_MISSING",
 ];
 /// Containers in one request.
 const PAGE_SIZE: u32 = 4096;
@@ -125,10 +134,12 @@ fn to_json(container: &ContainerInfoProto) -> Value {
         "replicationConfig": replication_json(container.replication_factor()),
         "usedBytes": container.used_bytes,
         "numberOfKeys": container.number_of_keys,
+        "lastUsed": Instant(container.last_used()),
         "owner": container.owner,
         "containerID": container.container_id,
+        "deleteTransactionId": container.delete_transaction_id(),
         "sequenceId": container.sequence_id(),
-        "pipelineID": { "id": container.pipeline_id.as_ref().map(|id| id.text()) },
+        "healthState": container.health_state(),
         "open": matches!(state, LifeCycleState::Open | LifeCycleState::Closing),
         "deleted": state == LifeCycleState::Deleted,
     })
@@ -172,23 +183,27 @@ fn replica_state(replica: &ReplicaInfo) -> &'static str {
     state.as_str_name().trim_start_matches("REPLICA_")
 }
 
+fn origin(replica: &ReplicaInfo) -> Option<&str> {
+    Some(replica.origin.as_str()).filter(|id| !id.is_empty())
+}
+
 fn info_json(info: &GetContainerResponse) -> Value {
     let replica = |replica: &ReplicaInfo| {
         let report = replica.replica.clone().unwrap_or_default();
         json!({
             "containerID": report.container_id,
             "state": replica_state(replica),
-            "datanodeDetails": replica.datanode.as_ref().map(node_json),
+            "datanodeDetails": replica.datanode.as_ref().map(|node| NodeJson(node).details()),
+            "placeOfBirth": origin(replica).map(id_json),
             "sequenceId": report.bcsid,
             "keyCount": report.block_count,
             "bytesUsed": report.used_bytes,
         })
     };
-    let mut container = info.container.as_ref().map(to_json).unwrap_or_default();
-    container["healthState"] = info.health.as_str().into();
+    let container = info.container.as_ref();
     json!({
-        "writePipelineID": container["pipelineID"],
-        "containerInfo": container,
+        "writePipelineID": { "id": container.and_then(|it| it.pipeline_id.as_ref()).map(|id| id.text()) },
+        "containerInfo": container.map(to_json),
         "pipeline": info.pipeline.as_ref().map(pipeline_json),
         "replicas": info.replicas.iter().map(replica).collect::<Value>(),
     })
@@ -207,7 +222,8 @@ fn info_text(info: &GetContainerResponse, verbose: bool) -> String {
             replica.replica.as_ref().map_or(0, |it| it.bcsid),
         );
         format!(
-            "State: {state}; ReplicaIndex: 0; SequenceId: {sequence_id}; Location: {}",
+            "State: {state}; ReplicaIndex: 0; SequenceId: {sequence_id}; Origin: {}; Location: {}",
+            origin(replica).unwrap_or("unknown"),
             location(replica)
         )
     };
@@ -291,7 +307,9 @@ async fn report(admin: &Admin) -> Result<(), String> {
     let heading = |title: String| format!("{title}\n{}", "=".repeat(title.len()));
     let mut lines = vec![heading(format!(
         "Container Summary Report generated at {}",
-        Instant(report.time_ms)
+        Instant(report.time_ms / 1000 * 1000)
+            .to_string()
+            .replace(".000Z", "Z")
     ))];
     for (title, groups) in [("State", &states[..]), ("Health", &health[..])] {
         lines.push(format!(
@@ -304,15 +322,19 @@ async fn report(admin: &Admin) -> Result<(), String> {
                 .map(|(name, sample)| format!("{name}: {}", sample.count)),
         );
     }
+    lines.push(String::new());
     lines.extend(problems().map(|(name, sample)| {
         let ids: Vec<_> = sample.ids.iter().map(|id| format!("#{id}")).collect();
         format!(
-            "\nFirst {} {name} containers:\n{}",
+            "First {} {name} containers:\n{}\n",
             ids.len(),
             ids.join(", ")
         )
     }));
     let json = json!({
+        "sampleLimit": report.sample_limit,
+        // Ozone prints the initial value of a field that only its SCM sets.
+        "containerHealthState": "HEALTHY",
         "reportTimeStamp": report.time_ms,
         "stats": states.iter().chain(&health).map(|(name, sample)| (*name, sample.count)).collect::<Value>(),
         "samples": problems().map(|(name, sample)| (*name, sample.ids.clone())).collect::<Value>(),

@@ -6,8 +6,9 @@ use ozone_proto::hdds::{DatanodeDetailsProto, NodeOperationalState as State, Pip
 use ozone_proto::scm::{DatanodeUsage, StatusResponse};
 use serde_json::{Value, json};
 
+use super::node_json::NodeJson;
 use super::target::{Admin, Target};
-use super::view::{RACK, has_member, merged, node_json, pipeline_state};
+use super::view::{RACK, has_member, merged, pipeline_state};
 use super::{drain, usage};
 
 const HEALTH_STATES: [&str; 3] = ["HEALTHY", "STALE", "DEAD"];
@@ -163,14 +164,16 @@ impl Node {
 
     fn to_json(&self) -> Value {
         let (volumes, failed) = (self.usage.storage.len(), self.failed_volumes());
-        let own = json!({
+        let mut own = json!({
             "opState": self.state(),
             "healthState": self.usage.health,
             "totalVolumeCount": volumes,
             "healthyVolumeCount": volumes - failed.len(),
-            "failedVolumes": failed,
         });
-        merged(merged(node_json(&self.details), own), usage::summary(self))
+        if !failed.is_empty() {
+            own["failedVolumes"] = failed.into();
+        }
+        merged(NodeJson(&self.details).summary(), own)
     }
 
     fn lines(&self) -> Vec<String> {
@@ -237,12 +240,17 @@ async fn list(args: ListArgs, admin: &Admin) -> Result<(), String> {
     let mut nodes: Vec<_> = Node::all(admin.status().await?).collect();
     nodes.retain(|node| args.selection.matches(&node.details) && args.states.matches(node));
     nodes.retain(|node| !args.nodes_with_failed_volumes || !node.failed_volumes().is_empty());
-    if args.most_used || args.least_used {
+    let is_by_usage = args.most_used || args.least_used;
+    if is_by_usage {
         usage::sort(&mut nodes, args.most_used);
     }
     nodes.truncate(args.length.unwrap_or(usize::MAX));
+    let to_json = |node: &Node| match is_by_usage {
+        true => merged(node.to_json(), usage::summary(node)),
+        false => node.to_json(),
+    };
     admin.print(
-        nodes.iter().map(Node::to_json).collect(),
+        nodes.iter().map(to_json).collect(),
         nodes.iter().flat_map(Node::lines),
     )
 }
@@ -274,7 +282,6 @@ pub(super) async fn print_topology(
         let DatanodeDetailsProto {
             ip_address,
             host_name,
-            ports,
             ..
         } = &node.details;
         let id = if args.full {
@@ -282,10 +289,8 @@ pub(super) async fn print_topology(
         } else {
             String::new()
         };
-        let ports: Vec<_> = ports
-            .iter()
-            .map(|port| format!("{}={}", port.name, port.value))
-            .collect();
+        let ports = NodeJson(&node.details).ports();
+        let ports: Vec<_> = ports.map(|(name, port)| format!("{name}={port}")).collect();
         match args.order {
             true => format!(" {id}{ip_address}({host_name}) {}", node.state()),
             false => format!(

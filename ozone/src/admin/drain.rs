@@ -7,8 +7,9 @@ use ozone_proto::scm::{DrainProgress, GetDrainProgressRequest, SetOperationalSta
 use serde_json::{Value, json};
 
 use super::datanode::{Node, Selection};
+use super::node_json::NodeJson;
 use super::target::{Admin, call, or_stdin};
-use super::view::{RACK, node_json, size};
+use super::view::{RACK, size};
 
 #[derive(Args)]
 pub(super) struct DrainArgs {
@@ -37,7 +38,7 @@ fn to_json(progress: &DrainProgress) -> Value {
     let unclosed = progress.unclosed.clone().unwrap_or_default();
     let under_replicated = progress.under_replicated.clone().unwrap_or_default();
     json!({
-        "datanodeDetails": progress.datanode.as_ref().map(node_json),
+        "datanodeDetails": progress.datanode.as_ref().map(|node| NodeJson(node).details()),
         "metrics": {
             "decommissionStartTime": (progress.since_ms > 0).then_some(Instant(progress.since_ms)),
             "numOfUnclosedPipelines": progress.pipelines,

@@ -5,8 +5,9 @@ use ozone_proto::space::Space;
 use serde_json::{Value, json};
 
 use super::datanode::{Node, Selection};
+use super::node_json::NodeJson;
 use super::target::Admin;
-use super::view::{merged, node_json, size};
+use super::view::size;
 
 #[derive(Args)]
 pub(super) struct UsageArgs {
@@ -43,7 +44,7 @@ pub(super) fn sort(nodes: &mut [Node], most_used_first: bool) {
     }
 }
 
-/// Returns the fields that `datanode list` shows.
+/// Returns the fields that `datanode list` adds when it sorts by usage.
 pub(super) fn summary(node: &Node) -> Value {
     let space = space(node);
     json!({ "used": space.used, "capacity": space.attainable(), "percentUsed": utilization(node) })
@@ -55,21 +56,37 @@ type Part = (&'static str, u64);
 /// Returns the name, the capacity, and the used and available bytes, of the filesystems and of Ozone's part of them.
 fn figures(node: &Node) -> [(&'static str, u64, [Part; 2]); 2] {
     let space = space(node);
-    let parts = |used| [("Used", used), ("Available", space.remaining)];
+    let parts = |used, available| [("Used", used), ("Available", available)];
+    let free = space.remaining.saturating_add(space.reserved);
     [
         (
             "Filesystem",
             space.capacity,
-            parts(space.capacity.saturating_sub(space.remaining)),
+            parts(space.capacity.saturating_sub(free), free),
         ),
-        ("Ozone", space.attainable(), parts(space.used)),
+        (
+            "Ozone",
+            space.attainable(),
+            parts(space.used, space.remaining),
+        ),
     ]
 }
 
+/// Returns the bytes of the filesystems that are neither Ozone's capacity nor its spare space: other files take them.
+fn reserved(space: Space) -> u64 {
+    space
+        .capacity
+        .saturating_sub(space.attainable())
+        .saturating_sub(space.reserved)
+}
+
 fn to_json(node: &Node) -> Value {
-    let id = json!({ "id": { "uuid": node.details.uuid() } });
+    let space = space(node);
     let mut fields = json!({
-        "datanodeDetails": merged(node_json(&node.details), id),
+        "datanodeDetails": NodeJson(&node.details).details(),
+        "committed": node.usage.committed,
+        "freeSpaceToSpare": space.reserved,
+        "reserved": reserved(space),
         "containerCount": node.usage.container_count,
         "pipelineCount": node.pipelines.len(),
     });
@@ -85,23 +102,40 @@ fn to_json(node: &Node) -> Value {
 }
 
 fn to_text(node: &Node) -> String {
-    let row = |name: &str, value: &dyn std::fmt::Display| format!("{name:<24}: {value}\n");
-    let bytes_row = |name: String, bytes| row(&name, &format_args!("{bytes} B ({})", size(bytes)));
+    let row = |name: &str, value: &dyn std::fmt::Display| format!("{name:<24}: {value} \n");
+    let bytes_row = |name: &str, bytes| row(name, &format_args!("{bytes} B ({})", size(bytes)));
     let mut text = row("ID", &node.details.uuid());
     text += &row("IP Address", &node.details.ip_address);
     text += &row("Hostname", &node.details.host_name);
     for (name, capacity, parts) in figures(node) {
-        text += &bytes_row(format!("{name} Capacity"), capacity);
+        text += &bytes_row(&format!("{name} Capacity"), capacity);
         for (part, bytes) in parts {
-            text += &bytes_row(format!("{name} {part}"), bytes);
+            text += &bytes_row(&format!("{name} {part}"), bytes);
+            // Ozone's spelling.
+            let whole = if (name, part) == ("Ozone", "Available") {
+                "capacity"
+            } else {
+                "Capacity"
+            };
             text += &row(
                 &format!("{name} {part} %"),
-                &format_args!("{:.2}%", percent(bytes, capacity)),
+                &format_args!(
+                    "{:.2}% ({name} {part}/{name} {whole})",
+                    percent(bytes, capacity)
+                ),
             );
         }
     }
+    let (space, committed) = (space(node), node.usage.committed);
     text + &row("Pipeline(s)", &node.pipelines.len())
         + &row("Container(s)", &node.usage.container_count)
+        + &bytes_row("Container Pre-allocated", committed)
+        + &bytes_row(
+            "Remaining Allocatable",
+            space.remaining.saturating_sub(committed),
+        )
+        + &bytes_row("Free Space To Spare", space.reserved)
+        + &bytes_row("Reserved", reserved(space))
 }
 
 pub(super) async fn run(args: UsageArgs, admin: &Admin) -> Result<(), String> {

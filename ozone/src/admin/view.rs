@@ -3,10 +3,10 @@
 use clap::ValueEnum;
 use ozone_cli::ReplicationView;
 use ozone_cli::json::Instant;
-use ozone_proto::hdds::{
-    DatanodeDetailsProto, NodeOperationalState, Pipeline, ReplicationFactor, ReplicationType,
-};
+use ozone_proto::hdds::{DatanodeDetailsProto, Pipeline, ReplicationFactor, ReplicationType};
 use serde_json::{Value, json};
+
+use super::node_json::{NodeJson, id_json};
 
 /// The location of every datanode: there are no racks yet.
 pub(super) const RACK: &str = "/default-rack";
@@ -57,10 +57,13 @@ pub(super) fn replication_json(factor: ReplicationFactor) -> Value {
     json!(ReplicationView::new(ReplicationType::Ratis, factor))
 }
 
-/// Formats a size as `251.97 GB`.
+/// Formats a size as `251.97 GB`, or as `1 GB` if it is exact.
 pub(super) fn size(bytes: u64) -> String {
     let units = [("PB", 50), ("TB", 40), ("GB", 30), ("MB", 20), ("KB", 10)];
     match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
+        Some((name, shift)) if bytes.trailing_zeros() >= shift => {
+            format!("{} {name}", bytes >> shift)
+        }
         Some((name, shift)) => format!("{:.2} {name}", bytes as f64 / (1_u64 << shift) as f64),
         None => format!("{bytes} B"),
     }
@@ -69,24 +72,6 @@ pub(super) fn size(bytes: u64) -> String {
 /// Formats a datanode as `uuid(host/ip)`.
 pub(super) fn node_name(node: &DatanodeDetailsProto) -> String {
     format!("{}({}/{})", node.uuid(), node.host_name, node.ip_address)
-}
-
-pub(super) fn node_json(node: &DatanodeDetailsProto) -> Value {
-    use NodeOperationalState as State;
-    let (state, ports) = (node.persisted_op_state(), node.ports.iter());
-    json!({
-        "id": node.uuid(),
-        "hostName": node.host_name,
-        "ipAddress": node.ip_address,
-        "ports": ports.map(|port| json!({ "name": port.name, "value": port.value })).collect::<Value>(),
-        "persistedOpState": state.as_str_name(),
-        "persistedOpStateExpiryEpochSec": node.persisted_op_state_expiry(),
-        "decommissioned": matches!(state, State::Decommissioning | State::Decommissioned),
-        "maintenance": matches!(state, State::EnteringMaintenance | State::InMaintenance),
-        "networkFullPath": format!("{RACK}/{}", node.uuid()),
-        "networkLocation": RACK,
-        "networkName": node.uuid(),
-    })
 }
 
 /// Appends the fields of one JSON object to another.
@@ -125,15 +110,27 @@ pub(super) fn pipeline_line(pipeline: &Pipeline) -> String {
 }
 
 pub(super) fn pipeline_json(pipeline: &Pipeline) -> Value {
-    let nodes: Value = pipeline.members.iter().map(node_json).collect();
+    let (members, details) = (&pipeline.members, |node| NodeJson(node).details());
+    let nodes: Value = members.iter().map(details).collect();
+    let leader = members.iter().find(|it| it.uuid() == pipeline.leader_id());
+    let changed = Instant(pipeline.creation_time_stamp());
     json!({
         "id": { "id": pipeline.id.text() },
         "replicationConfig": replication_json(pipeline.factor()),
+        "replicaIndexes": members.iter().map(|node| (node_name(node), 0)).collect::<Value>(),
         "nodesInOrder": nodes,
-        "nodes": nodes,
-        "leaderId": pipeline.leader_id,
-        "creationTimestamp": Instant(pipeline.creation_time_stamp()),
+        "leaderId": pipeline.leader_id.as_deref().map(id_json),
+        "creationTimestamp": changed,
+        "suggestedLeaderId": pipeline.suggested_leader_text().as_deref().map(id_json),
+        "stateEnterTime": changed,
+        "empty": members.is_empty(),
+        "type": pipeline.r#type().as_str_name(),
         "pipelineState": pipeline_state(pipeline),
-        "open": pipeline_state(pipeline) == "OPEN",
+        "nodes": nodes,
+        // Ozone's command line derives this from report times that it never receives.
+        "healthy": false,
+        "closestNode": nodes.get(0),
+        "firstNode": nodes.get(0),
+        "leaderNode": leader.map(details),
     })
 }

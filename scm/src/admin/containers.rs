@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ozone_common::ids::PipelineId;
+use ozone_common::ids::{DatanodeId, PipelineId};
 use ozone_proto::hdds::{self, ReplicationType};
 use ozone_proto::scm as wire;
 
 use crate::container::replicas::Replica;
-use crate::container::{Container, id_from_wire, id_to_wire};
+use crate::container::{Container, LifeCycleState, id_from_wire, id_to_wire};
 use crate::error::ScmError;
 use crate::node::NodeView;
 use crate::ops::{ClosePipeline, Command, DeactivatePipeline, OpenPipeline};
 use crate::pipeline::create::Limits;
 use crate::pipeline::{PipelineState, Replication};
-use crate::replication::drain::add_to_sample;
-use crate::replication::{ReplicationView, health_of};
+use crate::replication::drain::{SAMPLE_SIZE, add_to_sample};
+use crate::replication::{ReplicationView, detailed_health_of, health_of};
 use crate::rows::{uuid_bytes, uuid_from};
 use crate::scm::Scm;
 
@@ -30,18 +30,39 @@ fn replication(factor: i32) -> Result<Replication, ScmError> {
     })
 }
 
+/// Returns the datanode that first wrote the replica on `node`. SCM does not record which of several members is the
+/// source of a copy.
+fn origin(container: &Container, node: DatanodeId) -> Option<DatanodeId> {
+    match container.members[..] {
+        [only] => Some(only),
+        _ => (!container.copies.contains(&node)).then_some(node),
+    }
+}
+
 impl Scm {
     pub(crate) fn known_container(&self, id: i64) -> Result<Arc<Container>, ScmError> {
         let found = id_from_wire(id).and_then(|id| self.store.model().container(id).cloned());
         found.ok_or_else(|| ScmError::NotFound(format!("container {id} does not exist")))
     }
 
-    /// Encodes a container with its reported size.
-    pub(crate) fn container_to_wire(&self, container: &Container) -> hdds::ContainerInfoProto {
-        let (mut info, replicas) = (container.to_proto(), self.replicas.of(container));
+    /// Encodes a container with its reported size and its health.
+    pub(crate) fn container_to_wire(
+        &self,
+        container: &Container,
+        nodes: &[NodeView],
+    ) -> hdds::ContainerInfoProto {
+        let (mut info, replicas) = (container.to_proto(), &self.replicas.of(container));
         let largest = |of: fn(&Replica) -> u64| replicas.iter().map(of).max();
         info.used_bytes = largest(|it| it.used_bytes).unwrap_or(info.used_bytes);
         info.number_of_keys = largest(|it| it.blocks).unwrap_or(info.number_of_keys);
+        info.delete_transaction_id = largest(|it| it.delete_transaction).map(u64::cast_signed);
+        info.last_used = Some(self.allocator.last_used_ms(container));
+        let view = ReplicationView {
+            container,
+            replicas,
+            nodes,
+        };
+        info.health_state = Some(detailed_health_of(&view).to_owned());
         info
     }
 
@@ -60,6 +81,9 @@ impl Scm {
         let (id, replicas) = (id_to_wire(container.id), &self.replicas.of(container));
         let pipeline = self.store.model().pipeline(container.pipeline).cloned();
         let describe = |replica: &Replica| wire::ReplicaInfo {
+            origin: origin(container, replica.node)
+                .map(|id| id.to_string())
+                .unwrap_or_default(),
             datanode: self
                 .details(replica.node)
                 .map(|it| self.with_operational_state(replica.node, it)),
@@ -73,7 +97,7 @@ impl Scm {
             }),
         };
         wire::GetContainerResponse {
-            container: Some(self.container_to_wire(container)),
+            container: Some(self.container_to_wire(container, nodes)),
             pipeline: pipeline.map(|pipeline| self.pipeline_to_wire(&pipeline)),
             replicas: replicas.iter().map(describe).collect(),
             health: health_of(&ReplicationView {
@@ -85,8 +109,12 @@ impl Scm {
         }
     }
 
-    /// Groups all containers by lifecycle state, and by health.
-    pub(crate) async fn container_report(&self) -> wire::ContainerReport {
+    /// Groups all containers by lifecycle state, and by the health that `classify` returns. As in Apache Ozone, a
+    /// container that is not closed is never counted as healthy.
+    pub(crate) async fn container_report(
+        &self,
+        classify: fn(&ReplicationView<'_>) -> &'static str,
+    ) -> wire::ContainerReport {
         let (mut groups, nodes) = (BTreeMap::new(), &self.node_views());
         self.for_each_container(|container| {
             let replicas = &self.replicas.of(container);
@@ -95,11 +123,15 @@ impl Scm {
                 replicas,
                 nodes,
             };
-            let health = health_of(&view);
+            let health = classify(&view);
+            let is_closed = matches!(
+                container.state,
+                LifeCycleState::Closed | LifeCycleState::QuasiClosed
+            );
             // The others still have all copies, but some on datanodes that are being drained.
             let is_short = health == "UNDER_REPLICATED" && view.has_lost_copies();
-            for name in [container.state.as_str_name(), health]
-                .into_iter()
+            for name in std::iter::once(container.state.as_str_name())
+                .chain((is_closed || health != "HEALTHY").then_some(health))
                 .chain(is_short.then_some("LOST_COPIES"))
             {
                 add_to_sample(groups.entry(name).or_default(), container.id);
@@ -112,6 +144,7 @@ impl Scm {
         };
         wire::ContainerReport {
             time_ms: self.clock.wall_ms(),
+            sample_limit: SAMPLE_SIZE as u64,
             groups: groups.into_iter().map(group).collect(),
         }
     }

@@ -1,5 +1,6 @@
 //! The status, the report that Recon and `ozone doctor` read, and searches for containers by health.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use ozone_common::ids::{ContainerId, DatanodeId};
@@ -30,12 +31,36 @@ impl Scm {
         status
     }
 
+    /// Returns the bytes by which the open containers of each datanode can still grow.
+    fn committed_space(&self) -> HashMap<DatanodeId, u64> {
+        let open: Vec<_> = {
+            let model = self.store.model();
+            let ids = model
+                .pipelines()
+                .flat_map(|it| model.open_containers(it.id));
+            ids.filter_map(|id| model.container(id).cloned()).collect()
+        };
+        let mut committed = HashMap::<_, u64>::new();
+        for container in &open {
+            let room = self
+                .settings
+                .container_size
+                .saturating_sub(self.replicas.used_bytes(container));
+            for member in &container.members {
+                let sum = committed.entry(*member).or_default();
+                *sum = sum.saturating_add(room);
+            }
+        }
+        committed
+    }
+
     fn status_without_containers(&self) -> StatusResponse {
         let (pipelines, pending): (Vec<_>, _) = {
             let model = self.store.model();
             (model.pipelines().cloned().collect(), model.deleted().blocks)
         };
         let replication_stopped = self.store.model().services().replication_stopped;
+        let committed = self.committed_space();
         let datanodes = self
             .nodes
             .status()
@@ -50,6 +75,7 @@ impl Scm {
                 heard: node.heard,
                 clock_offset_ms: node.clock_offset_ms,
                 report: node.report,
+                committed: committed.get(&id).copied().unwrap_or(0),
                 container_count: u32::try_from(self.replicas.count_of(id)).unwrap_or(u32::MAX),
             });
         StatusResponse {
@@ -93,7 +119,7 @@ impl Scm {
 
     async fn scan(self: Arc<Self>) -> Option<ScmReport> {
         Some(ScmReport {
-            containers: Some(self.container_report().await),
+            containers: Some(self.container_report(health_of).await),
             drains: self.all_drain_progress().await.datanodes,
             blocked: self
                 .blocked_drains()

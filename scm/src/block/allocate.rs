@@ -8,7 +8,7 @@ use std::time::Duration;
 use ozone_common::ids::{BlockId, ContainerId, LocalId, PipelineId};
 
 use super::choose::{self, ExcludeList};
-use crate::container::Container;
+use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
 use crate::lock::Mutex;
 use crate::ops::{AddContainer, Command, SequenceRange, sequence};
@@ -20,7 +20,7 @@ use crate::scm::Scm;
 pub(crate) const MAX_BLOCKS_PER_REQUEST: u64 = 10_000;
 /// How long a request waits for a pipeline to open. Exceeds the time that a new pipeline waits for its third member.
 const PIPELINE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Once a pipeline has this multiple of the configured number of open containers, exclude lists no longer cause new
+/// Once a pipeline has this multiple of its target number of open containers, exclude lists no longer cause new
 /// containers to be created.
 const EXCLUSION_BOUND: usize = 4;
 
@@ -44,13 +44,22 @@ pub(crate) struct AllocatedBlock {
 /// Allocation state shared by all requests.
 #[derive(Debug, Default)]
 pub(crate) struct Allocator {
-    /// Round-robin counter over pipelines and containers.
+    /// Round-robin counter over pipelines and containers. It counts requests, not blocks: a short-lived client uses only
+    /// the first block of its batch, and batches of equal size would all begin in the same container.
     turn: AtomicUsize,
     /// Serializes container creation per pipeline.
     creation_locks: Mutex<HashMap<PipelineId, Weak<tokio::sync::Mutex<()>>>>,
+    /// The time of the last allocation in each open container, in ms since the epoch.
+    last_used: Mutex<HashMap<ContainerId, u64>>,
 }
 
 impl Allocator {
+    /// Returns the time of the container's last allocation or change of state, as far as this SCM knows.
+    pub(crate) fn last_used_ms(&self, container: &Container) -> u64 {
+        let allocated = self.last_used.lock().get(&container.id).copied();
+        allocated.unwrap_or(0).max(container.changed_ms)
+    }
+
     fn creation_lock(&self, pipeline: PipelineId) -> Arc<tokio::sync::Mutex<()>> {
         let mut creation_locks = self.creation_locks.lock();
         if let Some(creation_lock) = creation_locks.get(&pipeline).and_then(Weak::upgrade) {
@@ -89,12 +98,14 @@ impl Scm {
         let candidates = self.candidates(request).await?;
         let ids = self.local_ids(request.count).await?;
         let mut blocks = Vec::with_capacity(candidates.len());
-        for id in ids {
-            let turn = self.allocator.turn.fetch_add(1, Ordering::Relaxed);
+        let now_ms = self.clock.wall_ms();
+        let first_turn = self.allocator.turn.fetch_add(1, Ordering::Relaxed);
+        for (turn, id) in (first_turn..).zip(ids) {
             let pipeline = &candidates[turn % candidates.len()];
             let container = self
                 .container(pipeline, turn / candidates.len(), request)
                 .await?;
+            self.allocator.last_used.lock().insert(container, now_ms);
             let id = BlockId {
                 container,
                 local: LocalId(id),
@@ -169,15 +180,16 @@ impl Scm {
     }
 
     /// Picks the container for the next block, and creates one if all are full. Creates another in the background while
-    /// the pipeline has fewer than configured.
+    /// the pipeline has fewer than its target.
     async fn container(
         self: &Arc<Self>,
         pipeline: &Pipeline,
         turn: usize,
         request: &BlockRequest,
     ) -> Result<ContainerId, ScmError> {
-        let (count, found) = self.choose_container(pipeline.id, turn, request);
-        let target_count = self.settings.containers_per_pipeline;
+        let target_count = self.target_container_count(pipeline);
+        let choose = || self.choose_container(pipeline.id, (turn, target_count), request);
+        let (count, found) = choose();
         if let Some(found) = found {
             if count < target_count {
                 self.create_container_in_background(pipeline.id, &request.owner);
@@ -187,17 +199,24 @@ impl Scm {
         let creation_lock = self.allocator.creation_lock(pipeline.id);
         let _guard = creation_lock.lock().await;
         // The previous lock holder may have created a container.
-        match self.choose_container(pipeline.id, turn, request).1 {
+        match choose().1 {
             Some(found) => Ok(found),
             None => self.create_container(pipeline.id, &request.owner).await,
         }
+    }
+
+    /// Returns the pipeline's share of the open containers on its members' disks, by Apache Ozone's rule.
+    fn target_container_count(&self, pipeline: &Pipeline) -> usize {
+        let disks = self.nodes.fewest_disks(&pipeline.members).max(1);
+        let per_node = self.settings.containers_per_disk.saturating_mul(disks);
+        per_node.div_ceil(self.settings.pipelines.three_per_node.max(1))
     }
 
     /// Returns the number of open containers of a pipeline, and the container for the next block.
     fn choose_container(
         &self,
         pipeline: PipelineId,
-        turn: usize,
+        (turn, target_count): (usize, usize),
         request: &BlockRequest,
     ) -> (usize, Option<ContainerId>) {
         let containers: Vec<Arc<Container>> = {
@@ -212,10 +231,7 @@ impl Scm {
             container.map_or(0, |container| self.replicas.used_bytes(container))
         };
         let mut found = choose::container(&open, &request.excluded, size, limit, turn, used);
-        let bound = self
-            .settings
-            .containers_per_pipeline
-            .saturating_mul(EXCLUSION_BOUND);
+        let bound = target_count.saturating_mul(EXCLUSION_BOUND);
         if found.is_none() && open.len() >= bound {
             found = choose::container(&open, &ExcludeList::default(), size, limit, turn, used);
         }
@@ -236,11 +252,22 @@ impl Scm {
         });
     }
 
+    fn forget_use_of_closed_containers(&self) {
+        let model = self.store.model();
+        let is_open = |id| {
+            model
+                .container(id)
+                .is_some_and(|it| it.state == LifeCycleState::Open)
+        };
+        self.allocator.last_used.lock().retain(|id, _| is_open(*id));
+    }
+
     pub(crate) async fn create_container(
         &self,
         pipeline: PipelineId,
         owner: &str,
     ) -> Result<ContainerId, ScmError> {
+        self.forget_use_of_closed_containers();
         let found = self.store.model().pipeline(pipeline).cloned();
         let members = found.map(|pipeline| pipeline.members.clone());
         let add = Command::AddContainer(AddContainer {

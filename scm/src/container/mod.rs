@@ -59,7 +59,7 @@ impl Container {
             sequence_id: i64::try_from(self.sequence_id).ok(),
             replication_factor: Some(self.replication.factor() as i32),
             replication_type: ReplicationType::Ratis as i32,
-            ec_replication_config: None,
+            ..Default::default()
         }
     }
 }

@@ -364,6 +364,14 @@ impl Nodes {
             .map(|node| node.details.clone())
     }
 
+    /// Returns the lowest number of working disks among these datanodes.
+    pub(crate) fn fewest_disks(&self, ids: &[DatanodeId]) -> usize {
+        let state = self.state.read();
+        let disks = |node: &Node| node.storage.iter().filter(|disk| !disk.failed).count();
+        let known = ids.iter().filter_map(|id| state.nodes.get(id));
+        known.map(disks).min().unwrap_or(0)
+    }
+
     /// Returns the total space of the datanodes that are `counted` and not dead.
     pub(crate) fn space(&self, counted: impl Fn(DatanodeId) -> bool) -> Space {
         let state = self.state.read();

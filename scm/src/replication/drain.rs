@@ -20,7 +20,7 @@ use crate::rows::uuid_bytes;
 use crate::scm::Scm;
 
 /// Number of ids in a [`ContainerSample`], as in Apache Ozone.
-const SAMPLE_SIZE: usize = 100;
+pub(crate) const SAMPLE_SIZE: usize = 100;
 
 /// Counts a container in a sample.
 pub(crate) fn add_to_sample(sample: &mut ContainerSample, id: ContainerId) {

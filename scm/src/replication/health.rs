@@ -1,4 +1,9 @@
 //! The health of a container, in the terms of Apache Ozone's container report.
+//!
+//! Three of Ozone's states cannot occur. `MIS_REPLICATED` needs racks, `MISSING_UNDER_REPLICATED` needs erasure coding,
+//! and no container is `OPEN_WITHOUT_PIPELINE`, because the command that closes a pipeline also closes its containers.
+
+use std::cmp::Ordering;
 
 use ozone_proto::scm::ReplicaState;
 
@@ -37,5 +42,28 @@ pub(crate) fn health_of(view: &ReplicationView<'_>) -> &'static str {
             "MISSING"
         }
         _ => "HEALTHY",
+    }
+}
+
+/// Like [`health_of`], but with Ozone's combined states, which also tell whether the number of replicas is right.
+pub(crate) fn detailed_health_of(view: &ReplicationView<'_>) -> &'static str {
+    let wanted = view.container.replication.replicas();
+    let staying = || view.replicas.iter().filter(|it| view.in_service(it.node));
+    match health_of(view) {
+        "MISSING" if view.container.state == LifeCycleState::QuasiClosed => {
+            "QUASI_CLOSED_STUCK_MISSING"
+        }
+        "UNHEALTHY" => match staying().count().cmp(&wanted) {
+            Ordering::Less => "UNHEALTHY_UNDER_REPLICATED",
+            Ordering::Equal => "UNHEALTHY",
+            Ordering::Greater => "UNHEALTHY_OVER_REPLICATED",
+        },
+        "QUASI_CLOSED_STUCK" if !view.has_enough_quasi_closed() => {
+            "QUASI_CLOSED_STUCK_UNDER_REPLICATED"
+        }
+        "QUASI_CLOSED_STUCK" if staying().filter(|it| !is_damaged(it)).count() > wanted => {
+            "QUASI_CLOSED_STUCK_OVER_REPLICATED"
+        }
+        health => health,
     }
 }

@@ -28,7 +28,7 @@ use crate::container::Container;
 use crate::container::replicas::Replica;
 use crate::node::{Health, NodeView, OperationalState, is_maintenance};
 
-pub(crate) use health::health_of;
+pub(crate) use health::{detailed_health_of, health_of};
 pub(crate) use moves::{Move, is_movable};
 pub(crate) use queue::CheckQueue;
 pub(crate) use worker::{NAME, Replicator};

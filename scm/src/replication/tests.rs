@@ -348,3 +348,41 @@ fn the_next_leader_deletes_the_source_of_a_move_and_never_its_target() {
     assert_eq!(decide(&moved, &replicas, &nodes, |_| 0), deletion(1));
     assert_eq!(decide(&moved, &replicas[..1], &nodes, |_| 0), task(1, 2));
 }
+
+#[test]
+fn the_detailed_health_tells_whether_the_number_of_replicas_is_right() {
+    let nodes: Vec<_> = (1..=4).map(|id| node(id, 100)).collect();
+    let health = |state, replica_state, count| {
+        let container = &Container { state, ..closed() };
+        let in_state = |id| Replica {
+            state: replica_state,
+            ..replica(id, 7)
+        };
+        let (replicas, nodes) = (&(1..=count).map(in_state).collect::<Vec<_>>(), &nodes);
+        detailed_health_of(&ReplicationView {
+            container,
+            replicas,
+            nodes,
+        })
+    };
+    for (count, suffix) in [(2, "_UNDER_REPLICATED"), (3, ""), (4, "_OVER_REPLICATED")] {
+        let damaged = health(
+            LifeCycleState::Closed,
+            ReplicaState::ReplicaUnhealthy,
+            count,
+        );
+        assert_eq!(damaged, format!("UNHEALTHY{suffix}"));
+        let stuck = health(
+            LifeCycleState::QuasiClosed,
+            ReplicaState::ReplicaQuasiClosed,
+            count,
+        );
+        assert_eq!(stuck, format!("QUASI_CLOSED_STUCK{suffix}"));
+    }
+    let missing = |state| health(state, ReplicaState::ReplicaClosed, 0);
+    assert_eq!(missing(LifeCycleState::Closed), "MISSING");
+    assert_eq!(
+        missing(LifeCycleState::QuasiClosed),
+        "QUASI_CLOSED_STUCK_MISSING"
+    );
+}

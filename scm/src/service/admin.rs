@@ -23,6 +23,7 @@ use super::status;
 use crate::container::Container;
 use crate::error::ScmError;
 use crate::ops::{Command, SetSafeMode};
+use crate::replication::detailed_health_of;
 use crate::scm::Scm;
 use crate::transport::require;
 
@@ -74,7 +75,10 @@ impl ScmAdminService for AdminService {
             let model = self.0.store.model();
             model.containers_from(start).take(count).cloned().collect()
         };
-        let containers = containers.iter().map(|it| self.0.container_to_wire(it));
+        let nodes = self.0.node_views();
+        let containers = containers
+            .iter()
+            .map(|it| self.0.container_to_wire(it, &nodes));
         Ok(Response::new(ListContainersResponse {
             containers: containers.collect(),
         }))
@@ -191,7 +195,7 @@ impl ScmAdminService for AdminService {
         request: Request<wire::GetContainerReportRequest>,
     ) -> Result<Response<wire::ContainerReport>, Status> {
         self.admit_as_leader(&request)?;
-        self.reply(Ok(self.0.container_report().await))
+        self.reply(Ok(self.0.container_report(detailed_health_of).await))
     }
 
     async fn create_container(

@@ -23,7 +23,7 @@ fn listings_have_the_words_and_fields_of_apache_ozone() {
         ),
         (
             "datanode usageinfo -m -c 5",
-            format!("Usage Information (1 Datanodes)\n\n{:24}: {id}\n", "ID"),
+            format!("Usage Information (1 Datanodes)\n\n{:24}: {id} \n", "ID"),
         ),
         (
             "datanode status decommission",
@@ -69,6 +69,53 @@ fn listings_have_the_words_and_fields_of_apache_ozone() {
         "datanode recommission nowhere",
         &["nowhere", "datanode list"],
     );
+}
+
+#[test]
+fn the_pipelines_of_a_datanode_share_its_open_containers_and_usage_shows_their_room() {
+    let mut options = options(1, "ONE");
+    options.properties = vec![
+        ("ozone.scm.pipeline.owner.container.count", "5"),
+        ("ozone.scm.datanode.pipeline.limit", "2"),
+        ("ozone.scm.container.size", "1GB"),
+        ("hdds.scm.safemode.min.datanode", "1"),
+    ];
+    let cluster = Daemons::start(options);
+    let mut written = 0;
+    wait_for(TIMEOUT, || {
+        write_file(&cluster, "bucket", written);
+        written += 1;
+        let count = list(&cluster, "container list").len();
+        (count >= 3 && written >= 8)
+            .then_some(())
+            .ok_or(format!("{count} containers"))
+    });
+    let room = (3 << 30) - written * FILE_SIZE as u64;
+    await_value(&cluster, "datanode usageinfo", "/0/committed", room);
+    let stats = &json(&cluster, "container report")["stats"];
+    assert_eq!([&stats["OPEN"], &stats["HEALTHY"]], [3, 0]);
+    assert!(json(&cluster, "datanode list")[0]["used"].is_null());
+    assert!(json(&cluster, "datanode list --most-used")[0]["used"].is_u64());
+}
+
+#[test]
+fn clients_that_write_one_block_each_use_all_open_containers() {
+    let mut cluster = Daemons::new(DaemonOptions::single_replica());
+    cluster.start_servers();
+    let source = cluster.dir().join("source");
+    fs::write(&source, bytes(1, FILE_SIZE)).unwrap();
+    cluster.succeed(&["sh", "volume", "create", "/vol"]);
+    cluster.succeed(&["sh", "bucket", "create", "/vol/bucket"]);
+    for n in 0..6 {
+        cluster.succeed(&[
+            "sh",
+            "key",
+            "put",
+            &format!("/vol/bucket/{n}"),
+            source.to_str().unwrap(),
+        ]);
+    }
+    await_value(&cluster, "datanode usageinfo", "/0/containerCount", 2);
 }
 
 #[test]

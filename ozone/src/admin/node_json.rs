@@ -1,0 +1,97 @@
+//! A datanode in the JSON of Apache Ozone's `admin` commands.
+
+use ozone_proto::address::{CLIENT_PORT, HTTP_PORT, PEER_PORT};
+use ozone_proto::hdds::{DatanodeDetailsProto, NodeOperationalState as State};
+use serde_json::{Value, json};
+
+use super::view::{RACK, merged};
+
+/// The port that takes writes in Ozone.
+const RATIS_PORT: &str = "RATIS";
+/// Ozone's port names in its order, each with the port that has that function here.
+const PORTS: [(&str, &str); 7] = [
+    (HTTP_PORT, HTTP_PORT),
+    ("CLIENT_RPC", CLIENT_PORT),
+    ("REPLICATION", PEER_PORT),
+    (RATIS_PORT, CLIENT_PORT),
+    ("RATIS_ADMIN", PEER_PORT),
+    (PEER_PORT, PEER_PORT),
+    (CLIENT_PORT, CLIENT_PORT),
+];
+/// Ozone's number for the datanode protocol that has `ReadBlock`.
+const PROTOCOL_VERSION: u32 = 3;
+/// The depth of a datanode in the topology: root, rack, datanode.
+const LEVEL: u32 = 3;
+
+/// Formats a datanode.
+#[derive(Clone, Copy)]
+pub(super) struct NodeJson<'a>(pub(super) &'a DatanodeDetailsProto);
+
+impl NodeJson<'_> {
+    /// Returns the port numbers under Ozone's names.
+    pub(super) fn ports(self) -> impl Iterator<Item = (&'static str, u32)> {
+        PORTS.into_iter().filter_map(move |(name, own)| {
+            let port = self.0.ports.iter().find(|port| port.name == own)?;
+            Some((name, port.value))
+        })
+    }
+
+    /// Returns the form of `datanode list`. Ozone's command line prints 0 for `setupTime` and `cost` too.
+    pub(super) fn summary(self) -> Value {
+        let (node, state) = (self.0, self.0.persisted_op_state());
+        json!({
+            "id": node.uuid(),
+            "hostName": node.host_name,
+            "ipAddress": node.ip_address,
+            "ports": self.ports().map(port_json).collect::<Value>(),
+            "setupTime": 0,
+            "currentVersion": PROTOCOL_VERSION,
+            "persistedOpState": state.as_str_name(),
+            "persistedOpStateExpiryEpochSec": node.persisted_op_state_expiry(),
+            "decommissioned": matches!(state, State::Decommissioning | State::Decommissioned),
+            "maintenance": matches!(state, State::EnteringMaintenance | State::InMaintenance),
+            "level": LEVEL,
+            "cost": 0,
+            "numOfLeaves": 1,
+            "networkFullPath": format!("{RACK}/{}", node.uuid()),
+            "networkLocation": RACK,
+            "networkName": node.uuid(),
+        })
+    }
+
+    /// Returns the form inside other objects, in which Ozone prints every getter of its Java class.
+    pub(super) fn details(self) -> Value {
+        let node = self.0;
+        let port = |wanted| {
+            self.ports()
+                .find(|(name, _)| *name == wanted)
+                .map(port_json)
+        };
+        let text = |text: &str| json!({ "string": text, "bytes": byte_string(text) });
+        let getters = json!({
+            "id": id_json(node.uuid()),
+            "uuidString": node.uuid(),
+            "initialVersion": 0,
+            "ratisPort": port(RATIS_PORT),
+            "standalonePort": port(CLIENT_PORT),
+            "hostNameAsByteString": text(&node.host_name),
+            "ipAddressAsByteString": text(&node.ip_address),
+            "networkLocationAsByteString": text(RACK),
+            "networkNameAsByteString": text(node.uuid()),
+        });
+        merged(self.summary(), getters)
+    }
+}
+
+/// Formats the id of a datanode.
+pub(super) fn id_json(uuid: &str) -> Value {
+    json!({ "uuid": uuid, "byteString": byte_string(uuid) })
+}
+
+fn byte_string(text: &str) -> Value {
+    json!({ "validUtf8": true, "empty": text.is_empty() })
+}
+
+fn port_json((name, value): (&str, u32)) -> Value {
+    json!({ "name": name, "value": value })
+}
