@@ -1,5 +1,7 @@
 //! `ozone admin om`: administration of the Ozone Managers. Options and output follow Apache Ozone.
 
+mod open_files;
+
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -8,13 +10,15 @@ use ozone_client::Client;
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Reply;
 use ozone_client::wire::om::{
-    ChecksumRequest, ChecksumResponse, RemoveOmRequest, ReplicaChecksum, ServiceListRequest,
-    TableChecksum, TransferLeadershipRequest,
+    ChecksumRequest, ChecksumResponse, RefetchSecretKeyRequest, RemoveOmRequest, ReplicaChecksum,
+    ServiceListRequest, TableChecksum, TransferLeadershipRequest,
 };
 use ozone_common::config::Config;
 use ozone_common::request;
 use serde_json::json;
 
+use self::open_files::ListOpenFiles;
+use crate::address::config_for;
 use crate::error::{CliError, Result};
 use crate::output::{print_json, print_line};
 use crate::sh::exit;
@@ -69,6 +73,41 @@ pub enum AdminOmCommand {
         #[command(flatten)]
         service: OmService,
     },
+    /// Lists the keys that are being written, and the files that mounts have open (administrators only)
+    #[command(visible_alias = "lof", aliases = ["list-open-keys", "lok"])]
+    ListOpenFiles(ListOpenFiles),
+    /// Makes the leader fetch the current secret key from SCM now (administrators only)
+    FetchKey(NamedOm),
+}
+
+/// The options of the subcommands that, as in Apache Ozone, need an OM service or a host.
+#[derive(Debug, Clone, Args)]
+pub struct NamedOm {
+    #[command(flatten)]
+    service: OmService,
+    /// An OM outside the configured services (also -host)
+    #[arg(long, value_name = "HOST[:PORT]", conflicts_with = "service_id")]
+    service_host: Option<String>,
+}
+
+impl NamedOm {
+    async fn connect(&self, config: &Config) -> Result<Client> {
+        if let Some(host) = &self.service_host {
+            return connect(&config_for(host, config)?).await;
+        }
+        let is_named = self.service.service_id.is_some();
+        match &config.get_list("ozone.om.service.ids")?[..] {
+            [] if !is_named => Err(CliError::Argument(format!(
+                "no OM service id is configured: add --service-host {}",
+                config.get_address("ozone.om.address")?
+            ))),
+            ids @ [_, _, ..] if !is_named => Err(CliError::Argument(format!(
+                "several OM services are configured: add --service-id with one of {}",
+                ids.join(", ")
+            ))),
+            _ => self.service.connect(config).await,
+        }
+    }
 }
 
 /// The options of every subcommand.
@@ -140,7 +179,28 @@ async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
                 .await
         }
         AdminOmCommand::Checksum { service } => compare(&service.connect(config).await?).await,
+        AdminOmCommand::ListOpenFiles(list) => list.run(config).await,
+        AdminOmCommand::FetchKey(om) => {
+            let id = fetch_key(&om.connect(config).await?).await?;
+            om.service
+                .report(json!({ "id": id }), &format!("Current Secret Key ID: {id}"))
+                .await
+        }
     }
+}
+
+async fn fetch_key(client: &Client) -> Result<String> {
+    let request = Request::RefetchSecretKey(RefetchSecretKeyRequest {});
+    let call = client.call_om(request, |reply| match reply {
+        Reply::RefetchSecretKey(reply) => reply.id,
+        _ => None,
+    });
+    let id = call.await?;
+    Ok(uuid::Uuid::from_u64_pair(
+        id.most_sig_bits.cast_unsigned(),
+        id.least_sig_bits.cast_unsigned(),
+    )
+    .to_string())
 }
 
 /// Longer than an election, and than the wait for an OM that has never answered.

@@ -10,6 +10,7 @@ mod admin_namespace;
 mod admin_om;
 mod bucket;
 mod content;
+mod debug;
 mod error;
 mod freon;
 mod fs;
@@ -37,6 +38,7 @@ mod volume;
 
 pub use admin_namespace::{AdminNamespaceCommand, run_admin_namespace};
 pub use admin_om::{AdminOmCommand, run_admin_om};
+pub use debug::{DebugArgs, run_debug};
 pub use freon::{FreonArgs, run_freon};
 pub use fs::{FsArgs, Generic, run_fs};
 pub use repair::{RepairArgs, run_repair};

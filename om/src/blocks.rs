@@ -99,7 +99,7 @@ pub struct Blocks {
     failover: Failover,
     clock: Arc<dyn Clock>,
     owner: String,
-    tokens: Arc<Tokens>,
+    pub(crate) tokens: Arc<Tokens>,
     cluster: Option<Arc<Cluster>>,
     locations: Mutex<HashMap<u64, (Duration, Pipeline)>>,
     space: Mutex<Option<(Duration, StatFsResponse)>>,

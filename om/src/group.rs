@@ -160,3 +160,14 @@ fn explain(layout: &Layout, disk: &dyn Disk, (cluster_id, error): (&str, RaftErr
         other => start(other),
     }
 }
+
+/// Returns the id of the OM service, or Apache Ozone's default for a single OM.
+pub(crate) fn service_id(config: &Config) -> Result<String> {
+    let service = om_nodes(config)
+        .map_err(start)?
+        .pop()
+        .map(|node| node.service);
+    Ok(service
+        .filter(|id| !id.is_empty())
+        .unwrap_or_else(|| "omServiceIdDefault".to_owned()))
+}

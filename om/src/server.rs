@@ -46,7 +46,7 @@ use crate::snapshots::diff::jobs::Jobs;
 use crate::snapshots::diff::store::ReportStore;
 use crate::state_machine::OmState;
 use crate::tenures::{Serving, Tenures};
-use crate::tokens::{KeyRefresh, Tokens};
+use crate::tokens::{KeyRefresh, KeySource, Tokens};
 use crate::users::Users;
 
 /// Config keys of the OM's directories.
@@ -177,16 +177,16 @@ fn blocks(
         scm,
         clock: options.clock.clone(),
         rng: options.rng.clone(),
-        owner: "om".to_owned(),
+        owner: group::service_id(&options.config)?,
         tokens,
         cluster,
     }))
 }
 
-fn make_tokens(options: &OmOptions) -> Result<Arc<Tokens>> {
+fn make_tokens(options: &OmOptions, source: KeySource) -> Result<Arc<Tokens>> {
     let lifetime = options.config.get_duration("hdds.block.token.expiry.time");
     let tokens = Tokens::new(options.clock.clone()).with_lifetime(lifetime.map_err(start)?);
-    Ok(Arc::new(tokens))
+    Ok(Arc::new(tokens.with_source(source)))
 }
 
 impl OmServer {
@@ -233,7 +233,12 @@ impl OmServer {
         });
         let host = started_host.insert(host.map_err(start)?).clone();
         let channels = Arc::new(Channels::new(options.net.clone(), transport.client.clone()));
-        let tokens = make_tokens(&options)?;
+        let key_source = KeySource {
+            channels: channels.clone(),
+            scm: scm_security,
+            cluster_id: version.cluster_id.parse().map_err(start)?,
+        };
+        let tokens = make_tokens(&options, key_source)?;
         let cluster = Arc::new(Cluster::new(
             &layout.current(),
             &version,
@@ -265,12 +270,7 @@ impl OmServer {
         let http = serve_http(&options, &nodes.own, &replica).await?;
         let (workers, metrics) = start_workers(&options, &layout, &replica)?;
         workers.spawn(keeper);
-        workers.spawn(KeyRefresh {
-            channels: channels.clone(),
-            scm: scm_security,
-            cluster_id: version.cluster_id.parse().map_err(start)?,
-            tokens,
-        });
+        workers.spawn(KeyRefresh(tokens));
         let stop_tenures = CancellationToken::new();
         let tenures = Tenures {
             replica: replica.clone(),

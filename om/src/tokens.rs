@@ -39,6 +39,7 @@ pub struct Tokens {
     keys: KeyStore,
     clock: Arc<dyn Clock>,
     lifetime: Duration,
+    source: Option<KeySource>,
 }
 
 impl Tokens {
@@ -48,12 +49,41 @@ impl Tokens {
             keys: KeyStore::new(SecretKeys::new([])),
             clock,
             lifetime: DEFAULT_LIFETIME,
+            source: None,
         }
     }
 
     /// Sets the lifetime of new tokens.
     pub fn with_lifetime(self, lifetime: Duration) -> Self {
         Self { lifetime, ..self }
+    }
+
+    /// Sets the SCMs that supply the keys.
+    pub fn with_source(self, source: KeySource) -> Self {
+        Self {
+            source: Some(source),
+            ..self
+        }
+    }
+
+    /// Fetches the keys from SCM, and returns the id of the one that signs new tokens.
+    pub(crate) async fn refresh(&self) -> Result<Option<Uuid>, WorkError> {
+        let source = self.source.as_ref().ok_or("no SCM is configured")?;
+        let found = source.fetch(&*self.clock).await?;
+        let keys = found.keys.into_iter().filter_map(|k| {
+            Some(SecretKey {
+                id: Uuid::from_slice(&k.id).ok()?,
+                created_ms: u64::try_from(k.created_ms).ok()?,
+                expires_ms: u64::try_from(k.expires_ms).ok()?,
+                bytes: k.key.to_vec(),
+            })
+        });
+        self.keys.update(SecretKeys::new(keys));
+        Ok(self
+            .keys
+            .keys()
+            .current(self.clock.wall_ms())
+            .map(|key| key.id))
     }
 
     /// Returns whether a signing key is available.
@@ -127,22 +157,23 @@ impl Tokens {
     }
 }
 
-/// Fetches the secret keys from SCM periodically.
-pub struct KeyRefresh {
+/// The SCMs that supply the secret keys.
+pub struct KeySource {
     pub channels: Arc<Channels>,
     /// `host:port` of the security service of each SCM. Any of them can supply the keys.
     pub scm: Vec<String>,
     /// An SCM of another cluster refuses the request.
     pub cluster_id: AsciiMetadataValue,
-    /// Receives the keys.
-    pub tokens: Arc<Tokens>,
 }
 
-impl KeyRefresh {
+impl KeySource {
     /// Calls all SCMs at once, so that a silent one causes no delay. Returns the first keys, or else the last error.
-    async fn fetch(&self) -> Result<GetSecretKeysResponse, WorkError> {
-        let mut calls: FuturesUnordered<_> =
-            self.scm.iter().map(|scm| self.fetch_from(scm)).collect();
+    async fn fetch(&self, clock: &dyn Clock) -> Result<GetSecretKeysResponse, WorkError> {
+        let mut calls: FuturesUnordered<_> = self
+            .scm
+            .iter()
+            .map(|scm| self.fetch_from(scm, clock))
+            .collect();
         let mut outcome = Err("no SCM is configured".into());
         while let Some(reply) = calls.next().await {
             match reply {
@@ -154,7 +185,11 @@ impl KeyRefresh {
         outcome
     }
 
-    async fn fetch_from(&self, scm: &str) -> Result<GetSecretKeysResponse, WorkError> {
+    async fn fetch_from(
+        &self,
+        scm: &str,
+        clock: &dyn Clock,
+    ) -> Result<GetSecretKeysResponse, WorkError> {
         let mut client = ScmSecurityServiceClient::new(self.channels.get(scm)?);
         let mut request = tonic::Request::new(GetSecretKeysRequest {});
         request
@@ -162,10 +197,13 @@ impl KeyRefresh {
             .insert(ozone_rpc::CLUSTER_ID_HEADER, self.cluster_id.clone());
         tokio::select! {
             found = client.get_secret_keys(request) => Ok(found?.into_inner()),
-            () = self.tokens.clock.sleep(FETCH_TIMEOUT) => Err(format!("no reply from SCM at {scm}").into()),
+            () = clock.sleep(FETCH_TIMEOUT) => Err(format!("no reply from SCM at {scm}").into()),
         }
     }
 }
+
+/// Fetches the secret keys from SCM periodically.
+pub struct KeyRefresh(pub Arc<Tokens>);
 
 #[async_trait]
 impl Worker for KeyRefresh {
@@ -174,28 +212,16 @@ impl Worker for KeyRefresh {
     }
 
     async fn work(&mut self, _gate: &CancellationToken) -> Result<Next, WorkError> {
-        let found = match self.fetch().await {
+        match self.0.refresh().await {
+            Ok(Some(_)) => Ok(Next::After(REFRESH_INTERVAL)),
+            Ok(None) => Ok(Next::After(INITIAL_REFRESH_INTERVAL)),
             // No growing backoff: all reads and writes of blocks wait for the first key.
-            Err(error) if !self.tokens.ready() => {
+            Err(error) if !self.0.ready() => {
                 tracing::debug!(%error, "no signing key yet");
-                return Ok(Next::After(INITIAL_REFRESH_INTERVAL));
+                Ok(Next::After(INITIAL_REFRESH_INTERVAL))
             }
-            found => found?,
-        };
-        let keys = found.keys.into_iter().filter_map(|k| {
-            Some(SecretKey {
-                id: Uuid::from_slice(&k.id).ok()?,
-                created_ms: u64::try_from(k.created_ms).ok()?,
-                expires_ms: u64::try_from(k.expires_ms).ok()?,
-                bytes: k.key.to_vec(),
-            })
-        });
-        self.tokens.keys.update(SecretKeys::new(keys));
-        Ok(Next::After(if self.tokens.ready() {
-            REFRESH_INTERVAL
-        } else {
-            INITIAL_REFRESH_INTERVAL
-        }))
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -20,8 +20,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
-use ozone_cli::{FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs, TenantArgs};
+use ozone_cli::{DebugArgs, FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs, TenantArgs};
 use ozone_common::config::{Config, ConfigSources};
 use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
 use ozone_common::trace;
@@ -32,7 +33,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Exit code of a failed command, as in Apache Ozone.
 const FAILED: u8 = 255;
-/// Exit code for a missing subcommand, as in Apache Ozone.
+/// Exit code for a missing or unknown top-level command, as in Apache Ozone.
 const NO_COMMAND: u8 = 1;
 
 #[derive(Parser)]
@@ -113,6 +114,8 @@ enum Command {
     S3(S3Args),
     /// Repairs the state of running servers.
     Repair(RepairArgs),
+    /// Shows how data is stored.
+    Debug(DebugArgs),
     /// Runs load tests.
     Freon(FreonArgs),
     /// Prints configuration values.
@@ -138,8 +141,19 @@ fn main() -> ExitCode {
         return mount_helper::run(line);
     }
     let mut sets = leading_sets(&line);
+    let name = line
+        .get(command_position(&line))
+        .cloned()
+        .unwrap_or_default();
     let mut args = match Args::try_parse_from(admin::expand_options(escape_fs_args(line))) {
         Ok(args) => args,
+        Err(error)
+            if error.kind() == ErrorKind::InvalidSubcommand
+                && Args::command().find_subcommand(&name).is_none() =>
+        {
+            eprint!("{error}");
+            return ExitCode::from(NO_COMMAND);
+        }
         Err(error) => return doctor::exit_for_usage(&error),
     };
     sets.append(&mut args.sets);
@@ -171,19 +185,24 @@ fn leading_sets(words: &[OsString]) -> Vec<String> {
     leading.map(|args| args.sets).unwrap_or_default()
 }
 
-/// Inserts `--` after `fs`. Hadoop's options have a single dash, so clap would otherwise parse them as its own.
-fn escape_fs_args(mut words: Vec<OsString>) -> Vec<OsString> {
+/// Returns the index of the first word after the global options.
+fn command_position(words: &[OsString]) -> usize {
     let mut at = 1;
     while let Some(word) = words.get(at).and_then(|word| word.to_str()) {
         at += match word {
             "--conf" | "--set" | "-D" => 2,
-            "fs" => {
-                words.insert(at + 1, "--".into());
-                break;
-            }
             word if word.starts_with('-') => 1,
             _ => break,
         };
+    }
+    at
+}
+
+/// Inserts `--` after `fs`. Hadoop's options have a single dash, so clap would otherwise parse them as its own.
+fn escape_fs_args(mut words: Vec<OsString>) -> Vec<OsString> {
+    let at = command_position(&words);
+    if words.get(at).is_some_and(|word| word == "fs") {
+        words.insert(at + 1, "--".into());
     }
     words
 }
@@ -265,7 +284,10 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         Command::Sh(sh) => return Ok(ozone_cli::run_sh(sh, &config).await),
         Command::Fs(fs) => return Ok(ozone_cli::run_fs(fs, &config).await),
         Command::S3(s3) => return Ok(ozone_cli::run_s3(s3, &config).await),
-        Command::Freon(freon) => return Ok(ozone_cli::run_freon(freon, &config).await),
+        Command::Freon(freon) => {
+            return Ok(ozone_cli::run_freon(freon, &config, version::REVISION).await);
+        }
+        Command::Debug(debug) => return Ok(ozone_cli::run_debug(debug, &config).await),
         Command::Admin(admin) => return Ok(admin::run(admin, config).await),
         Command::Doctor(doctor) => return Ok(doctor::run(&doctor, config).await),
         Command::Top(top) => top::run(&top, config).await,
@@ -298,8 +320,6 @@ fn fail(error: impl std::fmt::Display) -> ExitCode {
 
 #[cfg(test)]
 mod tests {
-    use clap::error::ErrorKind;
-
     use super::*;
 
     fn escaped(line: &str) -> String {

@@ -11,6 +11,8 @@ import json
 import re
 import sys
 
+PORT_NAMES = "HTTP|CLIENT_RPC|REPLICATION|RATIS|RATIS_ADMIN|RATIS_SERVER|STANDALONE"
+DISK_FIGURES = "(?:Filesystem|Ozone) (?:Capacity|Used|Available)|Container Pre-allocated|Remaining Allocatable|Reserved"
 # Values that vary between two runs on the same software.
 PATTERNS = [
     (r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?Z?)?", "TIME"),
@@ -20,8 +22,16 @@ PATTERNS = [
     (r"\blocalhost\b", "127.0.0.1"),
     (r"(?m)^[\w.-]+:\d+(?=:LEADER:)", "HOST:PORT"),
     (r'"[\w.-]+" ?: \{(\s*"address" ?: )"[\w.-]+:\d+"', r'"HOST": {\1"HOST:PORT"'),
+    (rf'("name" : "(?:{PORT_NAMES})",\s*"value" : )\d+', r'\1"PORT"'),
+    (rf"(?<=[:,])({PORT_NAMES})=\d+", r"\1=PORT"),
+    (rf"(?m)^((?:{DISK_FIGURES}) *: )\d+ B \(\d+(?:\.\d\d)? [KMGTP]?B\)", r"\1SIZE"),
+    (r"(?m)^((?:Filesystem|Ozone) (?:Used|Available) % *: )\d+\.\d\d%", r"\1PERCENT"),
+    (r"(?<=; ReplicaIndex: 0; SequenceId: )\d+", "NUMBER"),
+    (r"(?m)(?<=^Git Base Revision: )([0-9a-f]{40}|unknown)$", "REVISION"),
+    (r"(?m)^(Average Time spent in [a-z ]+|Total Execution time): \d\d:\d\d:\d\d,\d{3}$", r"\1: DURATION"),
+    (r'"(usedBytes|numberOfKeys)" : \d+(?=,\s*(?:"numberOfKeys" : \d+,\s*)?"lastUsed")', r'"\1" : "NUMBER"'),
 ]
-VARYING_FIELDS = {"containerID", "localID", "generation", "creationTime", "reportTimeStamp"}
+VARYING_FIELDS = {"containerID", "localID", "generation", "creationTime", "reportTimeStamp", "deleteTransactionId"}
 # Apache Ozone stores no modes: it prints 666 and 777.
 MODES = [
     (r"(?m)^([-d])[-rwx]{9} ", r"\1MODE "),

@@ -36,6 +36,23 @@ impl Repeated {
             left: size,
         }
     }
+
+    /// Returns up to `limit` further bytes, or `None` at the end.
+    pub(super) fn next_piece(&mut self, limit: usize) -> Option<Vec<u8>> {
+        let mut piece = vec![0; self.left.min(limit as u64) as usize];
+        self.fill(&mut ReadBuf::new(&mut piece));
+        Some(piece).filter(|piece| !piece.is_empty())
+    }
+
+    fn fill(&mut self, out: &mut ReadBuf<'_>) {
+        while self.left > 0 && out.remaining() > 0 {
+            let left = usize::try_from(self.left).unwrap_or(usize::MAX);
+            let count = (self.text.len() - self.at).min(out.remaining()).min(left);
+            out.put_slice(&self.text[self.at..self.at + count]);
+            self.at = (self.at + count) % self.text.len();
+            self.left -= count as u64;
+        }
+    }
 }
 
 impl AsyncRead for Repeated {
@@ -44,13 +61,7 @@ impl AsyncRead for Repeated {
         _: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        while self.left > 0 && out.remaining() > 0 {
-            let left = usize::try_from(self.left).unwrap_or(usize::MAX);
-            let count = (self.text.len() - self.at).min(out.remaining()).min(left);
-            out.put_slice(&self.text[self.at..self.at + count]);
-            self.at = (self.at + count) % self.text.len();
-            self.left -= count as u64;
-        }
+        self.fill(out);
         Poll::Ready(Ok(()))
     }
 }

@@ -97,8 +97,12 @@ impl TargetBucket {
 }
 
 /// Runs a load test. Prints the summary and errors to stderr, as Apache Ozone does. The exit code is 0 on success, 2 for an invalid
-/// command line, and 255 if any operation failed.
-pub fn run_freon(args: FreonArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
+/// command line, and 255 if any operation failed. `revision` is the git revision of the binary.
+pub fn run_freon<'a>(
+    args: FreonArgs,
+    config: &'a Config,
+    revision: &'a str,
+) -> LocalBoxFuture<'a, ExitCode> {
     Box::pin(async move {
         let shell = Shell::new(config);
         let outcome = match args.generator {
@@ -107,7 +111,7 @@ pub fn run_freon(args: FreonArgs, config: &Config) -> LocalBoxFuture<'_, ExitCod
             Some(Generator::Omkg(omkg)) => omkg.run(&shell).await,
             Some(Generator::Ommg(ommg)) => ommg.run(&shell).await,
             Some(Generator::Ombg(ombg)) => ombg.run(&shell).await,
-            Some(Generator::RandomKeys(keys)) => keys.run(&shell).await,
+            Some(Generator::RandomKeys(keys)) => keys.run(&shell, revision).await,
             Some(Generator::Dfsg(dfsg)) => dfsg.run(&shell).await,
             None => Err(missing::<FreonArgs>(None)),
         };

@@ -2,16 +2,18 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use clap::value_parser;
 use ozone_client::Objects;
-use ozone_client::objects::NewKey;
+use ozone_client::objects::{S3Key, Upload};
 use ozone_common::units::parse_size;
 use serde_json::json;
 
 use super::TargetBucket;
 use super::content::{Repeated, TEXT_LENGTH};
-use super::ockg::ensure_bucket;
+use super::ockg::{ensure_bucket, ensure_volume};
 use super::report::Report;
 use super::runner::{RunOptions, random_name};
 use crate::address::Address;
@@ -20,6 +22,37 @@ use crate::json::pretty;
 use crate::output::print_line;
 use crate::replication::ReplicationOptions;
 use crate::shell::Shell;
+
+const RULER: &str = "***************************************************";
+/// Bytes in one write.
+const PIECE_SIZE: usize = 1 << 20;
+
+/// The time that all workers have spent in one phase, in microseconds.
+#[derive(Default)]
+struct Total(AtomicU64);
+
+impl Total {
+    async fn measure<T>(&self, work: impl Future<Output = T>) -> T {
+        let started = Instant::now();
+        let outcome = work.await;
+        self.0
+            .fetch_add(started.elapsed().as_micros() as u64, Ordering::Relaxed);
+        outcome
+    }
+
+    fn get(&self) -> Duration {
+        Duration::from_micros(self.0.load(Ordering::Relaxed))
+    }
+}
+
+#[derive(Default)]
+struct Times {
+    volumes: Total,
+    buckets: Total,
+    /// The command that creates the key in the OM, after its data is durable.
+    key_creation: Total,
+    key_write: Total,
+}
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct RandomKeys {
@@ -46,24 +79,30 @@ pub(super) struct RandomKeys {
 }
 
 impl RandomKeys {
-    pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let new = NewKey {
-            replication: self.replication.or_configured(shell.config())?,
-            ..NewKey::default()
-        };
+    pub(super) async fn run(self, shell: &Shell<'_>, revision: &str) -> Result<()> {
+        let replication = self.replication.or_configured(shell.config())?;
+        let (started, times) = (Instant::now(), Arc::new(Times::default()));
         let (client, suffix) = (shell.client(&Address::default()).await?, random_name());
-        let buckets = self.create_buckets(client.objects(), &suffix).await?;
+        let buckets = self
+            .create_buckets(client.objects(), &suffix, &times)
+            .await?;
         let per_bucket = u64::from(self.num_of_keys);
         let options = RunOptions::new(buckets.len() as u64 * per_bucket, self.num_of_threads);
         let content = Repeated::random(TEXT_LENGTH, self.key_size);
-        let shared = Arc::new((client.clone(), buckets, suffix.clone()));
+        let shared = Arc::new((client.clone(), buckets, suffix.clone(), times.clone()));
         let create = move |number: u64| {
-            let (shared, content, new) = (shared.clone(), content.clone(), new.clone());
+            let (shared, content) = (shared.clone(), content.clone());
             async move {
-                let (client, buckets, suffix) = &*shared;
+                let (client, buckets, suffix, times) = &*shared;
                 let key = format!("key-{}-{suffix}", number % per_bucket);
                 let name = buckets[(number / per_bucket) as usize].key(&key);
-                Ok(client.objects().put_key(name, content, new).await?)
+                let mut upload = client.objects().upload(name, replication);
+                let size = times.key_write.measure(write(&mut upload, content)).await?;
+                times
+                    .key_creation
+                    .measure(upload.put(S3Key::default()))
+                    .await?;
+                Ok(size)
             }
         };
         let report = options.run("key-create", create).await?;
@@ -74,36 +113,67 @@ impl RandomKeys {
             )
             .await?;
         }
-        print_line(&self.totals(&report)).await?;
+        print_line(&self.summary(&report, revision, &times, started.elapsed())).await?;
         report.conclude()
     }
 
-    async fn create_buckets(&self, objects: &Objects, suffix: &str) -> Result<Vec<TargetBucket>> {
+    async fn create_buckets(
+        &self,
+        objects: &Objects,
+        suffix: &str,
+        times: &Times,
+    ) -> Result<Vec<TargetBucket>> {
         let mut buckets = Vec::new();
         for volume in 0..self.num_of_volumes {
+            let volume = format!("vol-{volume}-{suffix}");
+            times
+                .volumes
+                .measure(ensure_volume(objects, &volume))
+                .await?;
             for bucket in 0..self.num_of_buckets {
                 let target = TargetBucket {
-                    volume: format!("vol-{volume}-{suffix}"),
+                    volume: volume.clone(),
                     bucket: format!("bucket-{bucket}-{suffix}"),
                     om_service_id: None,
                 };
-                ensure_bucket(objects, &target).await?;
+                times
+                    .buckets
+                    .measure(ensure_bucket(objects, &target))
+                    .await?;
                 buckets.push(target);
             }
         }
         Ok(buckets)
     }
 
-    /// Returns the lines of Apache Ozone's summary that do not state a time or its revision.
-    fn totals(&self, report: &Report) -> String {
+    /// Returns Apache Ozone's summary. Its averages are per worker, and a single worker creates the volumes and buckets.
+    fn summary(&self, report: &Report, revision: &str, times: &Times, elapsed: Duration) -> String {
         let (volumes, keys) = (u32::from(self.num_of_volumes), report.successes() as u64);
-        format!(
-            "Status: {}\nNumber of Volumes created: {volumes}\nNumber of Buckets created: {}\n\
-             Number of Keys added: {keys}\nTotal bytes written: {}",
-            status(report),
-            volumes * u32::from(self.num_of_buckets),
-            keys * self.key_size,
-        )
+        let average = |phase, total: &Total, workers| {
+            format!(
+                "Average Time spent in {phase}: {}",
+                clock_time(total.get() / u32::from(workers))
+            )
+        };
+        [
+            format!("\n{RULER}"),
+            format!("Status: {}", status(report)),
+            format!("Git Base Revision: {revision}"),
+            format!("Number of Volumes created: {volumes}"),
+            format!(
+                "Number of Buckets created: {}",
+                volumes * u32::from(self.num_of_buckets)
+            ),
+            format!("Number of Keys added: {keys}"),
+            average("volume creation", &times.volumes, 1),
+            average("bucket creation", &times.buckets, 1),
+            average("key creation", &times.key_creation, self.num_of_threads),
+            average("key write", &times.key_write, self.num_of_threads),
+            format!("Total bytes written: {}", keys * self.key_size),
+            format!("Total Execution time: {}", clock_time(elapsed)),
+            RULER.to_owned(),
+        ]
+        .join("\n")
     }
 
     async fn write_totals(&self, file: &Path, report: &Report) -> Result<()> {
@@ -120,6 +190,26 @@ impl RandomKeys {
             .await
             .map_err(CliError::local(file))
     }
+}
+
+/// Writes all content to the datanodes, and returns its size.
+async fn write(upload: &mut Upload, mut content: Repeated) -> Result<u64> {
+    while let Some(piece) = content.next_piece(PIECE_SIZE) {
+        upload.write(piece.into()).await?;
+    }
+    upload.drain().await?;
+    Ok(upload.size())
+}
+
+/// Formats a duration as `01:02:03,004`.
+fn clock_time(time: Duration) -> String {
+    let (seconds, ms) = (time.as_secs(), time.subsec_millis());
+    format!(
+        "{:02}:{:02}:{:02},{ms:03}",
+        seconds / 3600,
+        seconds / 60 % 60,
+        seconds % 60
+    )
 }
 
 fn status(report: &Report) -> &'static str {

@@ -8,6 +8,7 @@ mod block_location;
 mod chunk_builder;
 mod exclude_list;
 mod extent_map;
+mod inspect;
 mod node;
 mod overlay;
 mod pool;
@@ -34,6 +35,7 @@ use node::Datanodes;
 use short_circuit::LocalDatanodes;
 use verified::VerifiedRanges;
 
+pub use inspect::BlockReplica;
 pub use reader::FileReader;
 pub use short_circuit::passthrough::{MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile};
 pub use writer::FileWriter;

@@ -31,6 +31,9 @@ pub trait ContainerLayout: Send + Sync + Debug {
     /// Returns the file length, including uncommitted data, or `None` if the file does not exist.
     fn stored_len(&self, local: i64) -> io::Result<Option<u64>>;
 
+    /// Returns the path of a block file, which need not exist.
+    fn path(&self, local: i64) -> PathBuf;
+
     /// Returns the local ids of all block files.
     fn list_blocks(&self) -> io::Result<Vec<i64>>;
 }
@@ -52,10 +55,6 @@ impl FilePerBlock {
             dir_sync: GroupSync::default(),
         }
     }
-
-    fn path(&self, local: i64) -> PathBuf {
-        self.chunks.join(format!("{local}.block"))
-    }
 }
 
 fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -67,6 +66,10 @@ fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 impl ContainerLayout for FilePerBlock {
+    fn path(&self, local: i64) -> PathBuf {
+        self.chunks.join(format!("{local}.block"))
+    }
+
     fn create_block(&self, local: i64) -> io::Result<Arc<dyn DiskFile>> {
         self.disk.open(&self.path(local), OpenMode::OpenOrCreate)
     }

@@ -51,6 +51,11 @@ pub struct Piece {
 }
 
 impl Container {
+    /// Returns the path of a block's file.
+    pub fn block_path(&self, local: i64) -> std::path::PathBuf {
+        self.layout.path(local)
+    }
+
     /// Returns the row of a committed block. Fails if the replica or the block is older than `bcsid`; 0 accepts any
     /// commit.
     pub fn readable_block(&self, local: i64, bcsid: u64) -> OpResult<BlockRow> {

@@ -16,12 +16,16 @@ pub(super) async fn run(call: &Call, request: GetBlockRequestProto) -> OpResult<
     call.authorize_block(&block, Access::Read)?;
     let container = call.node.containers.get(call.container)?;
     let bcsid = block.block_commit_sequence_id();
+    let file = Some(container.block_path(block.local_id).display().to_string());
     let block_data = on_container(&container, Lane::Read, move |container| {
         let row = container.readable_block(block.local_id, bcsid)?;
         describe(container, block.local_id, row)
     })
     .await?;
-    Ok(Response::GetBlock(GetBlockResponseProto { block_data }))
+    Ok(Response::GetBlock(GetBlockResponseProto {
+        block_data,
+        file,
+    }))
 }
 
 /// Builds the wire format of a block. Blocking.

@@ -4,7 +4,7 @@
 pub(crate) mod activity;
 pub(crate) mod feed;
 mod mounts;
-mod paths;
+pub(crate) mod paths;
 mod space;
 pub(crate) mod waits;
 

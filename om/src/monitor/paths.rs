@@ -61,7 +61,8 @@ impl Place {
     }
 }
 
-fn directory(rows: &impl Rows, dir: &DirRef) -> Option<String> {
+/// Returns the path of a directory, or `None` if it has lost its name.
+pub(crate) fn directory(rows: &impl Rows, dir: &DirRef) -> Option<String> {
     if dir.volume_id == 0 {
         return Some(String::new());
     }

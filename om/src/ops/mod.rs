@@ -37,6 +37,7 @@ mod multipart_list;
 mod multipart_write;
 mod objects_delete;
 mod open;
+mod open_files_list;
 mod owner_usage;
 pub mod pack_inline;
 mod preallocate;
@@ -45,6 +46,7 @@ mod read_dir;
 pub mod rename;
 mod s3_keys;
 pub mod s3_secret;
+mod secret_key;
 pub mod session;
 pub mod set_attr;
 mod set_property;
@@ -165,8 +167,10 @@ registry! {
         CancelSnapshotDiffRequest => CancelSnapshotDiffResponse,
         Checksum => Checksum,
         KeepAlive => KeepAlive,
+        ListOpenFiles => ListOpenFiles,
         ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,
         QueryLock => QueryLock,
+        RefetchSecretKey => RefetchSecretKey,
         Release => Release,
         RemoveOm => RemoveOm,
         RenewLeases => RenewLeases,

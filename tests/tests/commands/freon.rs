@@ -90,3 +90,24 @@ fn generators_create_the_requested_buckets_keys_and_files() {
     assert_eq!(count("/load/bucket2/dir/run/*"), 2);
     assert_eq!(count("/vol-0-*/bucket-[01]-*/key-[0-2]-*"), 6);
 }
+
+#[test]
+fn the_summary_of_randomkeys_has_measured_times() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let line = "freon rk --num-of-volumes 1 --num-of-buckets 1 --num-of-keys 4 --num-of-threads 1 --key-size 3MB";
+    let summary = cluster.succeed(&line.split(' ').collect::<Vec<_>>());
+    let value = |name| {
+        summary
+            .lines()
+            .find_map(|line| line.split_once(name))
+            .unwrap()
+            .1
+    };
+    assert_eq!(value("Total bytes written: "), (12 << 20).to_string());
+    let (write, total) = (value("key write: "), value("Total Execution time: "));
+    assert!("00:00:00,000" < write && write < total, "{summary}");
+    assert_eq!(
+        ok(&cluster, &["-stat", "%b", "/vol-0-*/*/key-3-*"]).trim(),
+        (3 << 20).to_string()
+    );
+}

@@ -6,6 +6,7 @@ mod bad_input;
 mod bench;
 mod bucket_links;
 mod conformance;
+mod diagnosis;
 mod examples;
 mod freon;
 mod gdpr;

@@ -115,6 +115,8 @@ impl Rights {
             | Body::DropOrphans(_)
             | Body::ReclaimSnapshot(_)
             | Body::Checksum(_)
+            | Body::ListOpenFiles(_)
+            | Body::RefetchSecretKey(_)
             | Body::RemoveOm(_)
             | Body::TransferLeadership(_)
             | Body::LookupS3Secret(_) => false,
