@@ -7,9 +7,9 @@ use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
     CommitKeyRequest, CreateKeyRequest, DeleteKeyRequest, GetKeyInfoRequest, KeyArgs, KeyInfo,
-    ListKeysRequest, RenameKeyRequest,
+    ListKeysRequest, PutKeyRequest, RenameKeyRequest,
 };
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{Objects, Page, call, read_up_to, replication_fields};
 use crate::data::{FileReader, FileWriter, inline_extents};
@@ -93,25 +93,27 @@ impl Objects {
             tags: new.tags.clone(),
             ..name.args()
         };
+        let inline_limit = if new.in_blocks { 0 } else { self.inline_limit };
+        let head = read_up_to(&mut source, inline_limit + 1).await?;
+        let is_inline = head.len() <= inline_limit;
+        // PutKey takes one command instead of two. It knows no generations, and takes a trailing slash for a directory.
+        if is_inline && new.if_generation.is_none() && !name.key.ends_with('/') {
+            let mut content = Content::inline(head);
+            let key_args = content.describe(args);
+            call!(self, PutKey, PutKey, PutKeyRequest { key_args })?;
+            return Ok(content.size);
+        }
         let request = CreateKeyRequest {
             key_args: args.clone(),
             ..Default::default()
         };
         let opened = call!(self, CreateKeyRequest, CreateKeyResponse, request)?;
-        let first = read_up_to(&mut source, BUFFER_SIZE).await?;
-        let inline_limit = if new.in_blocks { 0 } else { self.inline_limit };
-        let content = match first.len() <= inline_limit {
-            true => Content::inline(first),
-            false => self.write_blocks(name, first, source, &new).await?,
-        };
-        let args = KeyArgs {
-            data_size: Some(content.size),
-            extents: content.extents,
-            session: content.session,
-            ..args
+        let mut content = match is_inline {
+            true => Content::inline(head),
+            false => self.write_blocks(name, head.chain(source), &new).await?,
         };
         let request = CommitKeyRequest {
-            key_args: args,
+            key_args: content.describe(args),
             client_id: opened.id(),
             ..Default::default()
         };
@@ -197,7 +199,6 @@ impl Objects {
     async fn write_blocks(
         &self,
         name: KeyName<'_>,
-        first: Bytes,
         mut source: impl AsyncRead + Unpin,
         new: &NewKey,
     ) -> Result<Content> {
@@ -206,7 +207,7 @@ impl Objects {
             .await?;
         let session = own_session(&self.session, &self.namespace).await?;
         let mut writer = self.data.writer_with(dir, &session, new.replication);
-        match copy(&mut writer, first, &mut source, new).await {
+        match copy(&mut writer, &mut source, new).await {
             Ok((size, extents)) => Ok(Content {
                 size,
                 extents,
@@ -222,6 +223,16 @@ impl Objects {
 }
 
 impl Content {
+    /// Moves the size and the extents into the arguments of the commit.
+    fn describe(&mut self, args: KeyArgs) -> KeyArgs {
+        KeyArgs {
+            data_size: Some(self.size),
+            extents: std::mem::take(&mut self.extents),
+            session: self.session,
+            ..args
+        }
+    }
+
     fn inline(data: Bytes) -> Self {
         Self {
             size: data.len() as u64,
@@ -234,15 +245,14 @@ impl Content {
     }
 }
 
-/// Writes `first` and the rest of `source`. Returns the size and the extents.
+/// Writes all of `source`. Returns the size and the extents.
 async fn copy(
     writer: &mut FileWriter,
-    first: Bytes,
     source: &mut (impl AsyncRead + Unpin),
     new: &NewKey,
 ) -> Result<(u64, Vec<Extent>)> {
     let mut size = 0;
-    let mut data = first;
+    let mut data = read_up_to(source, BUFFER_SIZE).await?;
     while !data.is_empty() {
         let length = data.len() as u64;
         writer.write(size, data).await?;

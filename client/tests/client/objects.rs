@@ -24,7 +24,7 @@ async fn put(cluster: &Cluster, source: impl AsyncRead + Unpin) -> Result<u64, C
 }
 
 #[tokio::test]
-async fn a_small_key_costs_two_calls() {
+async fn a_small_key_costs_one_call() {
     let cluster = Cluster::start(&[1]).await;
     let before = cluster.om.seen.borrow().len();
     let content = data(12_345);
@@ -32,7 +32,7 @@ async fn a_small_key_costs_two_calls() {
         put(&cluster, Cursor::new(content.clone())).await.unwrap(),
         12_345
     );
-    assert_eq!(cluster.om.seen.borrow().len() - before, 2);
+    assert_eq!(cluster.om.seen.borrow().len() - before, 1);
     let (info, reader) = cluster.client.objects().get_key(NAME).await.unwrap();
     assert_eq!(info.data_size, 12_345);
     assert_same(&reader.read(0, 1 << 20).await.unwrap(), &content);

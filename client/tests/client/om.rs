@@ -230,22 +230,25 @@ impl FakeOm {
             }),
             Request::CommitKeyRequest(request) => {
                 assert_eq!(request.client_id, 5);
-                let args = request.key_args;
-                self.commit(&CommitRequest {
-                    extents: args.extents,
-                    size: args.data_size.unwrap(),
-                    session: args.session.unwrap_or(0),
-                    ..Default::default()
-                });
+                self.commit_key(request.key_args);
                 ResponseBody::CommitKeyResponse(CommitKeyResponse {})
             }
-            Request::PutKey(_) => {
-                self.file.lock().commits += 1;
+            Request::PutKey(request) => {
+                self.commit_key(request.key_args);
                 ResponseBody::PutKey(PutKeyResponse::default())
             }
             Request::GetKeyInfoRequest(_) => ResponseBody::GetKeyInfoResponse(self.key_info()),
             _ => return Err(Status::NotSupportedOperation),
         })
+    }
+
+    fn commit_key(&self, args: ozone_proto::om::KeyArgs) {
+        self.commit(&CommitRequest {
+            extents: args.extents,
+            size: args.data_size.unwrap(),
+            session: args.session.unwrap_or(0),
+            ..Default::default()
+        });
     }
 
     fn key_info(&self) -> GetKeyInfoResponse {

@@ -53,6 +53,10 @@ impl WriteOperation for PutKeyRequest {
         new_objects::since_layout(&self.key_args.acls)
     }
 
+    fn needs_early_check(&self) -> bool {
+        self.content_access().is_some()
+    }
+
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
         owner.restrict_key(&mut self.key_args);
         Ok(())
