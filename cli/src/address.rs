@@ -123,6 +123,28 @@ impl Address {
         Ok(self.parts())
     }
 
+    /// Resolves `.` and `..` in the key. Fails if the result is not below the bucket.
+    pub(crate) fn without_dots(self) -> Result<Self> {
+        let outside = || {
+            CliError::Argument(format!(
+                "Invalid KeyPath {}: name a key inside the bucket",
+                self.key
+            ))
+        };
+        let mut names = Vec::new();
+        for name in self.key.split('/') {
+            match name {
+                "" | "." => {}
+                ".." => drop(names.pop().ok_or_else(outside)?),
+                name => names.push(name),
+            }
+        }
+        let key = Some(names.join("/"))
+            .filter(|key| !key.is_empty())
+            .ok_or_else(outside)?;
+        Ok(Self { key, ..self })
+    }
+
     /// Qualifies `key` with the volume and bucket of this address.
     pub(crate) fn key_in_bucket<'a>(&'a self, key: &'a str) -> Result<KeyName<'a>> {
         let (volume, bucket) = self.bucket()?;

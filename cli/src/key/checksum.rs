@@ -6,7 +6,6 @@ use ozone_common::checksum::RunningCrc;
 use serde_json::json;
 
 use super::Target;
-use crate::address::Address;
 use crate::content::Content;
 use crate::error::Result;
 use crate::output::print_json;
@@ -38,12 +37,15 @@ enum CombineMode {
 
 impl Checksum {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.target.uri)?;
+        let address = self.target.address(shell).await?;
         let (key, client) = (address.key()?, shell.client(&address).await?);
-        let mut content = Content::open(client, key, self.target.uri.clone()).await?;
+        let mut content = Content::open_any(client, key, self.target.uri.clone()).await?;
         let (algorithm, checksum) = match self.combine_mode {
-            CombineMode::CompositeCrc => composite_crc(&mut content).await?,
-            CombineMode::Md5Md5Crc => md5_md5_crc(&mut content, client.config().block_size).await?,
+            CombineMode::CompositeCrc if content.info.data_size > 0 => {
+                composite_crc(&mut content).await?
+            }
+            // Without content, Ozone answers in this form in both modes.
+            _ => md5_md5_crc(&mut content, client.config().block_size).await?,
         };
         print_json(&json!({
             "volumeName": key.volume,

@@ -87,12 +87,14 @@ impl Cp {
 impl Rewrite {
     /// Fails, and changes nothing, if the key changes meanwhile.
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.target.uri)?;
+        let address = self.target.address(shell).await?;
         let missing =
             || CliError::Argument("Replication type and config must be specified.".to_owned());
         let (key, replication) = (
             address.key()?,
-            self.replication.explicit()?.ok_or_else(missing)?,
+            self.replication
+                .explicit(shell.config())?
+                .ok_or_else(missing)?,
         );
         let client = shell.client(&address).await?;
         let content = Content::open(client, key, self.target.uri.clone()).await?;

@@ -7,13 +7,12 @@ use ozone_client::ofs::{Ofs, OfsError, OfsPath, Trash, TrashOutcome};
 use ozone_common::trash;
 
 use super::Target;
-use crate::address::Address;
 use crate::error::{CliError, Result};
 use crate::output::print_line;
 use crate::shell::Shell;
 
 pub(super) async fn run(target: Target, shell: &Shell<'_>) -> Result<()> {
-    let address = Address::parse(&target.uri)?;
+    let address = target.address(shell).await?;
     let key = address.key()?;
     let client = shell.client(&address).await?;
     if let Some(retention) = trash::retention(shell.config())? {

@@ -119,8 +119,26 @@ impl KeyCommand {
 }
 
 impl Target {
-    async fn info(self, shell: &Shell<'_>) -> Result<()> {
+    /// Parses the address. `.` and `..` are resolved in a tree, and are ordinary characters in an object store.
+    async fn address(&self, shell: &Shell<'_>) -> Result<Address> {
         let address = Address::parse(&self.uri)?;
+        let key = address.key()?;
+        if !key.key.split('/').any(|name| name == "." || name == "..") {
+            return Ok(address);
+        }
+        let objects = shell.client(&address).await?.objects();
+        match objects
+            .bucket_dir(key.volume, key.bucket)
+            .await?
+            .is_object_store()
+        {
+            true => Ok(address),
+            false => address.without_dots(),
+        }
+    }
+
+    async fn info(self, shell: &Shell<'_>) -> Result<()> {
+        let address = self.address(shell).await?;
         let key = address.key()?;
         let objects = shell.client(&address).await?.objects();
         let info = objects.key_info(key).await?;

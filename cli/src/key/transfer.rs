@@ -9,14 +9,13 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::local::LocalTarget;
 use super::{Get, Put, Target};
-use crate::address::Address;
 use crate::content::Content;
 use crate::error::{CliError, Result};
 use crate::progress;
 use crate::shell::Shell;
 
 pub(super) async fn put(put: Put, shell: &Shell<'_>) -> Result<()> {
-    let address = Address::parse(&put.target.uri)?;
+    let address = put.target.address(shell).await?;
     let key = address.key()?;
     let replication = put.replication.or_configured(shell.config())?;
     let (source, size) = open(&put.file).await.map_err(CliError::local(&put.file))?;
@@ -34,10 +33,10 @@ pub(super) async fn put(put: Put, shell: &Shell<'_>) -> Result<()> {
 }
 
 pub(super) async fn get(get: Get, shell: &Shell<'_>) -> Result<()> {
-    let address = Address::parse(&get.target.uri)?;
+    let address = get.target.address(shell).await?;
     let key = address.key()?;
     let target = LocalTarget::find(get.file, key.key, get.force).await?;
-    let content = open_key(&get.target, &address, shell).await?;
+    let content = Content::open(shell.client(&address).await?, key, get.target.uri).await?;
     let failed = |error| CliError::local(target.path())(error);
     let bar = progress::bar(content.info.data_size);
     let write =
@@ -46,8 +45,9 @@ pub(super) async fn get(get: Get, shell: &Shell<'_>) -> Result<()> {
 }
 
 pub(super) async fn cat(target: &Target, shell: &Shell<'_>) -> Result<()> {
-    let address = Address::parse(&target.uri)?;
-    let content = open_key(target, &address, shell).await?;
+    let address = target.address(shell).await?;
+    let (key, client) = (address.key()?, shell.client(&address).await?);
+    let content = Content::open_any(client, key, target.uri.clone()).await?;
     copy(content, &mut tokio::io::stdout(), CliError::Output).await
 }
 
@@ -59,12 +59,6 @@ async fn open(path: &Path) -> io::Result<(File, u64)> {
         return Err(io::ErrorKind::IsADirectory.into());
     }
     Ok((file, metadata.len()))
-}
-
-async fn open_key(target: &Target, address: &Address, shell: &Shell<'_>) -> Result<Content> {
-    let name = address.key()?;
-    let client = shell.client(address).await?;
-    Content::open(client, name, target.uri.clone()).await
 }
 
 /// Streams `content` to `out`. `failed` converts write errors.

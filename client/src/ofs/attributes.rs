@@ -2,6 +2,7 @@
 
 use ozone_common::caller::{group_id, user_id};
 use ozone_proto::namespace::SetAttrRequest;
+use ozone_proto::native_acl::UNMAPPED;
 
 use super::Ofs;
 use super::error::{OfsError, Result};
@@ -36,8 +37,11 @@ impl Ofs {
         owner: Option<String>,
         group: Option<String>,
     ) -> Result<()> {
+        let is_name = |owner: &String| owner.parse::<u32>().is_err();
         let change = SetAttrRequest {
-            uid: id_of("user", owner, user_id).await?,
+            owner_name: owner.clone().filter(is_name).unwrap_or_default(),
+            // As in HDFS, a user that this host does not know can own a file, by name.
+            uid: id_of("user", owner, |name| user_id(name).or(Some(UNMAPPED))).await?,
             gid: id_of("group", group, group_id).await?,
             ..Default::default()
         };

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ozone_common::caller::{group_name, user_name};
 use ozone_proto::hdds::ReplicationFactor;
 use ozone_proto::namespace::{Inode, InodeKind, InodeRow};
+use ozone_proto::native_acl::UNMAPPED;
 use parking_lot::Mutex;
 
 use super::error::Result;
@@ -135,7 +136,10 @@ impl StatusBuilder {
             modified_ms: row.mtime_ns / 1_000_000,
             accessed_ms: row.atime_ns / 1_000_000,
             mode: row.mode & 0o7777,
-            owner: self.names.user(row.uid).await,
+            owner: match row.uid {
+                UNMAPPED if !row.owner.is_empty() => row.owner.clone(),
+                uid => self.names.user(uid).await,
+            },
             group: self.names.group(row.gid).await,
             inode: None,
         }

@@ -1,7 +1,7 @@
 //! GetAcl, AddAcl, RemoveAcl and SetAcl: the native ACLs of volumes, buckets, keys and prefixes.
 
-use ozone_proto::namespace::{AclEntry, InodeRow, PrefixAcl};
-use ozone_proto::native_acl::AclEdit;
+use ozone_proto::namespace::{AclEntry, AclType, InodeRow, PrefixAcl};
+use ozone_proto::native_acl::{AclEdit, READ, WRITE};
 use ozone_proto::om::ozone_obj::ObjectType;
 use ozone_proto::om::{
     AddAclRequest, AddAclResponse, GetAclRequest, GetAclResponse, OzoneAclInfo, OzoneObj,
@@ -111,8 +111,12 @@ impl ReadOperation for GetAclRequest {
             return Ok(GetAclResponse { acls, owner: None });
         }
         let (found, owner) = find(rows, &self.obj, false)?;
+        let is_link = self.obj.res_type() == ObjectType::Bucket && !namespace::is_dir(&found.row);
         Ok(GetAclResponse {
-            acls: key_info::acls(found.row, &owner),
+            acls: match is_link {
+                true => link_acl(found.row, &owner),
+                false => key_info::acls(found.row, &owner),
+            },
             owner: Some(owner),
         })
     }
@@ -135,6 +139,19 @@ impl ReadOperation for GetAclRequest {
     ) -> Result<()> {
         key_info::complete_acls(&mut reply.acls, replica).await
     }
+}
+
+/// Every user may follow a bucket link: the ACL of its source decides. Ozone shows that as a first entry.
+fn link_acl(link: InodeRow, owner: &str) -> Vec<OzoneAclInfo> {
+    let everyone = AclEntry::new(AclType::World, "", READ | WRITE).into();
+    let own = key_info::acls(
+        InodeRow {
+            mode: 0o640,
+            ..link
+        },
+        owner,
+    );
+    std::iter::once(everyone).chain(own).collect()
 }
 
 /// Returns whether the ACL has changed.

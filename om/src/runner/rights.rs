@@ -96,9 +96,15 @@ impl Runner {
             return Ok(());
         };
         crate::limits::check_label(owner)?;
+        let context = request.context.get_or_insert_default();
         let uid = match Some(owner) == caller {
-            true => request.context.as_ref().and_then(|context| context.uid),
-            false => users.find(owner).await?.map(|owner| owner.uid),
+            true => context.uid,
+            false => {
+                let owner = users.find(owner).await?;
+                // The creator's group gets no rights on another user's volume or bucket.
+                context.gid = Some(owner.as_ref().map_or(UNMAPPED, |owner| owner.gid));
+                owner.map(|owner| owner.uid)
+            }
         };
         // The previous owner must not stay one by its uid.
         let uid = uid.or(self.leader.admins.enforces_acls.then_some(UNMAPPED));

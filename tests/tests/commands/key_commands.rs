@@ -114,3 +114,42 @@ fn a_rename_onto_a_directory_moves_the_key_into_it_and_replaces_nothing() {
     assert!(refusal.contains("KEY_ALREADY_EXISTS"), "{refusal}");
     assert_eq!(cluster.sh("key cat vol/bucket/dir/key"), "first");
 }
+
+#[test]
+fn dots_in_a_key_are_resolved_in_a_tree_and_kept_in_an_object_store() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let (bucket, local) = (
+        cluster.bucket("vol", "tree"),
+        cluster.scratch().join("local"),
+    );
+    cluster.sh("bucket create --layout OBJECT_STORE vol/flat");
+    fs::write(&local, "content").unwrap();
+    let put = |key: &str| format!("key put vol/{key} {}", local.display());
+    for key in ["tree/a/./b/../c", "flat/a/./b/../c"] {
+        cluster.sh(&put(key));
+        assert_eq!(cluster.sh(&format!("key cat vol/{key}")), "content");
+    }
+    assert_eq!(fs::read(bucket.join("a/c")).unwrap(), b"content");
+    assert_eq!(json(&cluster, "key list vol/flat")[0]["name"], "a/./b/../c");
+    for key in ["tree/../flat/key", "tree/a/.."] {
+        assert!(cluster.sh_refused(&put(key)).contains("inside the bucket"));
+    }
+}
+
+#[test]
+fn a_directory_reads_as_an_empty_key_and_is_never_copied_as_one() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    fs::create_dir(cluster.bucket("vol", "bucket").join("dir")).unwrap();
+    assert_eq!(cluster.sh("key cat vol/bucket/dir/"), "");
+    assert_eq!(
+        json(&cluster, "key checksum vol/bucket/dir/")["dataSize"],
+        0
+    );
+    let get = format!(
+        "key get vol/bucket/dir {}/copy",
+        cluster.scratch().display()
+    );
+    for copy in [&get, "key cp vol/bucket dir copy"] {
+        assert!(cluster.sh_refused(copy).contains("NOT_A_FILE"));
+    }
+}

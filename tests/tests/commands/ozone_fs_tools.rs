@@ -172,10 +172,15 @@ fn attribute_changes_are_visible_on_the_mount() {
         refused(
             &cluster,
             1,
-            &["-chown", "no-such-user-here", "/vol/bucket/dir"]
+            &["-chgrp", "no-such-group-here", "/vol/bucket/dir"]
         ),
-        "chown: changing ownership of '/vol/bucket/dir': invalid user: no-such-user-here\n"
+        "chgrp: changing ownership of '/vol/bucket/dir': invalid group: no-such-group-here\n"
     );
+    for (owner, uid) in [("games", 5), ("not-on-this-host", u32::MAX - 1)] {
+        ok(&cluster, &["-chown", owner, "/vol/bucket/dir/file"]);
+        let shown = ok(&cluster, &["-stat", "%u", "/vol/bucket/dir/file"]);
+        assert_eq!((shown.trim(), meta("dir/file").uid()), (owner, uid));
+    }
     assert_eq!(code(&cluster, &["-chmod", "999", "/vol/bucket/dir"]), 255);
     assert_eq!(
         refused(&cluster, 1, &["-setrep", "3", "/vol/bucket/dir/file"]),
@@ -332,5 +337,30 @@ fn getfacl_prints_named_entries_with_their_effective_rights() {
     assert_eq!(
         ok(&cluster, &["-getfacl", "/vol/bucket/dir"]),
         format!("{head}{}{}\n", lines(""), lines("default:"))
+    );
+}
+
+#[test]
+fn the_root_lists_the_users_volumes_and_only_buckets_are_listed_recursively() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    fs::write(cluster.bucket("own", "bucket").join("file"), "").unwrap();
+    cluster.sh("volume create foreign --user games");
+    cluster.sh("volume create shared --user games");
+    cluster.sh("volume addacl -a user:root:rl shared");
+    assert_eq!(ok(&cluster, &["-ls", "-C", "/"]), "/own\n/shared\n");
+    assert_eq!(
+        cluster.sh("volume getacl --no-json foreign"),
+        "user:games:a,group:games:rl\n"
+    );
+    for (command, remedy) in [
+        (&["-ls", "-R", "/own"][..], "'/own/*'"),
+        (&["-find", "/"], "'/*/*'"),
+    ] {
+        let refusal = refused(&cluster, 1, command);
+        assert!(refusal.contains(remedy), "{refusal}");
+    }
+    assert_eq!(
+        ok(&cluster, &["-ls", "-R", "-C", "/*/*"]),
+        "/own/bucket/file\n"
     );
 }

@@ -87,3 +87,11 @@ fn bash_completes_commands_and_options() {
         assert_eq!(printed.trim(), offered, "{typed}");
     }
 }
+
+#[test]
+fn the_prompt_of_a_recursive_delete_has_line_breaks_on_a_terminal() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    cluster.bucket("vol", "bucket");
+    let shown = on_terminal(&cluster, "bucket delete -r vol/bucket", "no\n");
+    assert!(shown.contains("recursively.\r\nThere is"), "{shown:?}");
+}
