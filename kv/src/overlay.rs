@@ -57,6 +57,11 @@ impl<V: ReadView> Overlay<V> {
 
     /// Converts the changes to a batch. For each table, range deletions come first, then each changed row once.
     pub fn into_batch(self) -> Batch {
+        self.into_parts().1
+    }
+
+    /// Returns the base, and the [batch](Self::into_batch).
+    pub fn into_parts(self) -> (V, Batch) {
         let mut batch = Batch::new();
         for (table, pending) in self.tables {
             debug_assert!(
@@ -73,7 +78,7 @@ impl<V: ReadView> Overlay<V> {
                 }
             }
         }
-        batch
+        (self.base, batch)
     }
 }
 

@@ -1,12 +1,13 @@
-//! Remembers recent reads of a view that does not change meanwhile.
+//! Remembers recent reads of a view. The view's only writer reports its changes.
 //!
-//! The operations of one batch read the same few rows again and again, such as their directory and their bucket, and
+//! Consecutive operations read the same few rows again and again, such as their directory and their bucket, and
 //! look for the same absent ones.
 
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
 
+use crate::batch::{Batch, Op};
 use crate::error::KvError;
 use crate::range::KeyRange;
 use crate::view::{ReadView, Row};
@@ -30,11 +31,42 @@ struct TableCache {
     empty: Vec<KeyRange>,
 }
 
+impl TableCache {
+    fn follow(&mut self, op: &Op) {
+        match op {
+            Op::Put { key, value, .. } => {
+                self.empty.retain(|range| !range.contains(key));
+                match self.rows.get_mut(key) {
+                    Some(row) if value.len() <= MAX_VALUE_BYTES => {
+                        row.get_or_insert_default().clone_from(value)
+                    }
+                    Some(_) => drop(self.rows.remove(key)),
+                    None => {}
+                }
+            }
+            Op::Delete { key, .. } => drop(self.rows.remove(key)),
+            Op::DeleteRange { .. } => self.rows.clear(),
+        }
+    }
+}
+
 impl<V> ReadCache<V> {
     pub fn new(base: V) -> Self {
         Self {
             base,
             tables: Mutex::default(),
+        }
+    }
+
+    /// Follows `batch`, which has been written to the view.
+    pub fn written(&mut self, batch: &Batch) {
+        let tables = self.tables.get_mut();
+        for op in batch.ops() {
+            let (Op::Put { table, .. } | Op::Delete { table, .. } | Op::DeleteRange { table, .. }) =
+                op;
+            if let Some((_, cache)) = tables.iter_mut().find(|(name, _)| name == table) {
+                cache.follow(op);
+            }
         }
     }
 
@@ -115,6 +147,42 @@ mod tests {
         ) -> Result<Vec<Row>, KvError> {
             let row = self.get(table, b"a")?.map(|value| (b"a".to_vec(), value));
             Ok(row.into_iter().take(limit).collect())
+        }
+    }
+
+    #[test]
+    fn a_cache_that_follows_the_writes_reads_what_the_database_has() {
+        use crate::{Db, DbOptions, TableSpec, WriteTarget};
+
+        let dir = tempfile::tempdir().unwrap();
+        let db = Db::open(
+            dir.path(),
+            &[TableSpec::lookup("t")],
+            DbOptions::without_wal(),
+        );
+        let db = std::sync::Arc::new(db.unwrap());
+        let mut cache = ReadCache::new(db.clone());
+        // Each kind of change follows each other, on each key.
+        for step in 0..4_usize.pow(2) * 2 * 3 {
+            let (key, pair) = (vec![(step / 32) as u8], step / 2 % 16);
+            let mut batch = Batch::new();
+            match if step % 2 == 0 { pair / 4 } else { pair % 4 } {
+                0 => batch.put("t", key, vec![step as u8]),
+                1 => batch.put("t", key, vec![step as u8; MAX_VALUE_BYTES + 1]),
+                2 => batch.delete("t", key),
+                _ => batch.delete_range("t", vec![0], vec![3]),
+            }
+            db.write(&batch, false).unwrap();
+            cache.written(&batch);
+            for key in [[0], [1], [2]] {
+                assert_eq!(cache.get("t", &key).unwrap(), db.get("t", &key).unwrap());
+                let range = KeyRange::prefix(&key);
+                let (cached, stored) = (
+                    cache.scan_range("t", &range, false, 1),
+                    db.scan_range("t", &range, false, 1),
+                );
+                assert_eq!(cached.unwrap(), stored.unwrap());
+            }
         }
     }
 

@@ -16,9 +16,9 @@ pub fn split<'k>(root: &DirRef, key: &'k str) -> Result<Vec<&'k [u8]>> {
 pub fn parent(rows: &impl Rows, root: &DirRef, path: &[&[u8]]) -> Result<Option<DirRef>> {
     let mut dir = *root;
     for name in &path[..path.len().saturating_sub(1)] {
-        match namespace::child(rows, &dir, name)? {
-            Some(found) if namespace::is_dir(&found.row) => dir.parent_id = found.row.object_id,
-            _ => return Ok(None),
+        match namespace::subdirectory_id(rows, &dir, name)? {
+            Some(id) => dir.parent_id = id,
+            None => return Ok(None),
         }
     }
     Ok(Some(dir))

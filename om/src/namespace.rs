@@ -385,6 +385,28 @@ pub fn child(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Store
     }
 }
 
+/// Looks up the directory `name` in `dir`, which is in a bucket. Unlike [`child`], it reads only one table.
+pub fn subdirectory(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<InodeRow>> {
+    subdirectory_as(rows, dir, name)
+}
+
+/// Returns the object id of a [`subdirectory`], without decoding the rest of its row.
+pub fn subdirectory_id(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<u64>> {
+    Ok(subdirectory_as(rows, dir, name)?.map(|ObjectId { id }| id))
+}
+
+fn subdirectory_as<M: prost::Message + Default>(
+    rows: &impl Rows,
+    dir: &DirRef,
+    name: &[u8],
+) -> Result<Option<M>> {
+    if dir.is_object_store() {
+        return Ok(None);
+    }
+    let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, name);
+    rows.get(tables::DIRECTORY, &key)
+}
+
 /// Follows a name row to the inode that it names.
 pub fn follow(
     rows: &impl Rows,

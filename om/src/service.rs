@@ -129,7 +129,9 @@ impl OmService {
 
 /// A function of its own, so that the large future is no part of its caller's state.
 fn spawn_run(runner: Arc<Runner>, request: OmRequest, entry: Entry) -> JoinHandle<OmResponse> {
-    tokio::spawn(async move { entry.finish(runner.run(request).await) })
+    let work = async move { entry.finish(runner.run(request).await) };
+    // The runtime moves a task several times before it runs.
+    tokio::spawn(Box::pin(work))
 }
 
 /// The gRPC service for other OMs.

@@ -93,7 +93,7 @@ impl OmState {
             indexes_grow(&store, commands)?,
             "a command is applied twice or out of order"
         );
-        let mut rows = store.overlay();
+        let mut rows = store.overlay_for_commands();
         let responses = commands
             .iter()
             .map(|command| self.apply_one(command, &mut rows))

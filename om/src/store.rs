@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use ozone_common::disk::RealDisk;
 use ozone_kv::{
-    BlockCache, Db, DbOptions, Generation, KeyRange, KvError, Overlay, ReadView, RowCache,
-    Snapshot, TableSpec, finish_swap, key_after,
+    Batch, BlockCache, Db, DbOptions, Generation, KeyRange, KvError, Overlay, ReadCache, ReadView,
+    RowCache, Snapshot, TableSpec, finish_swap, key_after,
 };
+use parking_lot::Mutex;
 
 use crate::apply::BatchOverlay;
 use crate::error::{OmError, Result};
@@ -50,6 +51,8 @@ pub struct Store {
     /// Only [`Store::write`] may change it.
     pub db: Arc<Db>,
     cache: RowCache,
+    /// The rows that the last batches of commands have read. Empty while a batch is applied, and after another write.
+    recent: Mutex<Option<ReadCache<Arc<Db>>>>,
     pub(crate) feed: Feed,
 }
 
@@ -87,6 +90,7 @@ impl Store {
         Ok(Self {
             feed: Feed::new(last_command(&db)?.unwrap_or(0), feed_bytes),
             db: Arc::new(db),
+            recent: Mutex::default(),
             cache: RowCache::new(CACHED.map(|table| table.0)),
         })
     }
@@ -97,6 +101,7 @@ impl Store {
         loop {
             match Arc::try_unwrap(store) {
                 Ok(mut last) => {
+                    drop(last.recent);
                     while let Err(db) = Arc::try_unwrap(last.db) {
                         last.db = db;
                         std::thread::sleep(CLOSE_PAUSE);
@@ -111,24 +116,36 @@ impl Store {
 
     /// Returns an overlay that collects changes for [`write`](Self::write).
     pub fn overlay(&self) -> BatchOverlay {
-        Overlay::new(ozone_kv::ReadCache::new(self.db.clone()))
+        Overlay::new(ReadCache::new(self.db.clone()))
+    }
+
+    /// Returns an overlay for [`write_commands`](Self::write_commands), with the reads of earlier batches in its cache.
+    pub(crate) fn overlay_for_commands(&self) -> BatchOverlay {
+        let recent = self.recent.lock().take();
+        recent.map_or_else(|| self.overlay(), Overlay::new)
     }
 
     /// Writes the changes atomically. They are durable only after a flush.
     pub fn write(&self, changes: BatchOverlay) -> Result<()> {
-        self.write_commands(changes, None)
+        *self.recent.lock() = None;
+        self.write_batch(&changes.into_batch())
     }
 
     /// Like [`write`](Self::write), for the changes of the commands up to the log index `last`.
     pub(crate) fn write_commands(&self, changes: BatchOverlay, last: Option<u64>) -> Result<()> {
-        let batch = changes.into_batch();
-        self.cache
-            .write(&batch, || self.db.write(&batch, false))
-            .map_err(fault)?;
+        let (mut recent, batch) = changes.into_parts();
+        self.write_batch(&batch)?;
+        recent.written(&batch);
+        *self.recent.lock() = Some(recent);
         if let Some(index) = last {
             self.feed.publish(index, batch);
         }
         Ok(())
+    }
+
+    fn write_batch(&self, batch: &Batch) -> Result<()> {
+        let written = self.cache.write(batch, || self.db.write(batch, false));
+        written.map_err(fault)
     }
 
     /// Returns a view that later writes do not affect.

@@ -198,9 +198,10 @@ impl Place {
             (false, _) => key_path::split(&dir, key)?,
         };
         for (at, name) in names.iter().enumerate() {
-            let found = namespace::child(rows, &dir, name)?.map(|found| found.row);
-            let found = found
-                .filter(|row| namespace::is_dir(row) || (!is_listing && at + 1 == names.len()));
+            let found = match !is_listing && at + 1 == names.len() {
+                true => namespace::child(rows, &dir, name)?.map(|found| found.row),
+                false => namespace::subdirectory(rows, &dir, name)?,
+            };
             let Some(row) = found else {
                 if !is_listing {
                     place.descend(Depth::Key, None);

@@ -293,8 +293,8 @@ pub fn create_parents(
 ) -> Result<DirRef> {
     let mut dir = *root;
     for name in &path[..path.len() - 1] {
-        dir.parent_id = match namespace::child(apply, &dir, name)? {
-            Some(found) => found.row.object_id,
+        dir.parent_id = match namespace::subdirectory_id(apply, &dir, name)? {
+            Some(id) => id,
             None => create_directory(apply, &dir, name, args)?,
         };
     }

@@ -134,24 +134,22 @@ pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> R
 pub fn check_path(rows: &impl Rows, root: &DirRef, path: &[&[u8]]) -> Result<()> {
     let mut dir = *root;
     for (depth, name) in path.iter().enumerate() {
-        let Some(found) = namespace::child(rows, &dir, name)? else {
-            return Ok(());
-        };
         let last = depth + 1 == path.len();
-        match (namespace::is_dir(&found.row), last) {
-            (true, true) => {
+        match namespace::subdirectory_id(rows, &dir, name)? {
+            Some(_) if last => {
                 return Err(OmError::refused(
                     Status::NotAFile,
                     "Can not create file: a directory with this name exists",
                 ));
             }
-            (false, false) => {
+            Some(id) => dir.parent_id = id,
+            None if !last && namespace::child(rows, &dir, name)?.is_some() => {
                 return Err(OmError::refused(
                     Status::FileAlreadyExists,
                     "Cannot create file: there is a file in the given path",
                 ));
             }
-            _ => dir.parent_id = found.row.object_id,
+            None => return Ok(()),
         }
     }
     Ok(())
