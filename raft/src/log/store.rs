@@ -337,6 +337,9 @@ impl RaftLogStorage<Types> for LogStore {
                 conf::save(&*log_dir.disk, &log_dir.dir, &at, &membership);
             });
         }
+        // Each proposal wakes the Raft task ahead of all others. Requests that are ready go first now, so that their
+        // proposals share the next append and fsync. An idle runtime continues at once.
+        tokio::task::yield_now().await;
         Ok(())
     }
 
