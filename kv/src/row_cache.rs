@@ -112,13 +112,15 @@ impl RowCache {
         let Some(cached) = self.table(table) else {
             return snapshot.get(table, key);
         };
-        if let Some((write, Some(value))) = cached.read().rows.get(key)
-            && *write <= seen
-        {
-            return Ok(Some(value.clone()));
-        }
+        let has_room = {
+            let cached = cached.read();
+            match cached.rows.get(key) {
+                Some((write, Some(value))) if *write <= seen => return Ok(Some(value.clone())),
+                entry => entry.is_none() && cached.rows.len() < MAX_ROWS,
+            }
+        };
         let value = snapshot.get(table, key)?;
-        if value.is_some() {
+        if has_room && value.is_some() {
             let mut cached = cached.write();
             let cleared = cached.cleared;
             if cleared <= seen && cached.rows.len() < MAX_ROWS && !cached.rows.contains_key(key) {

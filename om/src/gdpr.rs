@@ -2,14 +2,16 @@
 
 use ozone_proto::GDPR_CLIENT_VERSION;
 use ozone_proto::bucket::is_gdpr;
-use ozone_proto::namespace::{BlockSource, InodeRow, extent::Source};
+use ozone_proto::namespace::{BlockSource, InodeRow, PartRow, extent::Source};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
+use prost::Message;
 
 use crate::error::{OmError, Result};
 use crate::layout::GDPR_LAYOUT;
 use crate::leader::Leader;
 use crate::operation::Operation;
+use crate::tables;
 use crate::targets::{self, ByName, RequestTargets};
 
 /// Returns `block` as a file in the bucket stores it. A client answers the refusal of a copy by copying the data.
@@ -29,12 +31,33 @@ pub(crate) fn admit(block: &BlockSource, bucket_id: u64, layout: u32) -> Result<
     Err(OmError::refused(Status::NotSupportedOperation, message))
 }
 
-/// Erases the secrets in the row of a deleted file. Those in `extentTable` last until the purge.
-pub(crate) fn drop_secrets(row: &mut InodeRow) {
+/// Erases the secrets in a row, and returns whether it had any. Those in `extentTable` last until the file is purged.
+pub(crate) fn drop_secrets(row: &mut InodeRow) -> bool {
+    let mut had_any = false;
     for extent in &mut row.extents {
         if let Some(Source::Block(block)) = &mut extent.source {
-            block.secret = None;
+            had_any |= block.secret.take().is_some();
         }
+    }
+    had_any
+}
+
+/// Returns an encoded row of `table` as an observer may store it.
+pub(crate) fn without_secrets(table: &str, value: Vec<u8>) -> Vec<u8> {
+    fn strip<M: Message + Default>(value: Vec<u8>, had_any: impl Fn(&mut M) -> bool) -> Vec<u8> {
+        match M::decode(&*value).map(|mut row| (had_any(&mut row), row)) {
+            Ok((true, row)) => row.encode_to_vec(),
+            _ => value,
+        }
+    }
+    if [tables::FILE.0, tables::KEY.0, tables::INODE.0].contains(&table) {
+        strip(value, drop_secrets)
+    } else if table == tables::MULTIPART_PARTS.0 {
+        strip(value, |part: &mut PartRow| {
+            part.inode.as_mut().is_some_and(drop_secrets)
+        })
+    } else {
+        value
     }
 }
 

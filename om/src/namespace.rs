@@ -490,8 +490,9 @@ pub fn is_empty(rows: &impl Rows, dir: &DirRef) -> Result<bool> {
     }
 }
 
-/// Builds the `Inode` message of a reply.
-pub fn inode(dir: &DirRef, name: &[u8], row: InodeRow) -> Inode {
+/// Builds the `Inode` message of a reply. It has no secrets: its receiver may lack READ, and the retry cache stores it.
+pub fn inode(dir: &DirRef, name: &[u8], mut row: InodeRow) -> Inode {
+    crate::gdpr::drop_secrets(&mut row);
     let location = InodeRef {
         dir: Some(*dir),
         name: name.to_vec().into(),

@@ -33,7 +33,8 @@ const QUEUES: &[Table] = &[
 ];
 
 /// Tables of which nearly every request reads a row.
-const CACHED: [Table; 4] = [
+const CACHED: [Table; 5] = [
+    tables::DIRECTORY,
     tables::VOLUME,
     tables::VOLUME_ID,
     tables::BUCKET,

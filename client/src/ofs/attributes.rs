@@ -82,7 +82,14 @@ impl Ofs {
             r#ref: Some(location_of(&inode)?.clone()),
             ..change
         };
+        let owner = change.owner_name.clone();
+        let is_other =
+            |actual: &String| !owner.is_empty() && !actual.is_empty() && *actual != owner;
         match self.client.namespace().set_attr(change).await {
+            // Unknown users share one uid, so the OM sees no change between two of them that it must refuse.
+            Ok(inode) if inode.row.as_ref().is_some_and(|row| is_other(&row.owner)) => Err(
+                OfsError::Refused("Only an administrator may change the owner"),
+            ),
             // The file was removed or replaced after the lookup. As on ext4, the change is ordered before that.
             Err(error) if error.errno() == libc::ESTALE => Ok(()),
             outcome => Ok(outcome.map(drop)?),

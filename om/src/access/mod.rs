@@ -116,6 +116,10 @@ impl Principal {
         self.identity.is_anonymous
     }
 
+    pub(crate) fn has_session_policy(&self) -> bool {
+        self.session_policy.is_some()
+    }
+
     /// Returns false if only a session policy restricts the caller.
     pub(crate) fn is_bound_by_acls(&self) -> bool {
         self.standing != Standing::Exempt

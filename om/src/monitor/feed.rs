@@ -165,7 +165,7 @@ fn row_change(table: &str, key: Vec<u8>, value: Option<Vec<u8>>) -> RowChange {
     RowChange {
         table: table.to_owned(),
         key: key.into(),
-        value: value.map(Into::into),
+        value: value.map(|value| crate::gdpr::without_secrets(table, value).into()),
     }
 }
 
@@ -283,6 +283,59 @@ mod tests {
         change(3000);
         while reader.step(&store) {}
         assert!(equal(&reader) && reader.restarts == 2);
+    }
+
+    #[test]
+    fn the_secrets_of_extents_are_not_in_the_feed_or_the_copy() {
+        use ozone_proto::namespace::{
+            BlockSource, Extent, InodeRow, PartRow, Secret, extent::Source,
+        };
+        use prost::Message;
+
+        let rows = |secret| {
+            let source = Some(Source::Block(BlockSource {
+                local: 1,
+                secret,
+                ..Default::default()
+            }));
+            let file = InodeRow {
+                extents: vec![Extent {
+                    source,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let part = PartRow {
+                inode: Some(file.clone()),
+                ..Default::default()
+            };
+            let (file, part) = (file.encode_to_vec(), part.encode_to_vec());
+            [
+                (tables::FILE, file.clone()),
+                (tables::INODE, file.clone()),
+                (tables::KEY, file),
+                (tables::MULTIPART_PARTS, part),
+            ]
+        };
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open_with_feed(dir.path(), BlockCache::new(1 << 20), 1 << 20).unwrap();
+        let (mut early, mut late) = (Reader::default(), Reader::default());
+        early.step(&store);
+        let stored = rows(Some(Secret::generate(|| 7)));
+        write(
+            &store,
+            1,
+            stored.map(|(table, row)| (table, vec![1], Some(row))),
+        );
+        for reader in [&mut early, &mut late] {
+            reader.step(&store);
+            assert!(
+                reader
+                    .rows
+                    .values()
+                    .eq(rows(None).iter().map(|(_, row)| row))
+            );
+        }
     }
 
     #[test]

@@ -26,7 +26,8 @@ pub(super) fn wants_delegations(request: &mut OmRequest) -> bool {
 }
 
 impl Runner {
-    /// An anonymous caller must not be able to fill the log, and apply checks nothing under a layout without ACLs.
+    /// An anonymous caller or a lent key must not be able to fill the log, and apply checks nothing under a layout
+    /// without ACLs.
     pub(super) fn needs_early_check(&self, principal: &Principal, body: &Body) -> bool {
         match ops::kind(body) {
             Kind::Read => body.content_access().is_some_and(|it| it.writes()),
@@ -34,6 +35,7 @@ impl Runner {
             Kind::Write => {
                 body.needs_early_check()
                     || principal.is_anonymous()
+                    || principal.has_session_policy()
                     || self.leader.common_layout() < ACL_LAYOUT
             }
         }

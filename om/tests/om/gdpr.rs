@@ -62,7 +62,10 @@ fn extents_merge_only_under_one_secret_and_deletion_drops_it() {
     om.block(session, 1);
     let file = om.create(root, "file", InodeKind::File);
     let extents = vec![encrypted(0, 0), encrypted(100, 0), encrypted(200, 1)];
-    assert_eq!(om.commit(&file, session, extents).status(), Status::Ok);
+    let committed = om.commit(&file, session, extents);
+    assert_eq!(committed.status(), Status::Ok);
+    let reply = prost::Message::encode_to_vec(&committed);
+    assert!(!reply.windows(8).any(|bytes| bytes == KEY_BYTES));
     let found = namespace::child(&*om.state.store().unwrap(), &root, b"file");
     let stored = found.unwrap().unwrap().row.extents;
     let lengths: Vec<_> = stored.iter().map(|extent| extent.length).collect();

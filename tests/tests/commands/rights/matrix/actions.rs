@@ -20,6 +20,7 @@ pub(super) const ACTIONS: &[(&str, &[(&str, &str)])] = &[
     ]),
     ("read a key", &[
         ("key get", "s3v/@/key @"), ("key info", "s3v/@/key"), ("key checksum", "s3v/@/key"),
+        ("ozone debug replicas chunk-info", "s3v/@/key"),
         ("GetObject", "GET /@/key"), ("HeadObject", "HEAD /@/key"), ("GetObjectTagging", "GET /@/key?tagging"),
         ("cat", "cat s3v/@/key"),
     ]),
