@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cache_that_follows_the_writes_reads_what_the_database_has() {
+    fn a_cache_that_follows_the_writes_agrees_with_the_database() {
         use crate::{Db, DbOptions, TableSpec, WriteTarget};
 
         let dir = tempfile::tempdir().unwrap();

@@ -72,7 +72,11 @@ impl Follower {
         let principal = Principal::of(request).map(Arc::new);
         let reply = match snapshots::reads::target_of(body, &RequestTargets::of(body)) {
             Some(snapshot) => Box::pin(replica.read_snapshot(body, snapshot, principal)).await,
-            None => replica.read_live(body, body.clone(), principal).await,
+            None => {
+                replica
+                    .read_live(body, Box::new(body.clone()), principal)
+                    .await
+            }
         };
         if replica.now() > deadline || replica.group.is_diverged() {
             return Err(replica.not_leader());

@@ -80,7 +80,7 @@ impl Replica {
     pub(crate) async fn read_live(
         &self,
         body: &Body,
-        prepared: Body,
+        prepared: Box<Body>,
         principal: Option<Arc<Principal>>,
     ) -> Result<Reply> {
         let checked = principal.clone();
@@ -89,7 +89,7 @@ impl Replica {
                 return ops::read(&prepared, rows);
             };
             let rows = Remembered::new(rows);
-            let listing = principal.check(&prepared, &rows)?;
+            let listing = principal.check(&*prepared, &rows)?;
             ops::read(
                 &prepared,
                 &Visible::new(&rows, Some(principal).zip(listing)),

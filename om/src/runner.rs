@@ -42,7 +42,7 @@ pub struct Runner {
 impl Runner {
     /// Executes one request. Errors are returned in the response. The end of the tenure abandons the request: its
     /// client repeats it at the next leader.
-    pub async fn run(&self, mut request: OmRequest) -> OmResponse {
+    pub async fn run(&self, mut request: Box<OmRequest>) -> OmResponse {
         if rights::wants_delegations(&mut request)
             && let Err(error) = Box::pin(self.limit_delegations(&mut request)).await
         {
@@ -301,7 +301,8 @@ impl Runner {
     async fn read(&self, body: &Body, principal: Option<Arc<Principal>>) -> Result<Reply> {
         let leader = &self.leader;
         leader.tenure.read_barrier().await?;
-        let mut prepared = body.clone();
+        // A body takes a kilobyte, and each future on the way would hold a copy.
+        let mut prepared = Box::new(body.clone());
         prepared.prepare_read(leader).await?;
         leader.read_live(body, prepared, principal).await
     }

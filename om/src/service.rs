@@ -48,7 +48,7 @@ impl OzoneManagerService for OmService {
         if expected.is_some_and(|expected| *expected != self.cluster_id) {
             return Err(self.other_cluster());
         }
-        let mut response = Response::new(self.serve(request).await?);
+        let mut response = Response::new(self.serve(request.map(Box::new)).await?);
         let metadata = response.metadata_mut();
         metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
         if let Some(members) = self.members.get(&self.replica) {
@@ -69,7 +69,7 @@ impl OmService {
         status
     }
 
-    async fn serve(&self, request: Request<OmRequest>) -> Result<OmResponse, Status> {
+    async fn serve(&self, request: Request<Box<OmRequest>>) -> Result<OmResponse, Status> {
         let caller = self.guard.admit(&request)?;
         let ip = request
             .extensions()
@@ -128,7 +128,7 @@ impl OmService {
 }
 
 /// A function of its own, so that the large future is no part of its caller's state.
-fn spawn_run(runner: Arc<Runner>, request: OmRequest, entry: Entry) -> JoinHandle<OmResponse> {
+fn spawn_run(runner: Arc<Runner>, request: Box<OmRequest>, entry: Entry) -> JoinHandle<OmResponse> {
     let work = async move { entry.finish(runner.run(request).await) };
     // The runtime moves a task several times before it runs.
     tokio::spawn(Box::pin(work))

@@ -112,7 +112,7 @@ impl EmptyTrash {
                 (Type::RenameKey, Body::RenameKeyRequest(request))
             }
         };
-        let response = self.runner.run(internal_request(kind, body)).await;
+        let response = self.runner.run(internal_request(kind, body).into()).await;
         // A client may have emptied the trash concurrently.
         if response.status() != Status::Ok && response.status() != Status::KeyNotFound {
             let message = response.message();

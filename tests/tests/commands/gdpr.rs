@@ -75,8 +75,10 @@ fn assert_content(cluster: &Cluster, s3: &S3, key: &str, content: &[u8]) {
     assert!(part.body == content[from..], "a range of {key}");
 }
 
-/// Uploads parts, each with its headers and its body.
-fn multipart(s3: &S3, path: &str, parts: &[(&[(&str, &str)], &[u8])]) {
+/// The headers and the body of a part.
+type Part<'a> = (&'a [(&'a str, &'a str)], &'a [u8]);
+
+fn multipart(s3: &S3, path: &str, parts: &[Part<'_>]) {
     let begun = s3.call_with_query("POST", (path, &[("uploads", "")]), b"");
     let id = ("uploadId", begun.element("UploadId"));
     let mut list = String::new();
