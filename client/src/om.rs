@@ -363,7 +363,13 @@ impl Shared {
         if !self.reached.load(Ordering::Relaxed) && self.first_deadline < self.deadline {
             self.clock.sleep(self.first_deadline).await;
             if !self.reached.load(Ordering::Relaxed) {
-                return self.last_transport_error.lock().clone();
+                let last = self.last_transport_error.lock().clone();
+                // An OM that hangs causes no error.
+                return if last.is_empty() {
+                    "no answer".to_owned()
+                } else {
+                    last
+                };
             }
         }
         std::future::pending().await

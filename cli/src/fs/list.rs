@@ -92,7 +92,12 @@ impl List {
         if let Some((cluster, Level::Root)) = dir.level() {
             let volumes = cluster.ofs.callers_volumes().await;
             let volumes = volumes.map_err(|error| BackendError::from(error).at(&dir.text))?;
+            let all = items.len();
             items.retain(|item| volumes.contains(item.name()));
+            if items.len() < all {
+                run.remark("ls: the volumes of other users are not shown: use -ls -d '/*'")
+                    .await?;
+            }
         }
         if !items.is_empty() && !self.only_paths {
             run.line(&format!("Found {} items", items.len())).await?;

@@ -85,6 +85,10 @@ impl Listing {
                 // Paths follow bucket links, so a link is listed as a directory.
                 (status.kind, status.length) = (Kind::Directory, 0);
             }
+            if self.dir.bucket_id == 0 {
+                let path = self.path.child(&status.name);
+                self.ofs.name_unmapped_owner(&path, &mut status).await;
+            }
             if self.path.is_snapshot_dir() {
                 status.length = self.snapshot_size(&status.name).await;
             }

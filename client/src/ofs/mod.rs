@@ -21,6 +21,7 @@ use md5::{Digest, Md5};
 use ozone_proto::namespace::{
     CreateRequest, DirRef, Inode, InodeKind, InodeRef, InodeRow, RenameRequest, UnlinkRequest,
 };
+use ozone_proto::native_acl::UNMAPPED;
 use ozone_proto::om::BucketLayoutProto;
 use ozone_proto::om::Status;
 use parking_lot::Mutex;
@@ -96,7 +97,33 @@ impl Ofs {
         }
         let mut status = self.status_builder.inode(self.inode(path).await?).await?;
         path.name().clone_into(&mut status.name);
+        self.name_unmapped_owner(path, &mut status).await;
         Ok(status)
+    }
+
+    /// A volume or bucket keeps its owner's name outside of its inode. The number stays if the caller may not read it.
+    async fn name_unmapped_owner(&self, path: &OfsPath, status: &mut FileStatus) {
+        let row = status.inode.as_ref().and_then(|inode| inode.row.as_ref());
+        if row.is_none_or(|row| row.uid != UNMAPPED) {
+            return;
+        }
+        let (objects, volume) = (self.client.objects(), path.volume());
+        let owner = match path.level() {
+            Level::Volume => objects
+                .info_volume(volume)
+                .await
+                .ok()
+                .map(|it| it.owner_name),
+            Level::Bucket => objects
+                .info_bucket(volume, path.bucket())
+                .await
+                .ok()
+                .and_then(|it| it.owner),
+            _ => None,
+        };
+        if let Some(owner) = owner {
+            status.owner = owner;
+        }
     }
 
     /// Lists a directory.

@@ -147,6 +147,11 @@ pub(super) async fn run(args: UsageArgs, admin: &Admin) -> Result<(), String> {
     if args.selection.is_all() {
         nodes.retain(|node| node.usage.health != "DEAD");
         nodes.truncate(args.count as usize);
+    } else if nodes.is_empty() {
+        return Err(
+            "No datanode matches: `ozone admin datanode list` shows their ids and addresses"
+                .to_owned(),
+        );
     }
     let title = format!("Usage Information ({} Datanodes)\n", nodes.len());
     admin.print(

@@ -180,6 +180,9 @@ fn attribute_changes_are_visible_on_the_mount() {
         ok(&cluster, &["-chown", owner, "/vol/bucket/dir/file"]);
         let shown = ok(&cluster, &["-stat", "%u", "/vol/bucket/dir/file"]);
         assert_eq!((shown.trim(), meta("dir/file").uid()), (owner, uid));
+        ok(&cluster, &["-chown", owner, "/vol/bucket"]);
+        assert_eq!(ok(&cluster, &["-stat", "%u", "/vol/bucket"]).trim(), owner);
+        assert!(ok(&cluster, &["-ls", "/vol"]).contains(owner));
     }
     assert_eq!(code(&cluster, &["-chmod", "999", "/vol/bucket/dir"]), 255);
     assert_eq!(
