@@ -81,13 +81,16 @@ fn populate(cluster: &Cluster, files: usize) -> PathBuf {
     dir
 }
 
-/// Asserts that the first entry is returned before later pages are requested.
+/// Asserts that the first entry needs one page. The mount may already have prefetched the next.
 fn assert_listing_is_lazy(cluster: &Cluster, dir: &Path, files: usize) {
     let before = cluster.om_requests("ReadDir");
     let mut entries = fs::read_dir(dir).unwrap();
     entries.next().expect("an entry").unwrap();
     let requests = cluster.om_requests("ReadDir") - before;
-    assert_eq!(requests, 1, "pages for the first entry");
+    assert!(
+        (1..=2).contains(&requests),
+        "{requests} pages for the first entry"
+    );
     assert_eq!(entries.count(), files - 1);
     let requests = cluster.om_requests("ReadDir") - before;
     assert_eq!(requests, files.div_ceil(PAGE) as u64, "pages for all");

@@ -228,7 +228,8 @@ fn a_writer_waits_while_two_of_three_datanodes_are_paused() {
         .arg(format!("of={}", path.display()))
         .spawn()
         .unwrap();
-    // Wait for more retries than a writer makes after datanode errors.
+    // Wait for more retries than a writer makes after datanode errors. A writer that happens to send to a paused
+    // datanode retries only when that connection times out.
     wait_for(Duration::from_secs(120), || {
         let log = cluster.log(Daemon::Mount);
         let lost = log
@@ -238,7 +239,10 @@ fn a_writer_waits_while_two_of_three_datanodes_are_paused() {
             writer.try_wait().unwrap().is_none(),
             "the write returned without a quorum"
         );
-        (lost > 10).then_some(()).ok_or(format!("{lost} attempts"))
+        let timeouts = log.matches("operation timed out").count();
+        (lost > 10 || timeouts > 2)
+            .then_some(())
+            .ok_or(format!("{lost} attempts"))
     });
     drop(paused);
     assert!(writer.wait().unwrap().success());
