@@ -18,7 +18,7 @@ use crate::alias::KernelView;
 use crate::attr::Attr;
 use crate::errno::Result;
 use crate::vfs::dir::Cursor;
-use crate::vfs::objects::upload::ObjectWriter;
+use crate::vfs::objects::writer::ObjectWriter;
 use crate::vfs::router::{OBJECT_HANDLES, OBJECT_INODES, SNAPSHOTS};
 use crate::wire::{self, DirRef, InodeRow};
 

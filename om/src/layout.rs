@@ -12,7 +12,9 @@ use uuid::Uuid;
 use crate::error::{OmError, Result};
 
 /// Layout of the data that this software reads and writes. Layout 2 added bucket ids to keys (docs/adr/0009).
-pub const LAYOUT_VERSION: u32 = GDPR_LAYOUT;
+pub const LAYOUT_VERSION: u32 = UPLOAD_LAYOUT;
+/// The layout that reserves quota for uploads.
+pub const UPLOAD_LAYOUT: u32 = 7;
 /// The layout that has GDPR buckets, whose block extents hold secrets.
 pub const GDPR_LAYOUT: u32 = 6;
 /// The layout that counts the usage of users and groups, has delegation tokens, and keeps the first id of an overwritten key.

@@ -9,7 +9,7 @@ pub mod recount;
 
 use std::collections::BTreeMap;
 
-use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, LocationRow, Usage};
+use ozone_proto::namespace::{Amount, BucketRow, DirRef, InodeRow, LocationRow, Usage};
 
 use crate::apply::Apply;
 use crate::error::Result;
@@ -29,6 +29,8 @@ pub struct PendingUsage {
     pub(crate) is_exempt: bool,
     /// A mount has acknowledged the change already, and has reserved quota for it.
     pub(crate) is_buffered: bool,
+    /// The reservation of an upload, which this operation has ended.
+    pub(crate) prepaid: Amount,
 }
 
 /// Returns the usage of a name without its content.

@@ -4,7 +4,7 @@ use std::iter::Sum;
 use std::ops::{Add, AddAssign, Neg, Sub};
 
 use crate::namespace::{
-    Amount, BucketRow, InodeKind, InodeRow, InodeShare, Quota, QuotaMode, Usage,
+    Amount, BucketRow, InodeKind, InodeRow, InodeShare, Quota, QuotaMode, Reservation, Usage,
 };
 
 impl Add for Usage {
@@ -61,6 +61,18 @@ impl Usage {
         Amount {
             space: self.space.max(0).unsigned_abs(),
             names: self.names.max(0).unsigned_abs(),
+        }
+    }
+}
+
+/// Saturates.
+impl From<Amount> for Usage {
+    fn from(amount: Amount) -> Self {
+        let signed = |value| i64::try_from(value).unwrap_or(i64::MAX);
+        Self {
+            space: signed(amount.space),
+            names: signed(amount.names),
+            ..Self::default()
         }
     }
 }
@@ -194,10 +206,20 @@ impl BucketRow {
         state.is_none_or(|state| state.recount_due || !state.counted || !state.owners_counted)
     }
 
+    pub fn reservations(&self) -> impl Iterator<Item = &Reservation> {
+        self.accounting.iter().flat_map(|state| &state.reservations)
+    }
+
+    /// Returns the usage with the reservations of uploads, which no mount returns on request.
+    pub fn usage_with_uploads(&self) -> Usage {
+        let uploads = self.reservations().filter(|it| it.upload != 0);
+        self.usage() + uploads.filter_map(|it| it.amount).map(Usage::from).sum()
+    }
+
     /// Returns the sum of all reservations.
     pub fn reserved(&self) -> Amount {
-        let all = self.accounting.iter().flat_map(|state| &state.reservations);
-        all.filter_map(|it| it.amount)
+        self.reservations()
+            .filter_map(|it| it.amount)
             .fold(Amount::default(), Add::add)
     }
 }

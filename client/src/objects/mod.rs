@@ -5,6 +5,7 @@ mod data_copy;
 mod keys;
 mod multipart;
 mod quotas;
+mod reservation;
 mod rights;
 mod s3;
 mod snapshots;

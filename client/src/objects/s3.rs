@@ -98,6 +98,7 @@ impl Upload {
     /// Commits the key, replacing an existing one. Returns its modification time in milliseconds since the epoch.
     pub async fn put(self, key: S3Key) -> Result<u64> {
         let (objects, written) = self.finish().await?;
+        let upload = written.args.upload;
         let request = PutKeyRequest {
             key_args: key.apply_to(written.args),
         };
@@ -105,7 +106,11 @@ impl Upload {
         if let Some(writer) = written.writer {
             writer.close().await;
         }
-        Ok(put?.modification_time())
+        let put = put?;
+        if let Some(reservation) = written.reservation {
+            reservation.redeemed_by(upload);
+        }
+        Ok(put.modification_time())
     }
 }
 

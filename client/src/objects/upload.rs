@@ -6,9 +6,10 @@ use futures::future::BoxFuture;
 use ozone_proto::namespace::{Extent, Replication};
 use ozone_proto::om::KeyArgs;
 
+use super::reservation::Reservation;
 use super::{KeyName, Objects, replication_fields};
 use crate::data::{FileWriter, inline_extents};
-use crate::{Result, own_session};
+use crate::{ClientError, Result, own_session};
 
 /// A key that is being written.
 #[derive(Debug)]
@@ -22,6 +23,7 @@ pub struct Upload {
     writer: Option<(FileWriter, u64)>,
     /// Extents that are durable already.
     extents: Vec<Extent>,
+    reservation: Option<Box<Reservation>>,
 }
 
 /// Durable data that is ready to be committed as a key.
@@ -31,6 +33,7 @@ pub(super) struct FlushedUpload {
     pub(super) args: KeyArgs,
     /// Must outlive the commit, because dropping it releases the blocks.
     pub(super) writer: Option<FileWriter>,
+    pub(super) reservation: Option<Box<Reservation>>,
 }
 
 impl Objects {
@@ -49,6 +52,7 @@ impl Objects {
             size: 0,
             writer: None,
             extents: Vec::new(),
+            reservation: None,
         }
     }
 }
@@ -77,6 +81,43 @@ impl Upload {
         match self.writer.is_none() && length > self.objects.inline_limit as u64 {
             true => self.open().await,
             false => Ok(()),
+        }
+    }
+
+    /// Reserves the quota for a key of `size` bytes in an object store, so that [`put`](Self::put) cannot exceed it. Returns
+    /// false if the bucket has no quota. Fails with `QUOTA_EXCEEDED`, after which the bytes written so far can still be put.
+    pub async fn reserve(&mut self, size: u64) -> Result<bool> {
+        match self.reserve_in_session(size).await {
+            Err(ClientError::SessionExpired) => self.reserve_in_session(size).await,
+            reserved => reserved,
+        }
+    }
+
+    /// Returns the reserved quota of a key that will not be put.
+    pub async fn release(&mut self) {
+        if let Some(reservation) = self.reservation.take() {
+            reservation.release().await;
+        }
+    }
+
+    async fn reserve_in_session(&mut self, size: u64) -> Result<bool> {
+        let reservation = match &mut self.reservation {
+            Some(reservation) if reservation.is_alive() => reservation,
+            lost => {
+                let session = own_session(&self.objects.session, &self.objects.namespace).await?;
+                lost.insert(Reservation::new(&self.objects, session, &self.args).into())
+            }
+        };
+        reservation.cover(size).await
+    }
+
+    /// Discards the bytes written so far. The key's name stays reserved.
+    pub fn truncate(&mut self) {
+        self.inline_parts.clear();
+        self.extents.clear();
+        (self.size, self.writer) = (0, None);
+        if let Some(reservation) = &mut self.reservation {
+            reservation.reassess();
         }
     }
 
@@ -136,13 +177,24 @@ impl Upload {
             }
             None => (inline(self.inline_parts), None, None),
         };
-        let args = KeyArgs {
+        let mut args = KeyArgs {
             data_size: Some(self.size),
             extents,
             session,
             ..self.args
         };
-        Ok((self.objects, FlushedUpload { args, writer }))
+        let reservation = self.reservation;
+        if let Some(reservation) = &reservation {
+            reservation.attach(&mut args);
+        }
+        Ok((
+            self.objects,
+            FlushedUpload {
+                args,
+                writer,
+                reservation,
+            },
+        ))
     }
 }
 

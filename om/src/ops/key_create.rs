@@ -101,18 +101,26 @@ pub fn apply(request: &CreateKeyRequest, apply: &mut Apply<'_>) -> Result<Create
     })
 }
 
-/// Builds the inode of a new key, without content.
-pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> Result<InodeRow> {
+/// Returns the replication of a new key: the requested one, or the default of the bucket or the cluster.
+pub(super) fn replication_of(
+    args: &KeyArgs,
+    bucket: &BucketRow,
+    apply: &Apply<'_>,
+) -> Result<Option<Replication>> {
     let requested = Replication {
         r#type: args.r#type.unwrap_or_default(),
         factor: args.factor.unwrap_or_default(),
     };
     limits::check_replication(&requested)?;
-    let replication = if requested.factor > 0 {
-        Some(requested)
-    } else {
-        bucket.replication.or(apply.command.default_replication)
-    };
+    Ok(match requested.factor > 0 {
+        true => Some(requested),
+        false => bucket.replication.or(apply.command.default_replication),
+    })
+}
+
+/// Builds the inode of a new key, without content.
+pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> Result<InodeRow> {
+    let replication = replication_of(args, bucket, apply)?;
     Ok(InodeRow {
         object_id: apply.next_id()?,
         replication,

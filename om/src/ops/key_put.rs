@@ -1,6 +1,7 @@
 //! PutKey: creates and publishes a key in one command. In a filesystem bucket, a trailing slash creates a directory.
 
-use ozone_proto::namespace::DirRef;
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{DirRef, Extent};
 use ozone_proto::om::{KeyArgs, OzoneAclInfo, PutKeyRequest, PutKeyResponse, Status};
 
 use super::key_commit::{create_parents, store_key};
@@ -8,6 +9,7 @@ use super::key_create::{check_path, new_inode};
 use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::error::{OmError, Result, refuse};
+use crate::layout::UPLOAD_LAYOUT;
 use crate::namespace::{self, layout};
 use crate::operation::{
     Access, ContentAccess, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space,
@@ -83,8 +85,14 @@ impl WriteOperation for PutKeyRequest {
 
 pub fn apply(request: &PutKeyRequest, apply: &mut Apply<'_>) -> Result<PutKeyResponse> {
     let args = &request.key_args;
-    super::commit::check_session(apply, args.session.unwrap_or(0))?;
-    let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+    // The bytes of an inline upload outlive the session of its reservation.
+    let is_inline = |extent: &Extent| !matches!(extent.source, Some(Source::Block(_)));
+    let has_reservation = args.upload() != 0 && apply.command.layout >= UPLOAD_LAYOUT;
+    if !(has_reservation && args.key_locations.is_empty() && args.extents.iter().all(is_inline)) {
+        super::commit::check_session(apply, args.session())?;
+    }
+    let mut bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+    super::reserve_upload::redeem(args, &mut bucket, apply);
     let root = namespace::bucket_root(&bucket);
     if layout::of(&root).is_directory_name(&args.key_name) {
         directory(args, &root, apply)?;

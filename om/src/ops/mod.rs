@@ -44,6 +44,7 @@ mod preallocate;
 pub mod purge;
 mod read_dir;
 pub mod rename;
+mod reserve_upload;
 mod s3_keys;
 pub mod s3_secret;
 mod secret_key;
@@ -124,6 +125,7 @@ registry! {
         RepairQuota => RepairQuota,
         ReserveIds => ReserveIds,
         ReserveQuota => ReserveQuota,
+        ReserveUpload => ReserveUpload,
         RevokeS3SecretRequest => RevokeS3SecretResponse,
         SetAclRequest => SetAclResponse,
         SetAttr => SetAttr,

@@ -175,7 +175,15 @@ impl WriteOperation for SetBucketPropertyRequest {
         let args = args_of(self);
         let mut bucket = not_a_link(apply, &args.volume_name, &args.bucket_name)?;
         let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
-        let quota = quotas::changed("bucket", bucket.quota(), bucket.usage(), wanted)?;
+        if bucket.reservations().any(|it| it.upload != 0) {
+            quotas::drop_ended_reservations(apply, &mut bucket)?;
+        }
+        let quota = quotas::changed(
+            "bucket",
+            bucket.quota(),
+            bucket.usage_with_uploads(),
+            wanted,
+        )?;
         check_mode(&bucket, wanted, QuotaMode::Bucket)?;
         (bucket.quota_bytes, bucket.quota_namespace) = quota.to_signed();
         quotas::update_mode(&mut bucket, 0);

@@ -25,7 +25,7 @@ const MIN_SHARE: Amount = Amount {
     space: 1 << 20,
     names: 8,
 };
-/// Maximum number of reservations in a bucket. Every change of its usage rewrites them.
+/// Maximum number of reservations for buffered changes in a bucket. Every change of its usage rewrites them.
 const MAX_RESERVATIONS: usize = 64;
 
 fn bucket_of(rows: &impl Rows, dir: Option<&DirRef>) -> Result<BucketRow> {
@@ -135,13 +135,14 @@ impl WriteOperation for ReserveQuotaRequest {
         let mut bucket = bucket_of(apply, self.root.as_ref())?;
         quotas::drop_ended_reservations(apply, &mut bucket)?;
         let all = &mut bucket.accounting.get_or_insert_default().reservations;
-        let own = all.extract_if(.., |it| it.session == self.session).last();
-        let has_room = all.len() < MAX_RESERVATIONS;
+        let is_own = |it: &mut Reservation| (it.session, it.upload) == (self.session, 0);
+        let own = all.extract_if(.., is_own).last();
+        let has_room = all.iter().filter(|it| it.upload == 0).count() < MAX_RESERVATIONS;
         let reserved = own.and_then(|own| own.amount).unwrap_or_default();
         let kept = reserved.zip(self.keep.unwrap_or_default(), u64::min);
         let mode = bucket.quota_mode();
         let share = match self.wants_more && has_room && mode == QuotaMode::Bucket {
-            true => share(&bucket),
+            true => share(&bucket, Amount::default()),
             false => Amount::default(),
         };
         // The mount may spend all that it keeps before this reply arrives.
@@ -151,6 +152,7 @@ impl WriteOperation for ReserveQuotaRequest {
         state.reservations.extend(own.map(|amount| Reservation {
             session: self.session,
             amount: Some(amount),
+            upload: 0,
         }));
         apply.put_bucket(&bucket);
         Ok(ReserveQuotaResponse {
@@ -161,8 +163,9 @@ impl WriteOperation for ReserveQuotaRequest {
     }
 }
 
-fn share(bucket: &BucketRow) -> Amount {
-    let taken = bucket.usage().amount() + bucket.reserved();
+/// Returns the most that one session may reserve beyond the `growth` that it needs now.
+pub(super) fn share(bucket: &BucketRow, growth: Amount) -> Amount {
+    let taken = bucket.usage().amount() + bucket.reserved() + growth;
     bucket.quota().free(taken).zip(MIN_SHARE, |free, least| {
         Some(free / SHARE_DIVISOR)
             .filter(|share| *share >= least)

@@ -73,14 +73,14 @@ pub(super) fn check_directory(
 
 /// Pays for a buffered change from its session's reservation, and checks the rest against the free quota. Fails with
 /// `QUOTA_RESERVED` if the change would fit after mounts have returned their reservations.
-pub(super) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Usage) -> Result<()> {
+pub(crate) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Usage) -> Result<()> {
     let (quota, used) = (bucket.quota(), bucket.usage());
     if quota == Quota::default() || !is_enforced(apply, bucket) {
         return Ok(());
     }
-    let mut unpaid = change.amount();
+    let mut unpaid = change.amount() - apply.usage.prepaid;
     let state = bucket.accounting.get_or_insert_default();
-    let is_own = |it: &&mut Reservation| it.session == apply.command.session;
+    let is_own = |it: &&mut Reservation| (it.session, it.upload) == (apply.command.session, 0);
     let own = state.reservations.iter_mut().find(is_own);
     if let Some(own) = own.filter(|_| apply.usage.is_buffered) {
         let reserved = own.amount.unwrap_or_default();
@@ -100,6 +100,8 @@ pub(super) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Us
     };
     if !fits(bucket) {
         drop_ended_reservations(apply, bucket)?;
+        let taken = bucket.usage_with_uploads();
+        check("bucket", &bucket.name, quota, taken, change.amount())?;
     }
     match fits(bucket) {
         true => Ok(()),

@@ -24,4 +24,5 @@ mod requests;
 mod snapshots;
 mod state;
 mod support;
+mod upload_reservations;
 mod wire;

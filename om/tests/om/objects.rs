@@ -26,7 +26,7 @@ pub(crate) fn put(om: &mut Om, key: &str) -> Status {
     put_with(om, args(key))
 }
 
-fn put_with(om: &mut Om, args: KeyArgs) -> Status {
+pub(crate) fn put_with(om: &mut Om, args: KeyArgs) -> Status {
     let directory = args.key_name.ends_with('/');
     let data = args.key_name.clone();
     let extents = match directory {

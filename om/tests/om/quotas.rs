@@ -15,7 +15,7 @@ use rand::{Rng, SeedableRng};
 use crate::objects::{args, put};
 use crate::support::{Om, extent, id, inline, rename, unlink};
 
-const MIB: u64 = 1 << 20;
+pub(crate) const MIB: u64 = 1 << 20;
 
 fn usage(om: &Om, key: &str) -> Usage {
     let request = Body::GetUsage(GetUsageRequest {
@@ -31,7 +31,7 @@ fn usage(om: &Om, key: &str) -> Usage {
 }
 
 /// Sets the quota of a directory, or of the bucket for an empty key.
-fn set_quota(om: &mut Om, key: &str, space: Option<i64>, names: Option<i64>) -> Status {
+pub(crate) fn set_quota(om: &mut Om, key: &str, space: Option<i64>, names: Option<i64>) -> Status {
     let (volume, bucket) = ("vol".to_owned(), "bucket".to_owned());
     if space.max(names) > Some(0) {
         let row = namespace::bucket(&*om.state.store().unwrap(), &volume, &bucket).unwrap();

@@ -281,3 +281,87 @@ fn a_recount_corrects_nothing_after_random_changes_and_a_crash() {
         entries
     );
 }
+
+fn object_store(cluster: &Cluster, quota: &str) -> std::path::PathBuf {
+    cluster.sh("volume create vol");
+    cluster.sh(format!("bucket create vol/store --layout obs {quota}").trim_end());
+    cluster.mountpoint().join("vol/store")
+}
+
+#[test]
+fn in_an_object_store_the_write_or_create_that_exceeds_a_quota_fails_itself() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let store = object_store(&cluster, "");
+    // The quota arrives during this upload.
+    let mut early = File::create(store.join("early")).unwrap();
+    early.write_all(&[1; 100]).unwrap();
+    cluster.sh("bucket setquota vol/store --space-quota 40MB --namespace-quota 2");
+    let too_long = early.write_all(&vec![1; 41 * MIB as usize]);
+    assert_eq!(errno(too_long), Errno::EDQUOT);
+    early.set_len(0).unwrap();
+    early.write_all_at(&vec![1; MIB as usize], 0).unwrap();
+    early.sync_all().unwrap();
+
+    let before = cluster.om_requests("ReserveUpload");
+    assert_eq!(fill(&store.join("large"), 64 << 10), 39 * MIB);
+    let commands = cluster.om_requests("ReserveUpload") - before;
+    assert!(commands < 39 * 16 / 3, "{commands} writes took a command");
+    assert_eq!(errno(File::create(store.join("third"))), Errno::EDQUOT);
+    assert_eq!(errno(early.write_all_at(b"x", MIB)), Errno::EDQUOT);
+    assert_eq!(fill(&store.join("large"), 1 << 20), 39 * MIB);
+
+    cluster.sh("bucket clrquota vol/store --space-quota --namespace-quota");
+    let before = cluster.om_requests("ReserveUpload");
+    for name in ["a", "b", "c"] {
+        fs::write(store.join(name), "free").unwrap();
+    }
+    assert_eq!(cluster.om_requests("ReserveUpload") - before, 1);
+}
+
+#[test]
+fn the_bytes_of_an_open_file_in_an_object_store_keep_their_quota_from_other_writers() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let store = object_store(&cluster, "--space-quota 4MB");
+    let other = cluster.mount_again();
+    let elsewhere = other.path().join("vol/store");
+    let mut open = File::create(store.join("open")).unwrap();
+    open.write_all(&vec![1; 3 * MIB as usize]).unwrap();
+    assert_eq!(fill(&elsewhere.join("rest"), 64 << 10), MIB);
+    open.sync_all().unwrap();
+    assert_eq!(fs::metadata(elsewhere.join("open")).unwrap().len(), 3 * MIB);
+    drop(open);
+    fs::remove_file(store.join("open")).unwrap();
+
+    let mut abandoned = File::create(elsewhere.join("abandoned")).unwrap();
+    abandoned.write_all(&vec![1; 2 * MIB as usize]).unwrap();
+    fs::remove_file(elsewhere.join("abandoned")).unwrap();
+    assert_eq!(fill(&store.join("next"), 1 << 20), 3 * MIB);
+    abandoned
+        .write_all(b"an unlinked file needs no quota")
+        .unwrap();
+}
+
+#[test]
+fn a_stopped_mount_loses_the_quota_of_its_uploads_but_not_a_small_file_that_still_fits() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let store = object_store(&cluster, "--space-quota 1MB");
+    let other = cluster.mount_again();
+    let [closed, mut continued] = ["closed", "continued"].map(|name| {
+        let mut file = File::create(other.path().join("vol/store").join(name)).unwrap();
+        file.write_all(b"kept").unwrap();
+        file
+    });
+    let pid = Pid::from_raw(other.pid().cast_signed());
+    kill(pid, Signal::SIGSTOP).unwrap();
+    wait_for(TIMEOUT, || {
+        let written = fs::write(store.join("all"), vec![1; MIB as usize]);
+        written.map_err(|error| error.to_string())
+    });
+    fs::remove_file(store.join("all")).unwrap();
+    kill(pid, Signal::SIGCONT).unwrap();
+    closed.sync_all().unwrap();
+    continued.write_all(b" too").unwrap();
+    continued.sync_all().unwrap();
+    assert_eq!(fs::read(store.join("closed")).unwrap(), b"kept");
+    assert_eq!(fs::read(store.join("continued")).unwrap(), b"kept too");
+}

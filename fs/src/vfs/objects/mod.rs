@@ -10,7 +10,8 @@ mod dir;
 mod names;
 mod owners;
 mod tree;
-pub(crate) mod upload;
+mod upload;
+pub(crate) mod writer;
 
 use std::sync::Arc;
 

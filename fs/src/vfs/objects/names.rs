@@ -7,7 +7,8 @@ use nix::errno::Errno;
 use nix::libc;
 use ozone_client::objects::{ListRequest, S3Key};
 
-use super::upload::{EMPTY_DIGEST, ObjectWriter};
+use super::upload::EMPTY_DIGEST;
+use super::writer::ObjectWriter;
 use super::{ObjectTree, check_writable, is_valid_name};
 use crate::alias::KernelView;
 use crate::attr::AttrReply;
@@ -90,6 +91,7 @@ impl ObjectTree<'_> {
                 let objects = self.vfs.callers.objects(caller).await;
                 let mut upload = objects.upload(location.key(), None);
                 upload.set_mode(mode);
+                self.reserve(&location, &mut upload, 0).await?;
                 let writer =
                     ObjectWriter::new(caller, location.clone(), ino, mode, upload, exclusive);
                 writer.owners.add(caller.pid).await;
@@ -126,8 +128,7 @@ impl ObjectTree<'_> {
         let writer = self.objects.writer(&location);
         if let Some(writer) = &writer {
             self.vfs.check_uploader(caller, writer.caller.uid)?;
-            writer.unlink();
-            self.objects.end(writer);
+            self.unlink_upload(writer).await;
         }
         let objects = self.vfs.callers.objects(caller).await;
         match objects.delete_object(location.key(), None).await {
@@ -226,8 +227,7 @@ impl ObjectTree<'_> {
             self.kernel_view(to.file_ino(id, false), |file| *file = KernelView::default());
         }
         if let Some(writer) = self.objects.writer(&to) {
-            writer.unlink();
-            self.objects.end(&writer);
+            self.unlink_upload(&writer).await;
         }
         self.objects.removed_from(from_dir.directory_ino());
         Ok(())

@@ -1,165 +1,32 @@
 //! Files that are open for writing: sequential uploads that replace the object atomically when they are published.
-//! Until then, other clients see the old object. Any close by one of the handle's [`Owners`] publishes the upload,
+//! Until then, other clients see the old object. Any close by one of the handle's [owners](super::owners) publishes the upload,
 //! because the kernel does not report which close is the last. fsync and the release of the handle always publish.
 //!
 //! Appending to an existing object first copies its content into the upload.
 
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use nix::errno::Errno;
 use nix::libc;
 use ozone_client::objects::{S3Key, Upload};
-use parking_lot::Mutex;
 
 use super::ObjectTree;
-use super::owners::Owners;
+use super::writer::{ObjectWriter, State};
 use crate::errno::{FsError, Result};
 use crate::objects::{Handle, Kind, Node, ObjectPath};
 use crate::vfs::Caller;
 use crate::vfs::open::Opened;
 use crate::vfs::write::Write;
-use crate::wire::{self, InodeKind, InodeRow, SetAttrRequest};
+use crate::wire::{self, InodeRow, QuotaMode, SetAttrRequest};
 
 /// Bytes per read when an object is copied.
 const COPY_SIZE: usize = 1 << 20;
 /// The MD5 of empty content.
 pub(crate) const EMPTY_DIGEST: &str = "d41d8cd98f00b204e9800998ecf8427e";
-
-enum State {
-    /// Nothing was written, so the existing object stays.
-    Untouched(Box<wire::Inode>),
-    Uploading(Box<Upload>, Md5),
-    /// The object contains all writes so far.
-    Published,
-    /// The upload failed. Later calls return this error.
-    Lost(FsError),
-}
-
-/// The state of one write handle.
-pub(crate) struct ObjectWriter {
-    pub(crate) ino: u64,
-    pub(crate) location: ObjectPath,
-    pub(super) caller: Caller,
-    pub(super) owners: Owners,
-    state: tokio::sync::Mutex<State>,
-    row: Mutex<InodeRow>,
-    /// Attributes to set after publishing.
-    changes: Mutex<SetAttrRequest>,
-    /// O_EXCL: publishing fails if the key exists.
-    exclusive: AtomicBool,
-    unlinked: AtomicBool,
-}
-
-impl ObjectWriter {
-    /// Starts the upload of a new file.
-    pub(crate) fn new(
-        caller: &Caller,
-        location: ObjectPath,
-        ino: u64,
-        mode: u32,
-        upload: Upload,
-        exclusive: bool,
-    ) -> Self {
-        let row = InodeRow {
-            kind: InodeKind::File.into(),
-            mode,
-            uid: caller.uid,
-            gid: caller.gid,
-            nlink: 1,
-            ..Default::default()
-        };
-        let state = State::Uploading(Box::new(upload), Md5::new());
-        let new = Self::with(caller, location, ino, (row, state));
-        new.exclusive.store(exclusive, Ordering::Relaxed);
-        new
-    }
-
-    fn with(
-        caller: &Caller,
-        location: ObjectPath,
-        ino: u64,
-        (row, state): (InodeRow, State),
-    ) -> Self {
-        Self {
-            ino,
-            location,
-            caller: *caller,
-            owners: Owners::default(),
-            state: tokio::sync::Mutex::new(state),
-            row: Mutex::new(row),
-            changes: Mutex::default(),
-            exclusive: AtomicBool::new(false),
-            unlinked: AtomicBool::new(false),
-        }
-    }
-
-    /// Returns the attributes, with the size written so far.
-    pub(crate) fn row(&self) -> InodeRow {
-        self.row.lock().clone()
-    }
-
-    /// Updates size and timestamps after a write.
-    pub(super) fn record_size(&self, size: u64, now_ns: u64) {
-        let mut row = self.row.lock();
-        row.size = size;
-        row.allocated = size;
-        (row.mtime_ns, row.ctime_ns) = (now_ns, now_ns);
-        if row.btime_ns == 0 {
-            (row.btime_ns, row.atime_ns) = (now_ns, now_ns);
-        }
-    }
-
-    /// Prevents publishing, because the name was removed or replaced.
-    pub(crate) fn unlink(&self) {
-        self.unlinked.store(true, Ordering::Relaxed);
-    }
-
-    /// Defers an attribute change until the upload is published. Returns false if no upload is in progress or its state
-    /// is locked.
-    pub(crate) fn defer_set_attr(&self, request: &SetAttrRequest) -> bool {
-        let Ok(state) = self.state.try_lock() else {
-            return false;
-        };
-        if !matches!(*state, State::Uploading(..)) {
-            return false;
-        }
-        let mut changes = self.changes.lock();
-        let mut row = self.row.lock();
-        if request.mode.is_some() {
-            changes.mode = request.mode;
-            row.mode = request.mode.unwrap_or(row.mode);
-        }
-        if request.uid.is_some() {
-            changes.uid = request.uid;
-            changes.owner_name.clone_from(&request.owner_name);
-            row.uid = request.uid.unwrap_or(row.uid);
-        }
-        if request.gid.is_some() {
-            changes.gid = request.gid;
-            row.gid = request.gid.unwrap_or(row.gid);
-        }
-        if request.mtime_ns.is_some() || request.mtime_now {
-            (changes.mtime_ns, changes.mtime_now) = (request.mtime_ns, request.mtime_now);
-            row.mtime_ns = request.mtime_ns.unwrap_or(row.mtime_ns);
-        }
-        if request.atime_ns.is_some() || request.atime_now {
-            (changes.atime_ns, changes.atime_now) = (request.atime_ns, request.atime_now);
-            row.atime_ns = request.atime_ns.unwrap_or(row.atime_ns);
-        }
-        true
-    }
-
-    /// Returns the existing object if nothing was written yet.
-    pub(crate) async fn untouched(&self) -> Option<wire::Inode> {
-        match &*self.state.lock().await {
-            State::Untouched(found) => Some((**found).clone()),
-            _ => None,
-        }
-    }
-}
 
 impl ObjectTree<'_> {
     pub(super) async fn open_to_write(
@@ -197,8 +64,13 @@ impl ObjectTree<'_> {
 
     /// Truncates the file by starting an empty upload.
     async fn restart_upload(&self, writer: &Arc<ObjectWriter>) {
-        let upload = self.upload_of(writer).await;
-        *writer.state.lock().await = State::Uploading(Box::new(upload), Md5::new());
+        match &mut *writer.state.lock().await {
+            State::Uploading(upload, digest) => {
+                upload.truncate();
+                digest.reset();
+            }
+            state => *state = State::Uploading(Box::new(self.upload_of(writer).await), Md5::new()),
+        }
         writer.record_size(0, self.vfs.clock.wall_ns());
         self.objects.begin(writer);
     }
@@ -210,14 +82,59 @@ impl ObjectTree<'_> {
         upload
     }
 
-    /// Starts an upload with a copy of the object's content.
+    /// Reserves the quota for an object of `size` bytes, so that this call gets EDQUOT and `close` does not.
+    pub(super) async fn reserve(
+        &self,
+        location: &ObjectPath,
+        upload: &mut Upload,
+        size: u64,
+    ) -> Result<()> {
+        let (root, quotas) = (location.bucket.root, &self.vfs.quotas);
+        self.vfs.learn_quota_mode(root).await;
+        let generation = quotas.generation();
+        if quotas.mode(root.bucket_id) != Some(QuotaMode::Unlimited)
+            && !Box::pin(upload.reserve(size)).await?
+        {
+            // No notice tells that a quota is gone.
+            quotas.learn(root, QuotaMode::Unlimited, generation);
+        }
+        Ok(())
+    }
+
+    /// Like [`reserve`](Self::reserve), but an unlinked file needs no quota.
+    async fn reserve_for(
+        &self,
+        writer: &ObjectWriter,
+        upload: &mut Upload,
+        size: u64,
+    ) -> Result<()> {
+        if writer.unlinked.load(Ordering::Relaxed) {
+            upload.release().await;
+            return Ok(());
+        }
+        self.reserve(&writer.location, upload, size).await
+    }
+
+    /// Prevents publishing, because the name was removed or replaced, and frees the quota.
+    pub(super) async fn unlink_upload(&self, writer: &Arc<ObjectWriter>) {
+        writer.unlinked.store(true, Ordering::Relaxed);
+        self.objects.end(writer);
+        // Otherwise the next write frees it, or the close.
+        if let Ok(State::Uploading(upload, _)) = writer.state.try_lock().as_deref_mut() {
+            upload.release().await;
+        }
+    }
+
+    /// Starts an upload with a copy of the object's content, for an append up to `end`.
     async fn upload_copy(
         &self,
         writer: &ObjectWriter,
         found: wire::Inode,
+        end: u64,
     ) -> Result<(Upload, Md5)> {
         let size = found.row.as_ref().map_or(0, |row| row.size);
         let (mut upload, mut digest) = (self.upload_of(writer).await, Md5::new());
+        self.reserve_for(writer, &mut upload, end).await?;
         let reader = self.vfs.client.data().reader(found);
         while upload.size() < size {
             let data = super::read(&reader, size, upload.size(), COPY_SIZE).await?;
@@ -246,8 +163,9 @@ impl ObjectTree<'_> {
             State::Published => Some(None),
             State::Lost(error) => return Err(error.clone()),
         };
+        let end = write.offset.saturating_add(data.len() as u64);
         if let Some(found) = existing {
-            *state = self.begin_append(writer, found, write.offset).await?;
+            *state = self.begin_append(writer, found, write.offset..end).await?;
             self.objects.begin(writer);
         }
         let State::Uploading(upload, digest) = &mut *state else {
@@ -256,6 +174,7 @@ impl ObjectTree<'_> {
         if upload.size() != write.offset {
             return Err(Errno::EOPNOTSUPP.into());
         }
+        self.reserve_for(writer, upload, end).await?;
         digest.update(&data);
         if let Err(error) = upload.write(data).await {
             let error = FsError::from(error);
@@ -267,12 +186,12 @@ impl ObjectTree<'_> {
         Ok(())
     }
 
-    /// Starts an append to `found`, or else to the published object. Fails with EOPNOTSUPP unless `offset` is its size.
+    /// Starts an append to `found`, or else to the published object. Fails with EOPNOTSUPP unless `range` starts at its end.
     async fn begin_append(
         &self,
         writer: &ObjectWriter,
         found: Option<wire::Inode>,
-        offset: u64,
+        range: Range<u64>,
     ) -> Result<State> {
         let found = match found {
             Some(found) => found,
@@ -286,10 +205,10 @@ impl ObjectTree<'_> {
                 }
             }
         };
-        if found.row.as_ref().map_or(0, |row| row.size) != offset {
+        if found.row.as_ref().map_or(0, |row| row.size) != range.start {
             return Err(Errno::EOPNOTSUPP.into());
         }
-        let (upload, digest) = self.upload_copy(writer, found).await?;
+        let (upload, digest) = self.upload_copy(writer, found, range.end).await?;
         Ok(State::Uploading(Box::new(upload), digest))
     }
 
