@@ -48,13 +48,13 @@ impl Reservation {
         self.session.check().is_ok()
     }
 
-    /// Makes the next [`cover`](Self::cover) ask the OM, which returns what a smaller key does not need.
+    /// Makes the next [`cover`](Self::cover) ask the OM, which frees the surplus of a smaller key.
     pub(super) fn reassess(&mut self) {
         self.room = None;
     }
 
     /// Extends the reservation to a key of `size` bytes. Returns false if the bucket has no quota. After a failure, the
-    /// reservation covers what it did before.
+    /// reservation stays as it was.
     pub(super) async fn cover(&mut self, size: u64) -> Result<bool> {
         if self.room.is_some_and(|room| size <= room) {
             return Ok(true);

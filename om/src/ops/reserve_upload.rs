@@ -98,7 +98,7 @@ pub(super) fn redeem(args: &KeyArgs, bucket: &mut BucketRow, apply: &mut Apply<'
     }
 }
 
-/// Reserves what a key of `size` bytes adds to the usage, and an advance. Returns the size that is covered.
+/// Reserves the growth from a key of `size` bytes, and an advance. Returns the size that is covered.
 fn reserve(
     args: &KeyArgs,
     size: u64,
