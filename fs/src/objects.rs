@@ -287,6 +287,12 @@ impl Objects {
         found.map(|found| found.value().clone())
     }
 
+    /// Returns the unpublished uploads of a bucket.
+    pub(crate) fn uploads_in(&self, bucket: u64) -> Vec<Arc<ObjectWriter>> {
+        let found = self.uploads.iter().filter(|entry| entry.key().0 == bucket);
+        found.map(|entry| entry.value().clone()).collect()
+    }
+
     /// Whether an upload is in progress below the directory.
     pub(crate) fn is_written_below(&self, location: &ObjectPath) -> bool {
         let (bucket, prefix) = (location.bucket.root.bucket_id, location.prefix());

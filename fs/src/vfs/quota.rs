@@ -18,6 +18,8 @@ use crate::wire::{Amount, Change, DirRef, QuotaMode, ReserveQuotaRequest};
 
 /// A reservation that was not used for this long is returned.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a new quota waits for an upload that is busy with a datanode.
+const UPLOAD_WAIT: Duration = Duration::from_secs(3);
 /// Shortest pause between renewals.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 /// Assumed for a file whose create is still queued.
@@ -81,6 +83,11 @@ impl Vfs {
             self.quotas.forget(Some(notice.object_id));
             if let Err(error) = self.flush_bucket(notice.object_id).await {
                 tracing::warn!(%error, "cannot send buffered changes before a quota is set");
+            }
+            let tree = self.object_tree();
+            let reserved = Box::pin(tree.reserve_uploads(notice.object_id));
+            if tokio::time::timeout(UPLOAD_WAIT, reserved).await.is_err() {
+                tracing::warn!("a stalled upload gets no reservation before a quota is set");
             }
         }
     }

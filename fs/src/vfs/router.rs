@@ -138,7 +138,7 @@ impl Vfs {
         }
     }
 
-    fn object_tree(&self) -> ObjectTree<'_> {
+    pub(super) fn object_tree(&self) -> ObjectTree<'_> {
         let objects = &self.tables.objects;
         ObjectTree { vfs: self, objects }
     }

@@ -294,7 +294,17 @@ fn in_an_object_store_the_write_or_create_that_exceeds_a_quota_fails_itself() {
     let store = object_store(&cluster, "");
     // The quota arrives during this upload.
     let mut early = File::create(store.join("early")).unwrap();
-    early.write_all(&[1; 100]).unwrap();
+    early.write_all(&vec![1; 3 * MIB as usize]).unwrap();
+    let too_low = cluster.ozone(&[
+        "sh",
+        "bucket",
+        "setquota",
+        "vol/store",
+        "--space-quota",
+        "2MB",
+    ]);
+    let error = String::from_utf8_lossy(&too_low.stderr);
+    assert!(error.contains("less than used"), "{too_low:?}");
     cluster.sh("bucket setquota vol/store --space-quota 40MB --namespace-quota 2");
     let too_long = early.write_all(&vec![1; 41 * MIB as usize]);
     assert_eq!(errno(too_long), Errno::EDQUOT);

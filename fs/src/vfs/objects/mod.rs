@@ -22,7 +22,8 @@ use ozone_client::objects::{BucketName, ListRequest};
 use ozone_client::{ClientError, FileReader};
 use ozone_common::names::validate_key_component;
 
-use crate::attr::AttrReply;
+use self::writer::ObjectWriter;
+use crate::attr::{Attr, AttrReply};
 use crate::errno::{FsError, Result};
 use crate::inode::Inode;
 use crate::objects::{Bucket, Handle, Kind, Node, ObjectPath, Objects};
@@ -66,6 +67,36 @@ impl ObjectTree<'_> {
     /// Returns the attributes for a reply to the kernel. No lease covers them.
     fn attr_reply(&self, node: &Node) -> AttrReply {
         AttrReply::new(node.attr(), self.vfs.ttl)
+    }
+
+    /// Returns the upload that is about to become, or to replace, the file.
+    fn upload_of_node(&self, node: &Node) -> Option<Arc<ObjectWriter>> {
+        match &node.kind {
+            Kind::Unpublished(writer) => Some(writer.clone()),
+            _ => self
+                .objects
+                .writer(&node.location)
+                .filter(|it| it.ino == node.ino),
+        }
+    }
+
+    /// Like [`attr_reply`](Self::attr_reply), with the changes of the handles that replace the object. The kernel has one
+    /// size for a file, so readers of the old content keep theirs.
+    fn written_attr_reply(&self, node: &Node) -> AttrReply {
+        let mut row = node.row();
+        if matches!(node.kind, Kind::File(_)) && !self.objects.is_open(row.object_id) {
+            let written = self
+                .objects
+                .writers(node.ino)
+                .into_iter()
+                .map(|it| it.row());
+            if let Some(writer) = self.upload_of_node(node) {
+                row = writer.row();
+            } else if let Some(last) = written.max_by_key(|it| it.ctime_ns) {
+                (row.size, row.allocated) = (last.size, last.allocated);
+            }
+        }
+        AttrReply::new(Attr::of(node.ino, &row), self.vfs.ttl)
     }
 
     /// Resolves a path to an upload in progress, a directory or an object.
@@ -182,7 +213,7 @@ impl ObjectTree<'_> {
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok(self.attr_reply(&node))
+        Ok(self.written_attr_reply(&node))
     }
 
     async fn object_set_attr(
@@ -198,15 +229,15 @@ impl ObjectTree<'_> {
         }
         let mut request = request(&changes);
         if request == SetAttrRequest::default() {
-            return Ok(self.attr_reply(&node));
+            return Ok(self.written_attr_reply(&node));
         }
         if let Some(uid) = request.uid {
             request.owner_name = self.vfs.callers.name(uid).await;
         }
-        if let Kind::Unpublished(writer) = &node.kind {
+        if let Some(writer) = self.upload_of_node(&node) {
             self.vfs.check_uploader(caller, writer.caller.uid)?;
             if writer.defer_set_attr(&request) {
-                return Ok(self.attr_reply(&node));
+                return Ok(self.written_attr_reply(&node));
             }
         }
         let object = match &node.kind {
@@ -231,7 +262,7 @@ impl ObjectTree<'_> {
             true => node.set_row(self.directory_row(&node.location, Some(&row))),
             false => node.set_row(row),
         }
-        Ok(self.attr_reply(&node))
+        Ok(self.written_attr_reply(&node))
     }
 
     async fn object_open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened> {

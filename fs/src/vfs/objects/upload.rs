@@ -115,6 +115,18 @@ impl ObjectTree<'_> {
         self.reserve(&writer.location, upload, size).await
     }
 
+    /// Reserves the bytes that uploads have accepted while their bucket had no quota.
+    pub(crate) async fn reserve_uploads(&self, bucket: u64) {
+        let reserve = async |writer: Arc<ObjectWriter>| {
+            if let State::Uploading(upload, _) = &mut *writer.state.lock().await
+                && let Err(error) = self.reserve_for(&writer, upload, upload.size()).await
+            {
+                tracing::warn!(key = writer.location.path, %error, "cannot reserve quota for an upload");
+            }
+        };
+        futures::future::join_all(self.objects.uploads_in(bucket).into_iter().map(reserve)).await;
+    }
+
     /// Prevents publishing, because the name was removed or replaced, and frees the quota.
     pub(super) async fn unlink_upload(&self, writer: &Arc<ObjectWriter>) {
         writer.unlinked.store(true, Ordering::Relaxed);

@@ -281,3 +281,24 @@ fn an_open_file_keeps_its_content_after_overwrite_and_delete() {
     file.read_exact_at(&mut again, 1 << 20).unwrap();
     assert_eq!(again, old[1 << 20..][..100]);
 }
+
+#[test]
+fn the_writer_that_replaces_an_object_sees_its_own_size_and_keeps_its_own_time() {
+    let fixture = Fixture::start();
+    fixture.put("key", &[1; 1000]);
+    let path = fixture.root().join("key");
+    let mut file = OpenOptions::new()
+        .write(true)
+        .truncate(true)
+        .open(&path)
+        .unwrap();
+    assert_eq!(file.metadata().unwrap().len(), 0);
+    file.write_all(b"new").unwrap();
+    assert_eq!(file.seek(SeekFrom::End(0)).unwrap(), 3);
+    let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000);
+    file.set_modified(time).unwrap();
+    file.sync_all().unwrap();
+    assert_eq!(file.metadata().unwrap().len(), 3);
+    assert_eq!(fs::metadata(&path).unwrap().modified().unwrap(), time);
+    assert_eq!(fixture.get("key").unwrap(), b"new");
+}
