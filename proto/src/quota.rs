@@ -4,7 +4,8 @@ use std::iter::Sum;
 use std::ops::{Add, AddAssign, Neg, Sub};
 
 use crate::namespace::{
-    Amount, BucketRow, InodeKind, InodeRow, InodeShare, Quota, QuotaMode, Reservation, Usage,
+    Amount, BucketRow, InodeKind, InodeRow, InodeShare, Quota, QuotaMode, Replication, Reservation,
+    Usage,
 };
 
 impl Add for Usage {
@@ -136,6 +137,13 @@ impl Quota {
     }
 }
 
+impl Replication {
+    /// Returns how many times a byte counts against a quota.
+    pub fn copies(self) -> u32 {
+        self.factor.max(1).unsigned_abs()
+    }
+}
+
 impl InodeRow {
     /// See [`InodeShare::content_usage`].
     pub fn content_usage(&self) -> Usage {
@@ -156,7 +164,7 @@ impl InodeShare {
         if self.kind() != InodeKind::File {
             return Usage::default();
         }
-        let copies = self.replication.map_or(1, |it| it.factor.max(1));
+        let copies = self.replication.map_or(1, Replication::copies);
         Usage {
             size: self.size.cast_signed(),
             space: self.allocated.cast_signed().saturating_mul(copies.into()),
@@ -206,14 +214,19 @@ impl BucketRow {
         state.is_none_or(|state| state.recount_due || !state.counted || !state.owners_counted)
     }
 
-    pub fn reservations(&self) -> impl Iterator<Item = &Reservation> {
+    fn reservations(&self) -> impl Iterator<Item = &Reservation> {
         self.accounting.iter().flat_map(|state| &state.reservations)
+    }
+
+    /// Returns the reservations of uploads, without those for buffered changes.
+    pub fn uploads(&self) -> impl Iterator<Item = &Reservation> {
+        self.reservations().filter(|it| it.upload != 0)
     }
 
     /// Returns the usage with the reservations of uploads, which no mount returns on request.
     pub fn usage_with_uploads(&self) -> Usage {
-        let uploads = self.reservations().filter(|it| it.upload != 0);
-        self.usage() + uploads.filter_map(|it| it.amount).map(Usage::from).sum()
+        let amounts = self.uploads().filter_map(|it| it.amount);
+        self.usage() + amounts.map(Usage::from).sum()
     }
 
     /// Returns the sum of all reservations.

@@ -27,8 +27,8 @@ const MAX_COPIES: u64 = 3;
 
 /// Returns the most that a write of `length` bytes can add to the usage.
 pub(super) fn write_cost(inode: &Inode, length: usize) -> Amount {
-    let factor = inode.with_row(|row| row.replication.map(|it| it.factor));
-    let copies = factor.map_or(MAX_COPIES, |factor| factor.max(1).unsigned_abs().into());
+    let replication = inode.with_row(|row| row.replication);
+    let copies = replication.map_or(MAX_COPIES, |it| it.copies().into());
     Amount {
         space: length as u64 * copies,
         names: 0,

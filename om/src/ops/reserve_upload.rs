@@ -1,7 +1,7 @@
 //! ReserveUpload: sets quota aside for a key that a mount is still writing, so that its PutKey cannot exceed the quota
 //! (docs/quotas.md).
 
-use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, Reservation, Usage};
+use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, Replication, Reservation, Usage};
 use ozone_proto::om::{KeyArgs, ReserveUploadRequest, ReserveUploadResponse};
 
 use super::key_create::replication_of;
@@ -107,7 +107,7 @@ fn reserve(
 ) -> Result<u64> {
     super::commit::check_session(apply, args.session())?;
     let replication = replication_of(args, bucket, apply)?;
-    let copies = u64::from(replication.map_or(1, |it| it.factor.max(1)).unsigned_abs());
+    let copies = u64::from(replication.map_or(1, Replication::copies));
     let replaced = key_path::resolve(apply, &namespace::bucket_root(bucket), &args.key_name)?;
     let freed = replaced.map_or_else(Amount::default, |(_, _, old)| Amount {
         space: old.row.content_usage().amount().space,
@@ -118,11 +118,10 @@ fn reserve(
         Amount { space, names: 1 } - freed
     };
     quotas::check_bucket(apply, bucket, Usage::from(growth(size)))?;
-    let uploads = |bucket: &BucketRow| bucket.reservations().filter(|it| it.upload != 0).count();
-    if uploads(bucket) >= MAX_UPLOADS {
+    if bucket.uploads().count() >= MAX_UPLOADS {
         quotas::drop_ended_reservations(apply, bucket)?;
     }
-    if uploads(bucket) >= MAX_UPLOADS {
+    if bucket.uploads().count() >= MAX_UPLOADS {
         return Ok(size);
     }
     let spare = super::usage::share(bucket, growth(size)).space / copies;

@@ -175,7 +175,7 @@ impl WriteOperation for SetBucketPropertyRequest {
         let args = args_of(self);
         let mut bucket = not_a_link(apply, &args.volume_name, &args.bucket_name)?;
         let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
-        if bucket.reservations().any(|it| it.upload != 0) {
+        if bucket.uploads().next().is_some() {
             quotas::drop_ended_reservations(apply, &mut bucket)?;
         }
         let quota = quotas::changed(

@@ -71,8 +71,8 @@ pub(super) fn check_directory(
     }
 }
 
-/// Pays for a buffered change from its session's reservation, and checks the rest against the free quota. Fails with
-/// `QUOTA_RESERVED` if the change would fit after mounts have returned their reservations.
+/// Pays for an upload or a buffered change from its reservation, and checks the rest against the free quota. Fails with
+/// `QUOTA_RESERVED` if the change would fit after mounts have returned their reservations for buffered changes.
 pub(crate) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Usage) -> Result<()> {
     let (quota, used) = (bucket.quota(), bucket.usage());
     if quota == Quota::default() || !is_enforced(apply, bucket) {

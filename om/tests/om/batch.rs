@@ -267,10 +267,7 @@ fn only_unused_ids_reserved_by_the_callers_session_are_accepted() {
     let temp = tempfile::tempdir().unwrap();
     let mut om = Om::open(temp.path());
     let (root, session) = om.bucket();
-    let response = om.call(Body::OpenSession(OpenSessionRequest::default()));
-    let Some(Reply::OpenSession(other)) = response.body else {
-        panic!("no session")
-    };
+    let other = om.open_session();
     let create = |om: &mut Om, session, name: &str, object| {
         let outcomes = om.batch(session, parts([created(root, name, object)]));
         statuses(&outcomes)[0]
@@ -287,7 +284,7 @@ fn only_unused_ids_reserved_by_the_callers_session_are_accepted() {
         let status = create(&mut om, session, "c", object);
         assert_eq!(status, Status::InvalidRequest, "{why}");
     }
-    let foreign = create(&mut om, other.session, "c", first + 2);
+    let foreign = create(&mut om, other, "c", first + 2);
     assert_eq!(foreign, Status::InvalidRequest, "of another session");
     let sessionless = create(&mut om, 0, "c", first + 2);
     assert_eq!(sessionless, Status::SessionExpired, "of no session");

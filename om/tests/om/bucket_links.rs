@@ -238,15 +238,12 @@ fn a_snapshot_through_a_link_belongs_to_the_source() {
     let mut om = Om::open(dir.path());
     let root = object_store(&mut om);
     link(&mut om, "link", "bucket");
-    let response = om.call(Body::OpenSession(OpenSessionRequest::default()));
-    let Some(Reply::OpenSession(opened)) = response.body else {
-        panic!("no session")
-    };
-    om.block(opened.session, 1);
+    let session = om.open_session();
+    om.block(session, 1);
     let key_args = KeyArgs {
         data_size: Some(10),
         extents: vec![extent(0, 10, 1, 0)],
-        session: Some(opened.session),
+        session: Some(session),
         ..by("link", "key")
     };
     om.call(Body::PutKey(PutKeyRequest { key_args }));

@@ -7,10 +7,9 @@ use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockSource, CloseSessionRequest, DirRef, Extent, Inode, InodeKind, InodeRow,
-    OpenSessionRequest, PackInlineRequest, PackedFile, PackedRange, Replication,
+    PackInlineRequest, PackedFile, PackedRange, Replication,
 };
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{KeyArgs, OmResponse, PutKeyRequest, Status};
 
 use crate::support::{Om, extent, file_id, id, inline, rename, unlink};
@@ -84,12 +83,9 @@ fn pieces(om: &Om, file: &Inode, data: &mut Vec<u8>) -> PackedFile {
 
 /// Opens a session for packing, and allocates the block `local` to it.
 fn own_block(om: &mut Om, local: u64) -> u64 {
-    let response = om.call(Body::OpenSession(OpenSessionRequest::default()));
-    let Some(Reply::OpenSession(opened)) = response.body else {
-        panic!("no session")
-    };
-    om.block(opened.session, local);
-    opened.session
+    let session = om.open_session();
+    om.block(session, local);
+    session
 }
 
 fn pack(om: &mut Om, session: u64, local: u64, files: Vec<PackedFile>) -> OmResponse {

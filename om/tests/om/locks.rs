@@ -2,24 +2,14 @@
 
 use ozone_proto::namespace::LockOutcome::{Conflict, Delegated, Granted, TooMany};
 use ozone_proto::namespace::{
-    CloseSessionRequest, DelegateLocksRequest, FileLock, InodeKind, LockOutcome,
-    OpenSessionRequest, SetAttrRequest, SetLocksRequest,
+    CloseSessionRequest, DelegateLocksRequest, FileLock, InodeKind, LockOutcome, SetAttrRequest,
+    SetLocksRequest,
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 
 use crate::support::Om;
-
-fn open_session(om: &mut Om) -> u64 {
-    match om
-        .call(Body::OpenSession(OpenSessionRequest::default()))
-        .body
-    {
-        Some(Reply::OpenSession(reply)) => reply.session,
-        other => panic!("{other:?}"),
-    }
-}
 
 fn outcome(om: &mut Om, body: Body) -> LockOutcome {
     match om.call(body).body {
@@ -64,7 +54,7 @@ fn delegate(om: &mut Om, session: u64, hold: bool) -> LockOutcome {
 fn a_delegation_and_locks_of_another_session_exclude_each_other() {
     let dir = tempfile::tempdir().unwrap();
     let om = &mut Om::open(dir.path());
-    let (a, b) = (open_session(om), open_session(om));
+    let (a, b) = (om.open_session(), om.open_session());
     assert_eq!(set(om, b, 1, 1), Granted);
     assert_eq!(delegate(om, a, true), Conflict);
     assert_eq!(set(om, b, 1, 0), Granted);
@@ -80,7 +70,7 @@ fn a_delegation_and_locks_of_another_session_exclude_each_other() {
 fn locks_are_bounded_per_file_and_session_and_are_removed_in_pages() {
     let dir = tempfile::tempdir().unwrap();
     let om = &mut Om::open(dir.path());
-    let (session, other) = (open_session(om), open_session(om));
+    let (session, other) = (om.open_session(), om.open_session());
     assert_eq!(set(om, session, 1, 4097), TooMany);
     let refused = (1..50).find(|file| set(om, session, *file, 4096) == TooMany);
     assert_eq!(refused, Some(37));

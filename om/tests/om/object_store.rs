@@ -267,17 +267,14 @@ fn a_replaced_key_is_kept_for_its_reader() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let root = object_store(&mut om);
-    let response = om.call(Body::OpenSession(OpenSessionRequest::default()));
-    let Some(Reply::OpenSession(opened)) = response.body else {
-        panic!("no session")
-    };
+    let session = om.open_session();
     put(&mut om, "a//b");
     let old = row(&om, &root, "a//b").unwrap();
     let location = namespace::inode(&root, b"a//b", old.clone()).r#ref.unwrap();
     let replace = KeyArgs {
         holders: Some(OpenHolders {
             object_id: old.object_id,
-            sessions: vec![opened.session],
+            sessions: vec![session],
         }),
         ..args("a//b")
     };
@@ -288,7 +285,7 @@ fn a_replaced_key_is_kept_for_its_reader() {
     assert_eq!(found.row.object_id, old.object_id);
     drop(store);
     let close = CloseSessionRequest {
-        session: opened.session,
+        session,
         expired: false,
         resumable: None,
     };
@@ -327,14 +324,11 @@ impl Model {
     fn new(dir: &std::path::Path) -> Self {
         let mut om = Om::open(dir);
         let root = object_store(&mut om);
-        let response = om.call(Body::OpenSession(OpenSessionRequest::default()));
-        let Some(Reply::OpenSession(opened)) = response.body else {
-            panic!("no session")
-        };
+        let session = om.open_session();
         Self {
             om,
             root,
-            session: opened.session,
+            session,
             keys: BTreeMap::new(),
             next_block: 1,
         }

@@ -30,18 +30,22 @@ fn usage(om: &Om, key: &str) -> Usage {
     }
 }
 
+pub(crate) fn raise_mode(om: &mut Om, mode: QuotaMode) {
+    let row = namespace::bucket(&*om.state.store().unwrap(), "vol", "bucket").unwrap();
+    let (root, mode) = (Some(namespace::bucket_root(&row)), mode.into());
+    om.call(Body::LimitBucket(LimitBucketRequest { root, mode }));
+}
+
 /// Sets the quota of a directory, or of the bucket for an empty key.
 pub(crate) fn set_quota(om: &mut Om, key: &str, space: Option<i64>, names: Option<i64>) -> Status {
     let (volume, bucket) = ("vol".to_owned(), "bucket".to_owned());
     if space.max(names) > Some(0) {
-        let row = namespace::bucket(&*om.state.store().unwrap(), &volume, &bucket).unwrap();
         let mode = if key.is_empty() {
             QuotaMode::Bucket
         } else {
             QuotaMode::Directories
         };
-        let (root, mode) = (Some(namespace::bucket_root(&row)), mode.into());
-        om.call(Body::LimitBucket(LimitBucketRequest { root, mode }));
+        raise_mode(om, mode);
     }
     let body = match key {
         "" => Body::SetBucketPropertyRequest(SetBucketPropertyRequest {

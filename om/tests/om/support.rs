@@ -162,10 +162,7 @@ impl Om {
             snapshot: 0,
         };
         let bucket = id(&self.create(in_volume, "bucket", InodeKind::Directory));
-        let response = self.call(Body::OpenSession(OpenSessionRequest::default()));
-        let Some(Reply::OpenSession(session)) = response.body else {
-            panic!("no session")
-        };
+        let session = self.open_session();
         (
             DirRef {
                 volume_id: volume,
@@ -173,8 +170,18 @@ impl Om {
                 parent_id: bucket,
                 snapshot: 0,
             },
-            session.session,
+            session,
         )
+    }
+
+    pub(crate) fn open_session(&mut self) -> u64 {
+        match self
+            .call(Body::OpenSession(OpenSessionRequest::default()))
+            .body
+        {
+            Some(Reply::OpenSession(reply)) => reply.session,
+            other => panic!("{other:?}"),
+        }
     }
 
     pub(crate) fn block(&mut self, session: u64, local: u64) {

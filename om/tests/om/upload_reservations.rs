@@ -1,24 +1,17 @@
 //! The quota that uploads to object stores reserve.
 
-use ozone_om::namespace;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{KeyArgs, ReserveUploadRequest, Status};
 
 use crate::objects::{args, put, put_with};
-use crate::quotas::{MIB, set_quota};
+use crate::quotas::{MIB, raise_mode, set_quota};
 use crate::support::Om;
 
 fn object_store_and_session(om: &mut Om) -> u64 {
     crate::object_store::object_store(om);
-    match om
-        .call(Body::OpenSession(OpenSessionRequest::default()))
-        .body
-    {
-        Some(Reply::OpenSession(reply)) => reply.session,
-        other => panic!("{other:?}"),
-    }
+    om.open_session()
 }
 
 fn upload_args(key: &str, session: u64, upload: u64) -> KeyArgs {
@@ -72,12 +65,7 @@ fn an_inline_upload_is_put_after_its_session_has_ended() {
     let mut om = Om::open(dir.path());
     let session = object_store_and_session(&mut om);
     // Only the mode is raised, as at the start of `setquota`.
-    let root = namespace::bucket(&*om.state.store().unwrap(), "vol", "bucket").unwrap();
-    let (root, mode) = (
-        Some(namespace::bucket_root(&root)),
-        QuotaMode::Bucket.into(),
-    );
-    om.call(Body::LimitBucket(LimitBucketRequest { root, mode }));
+    raise_mode(&mut om, QuotaMode::Bucket);
     let upload = upload_args("key", session, 1);
     assert_eq!(
         reserve_upload(&mut om, &upload, Some(3)),

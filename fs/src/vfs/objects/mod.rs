@@ -85,15 +85,17 @@ impl ObjectTree<'_> {
     fn written_attr_reply(&self, node: &Node) -> AttrReply {
         let mut row = node.row();
         if matches!(node.kind, Kind::File(_)) && !self.objects.is_open(row.object_id) {
-            let written = self
-                .objects
-                .writers(node.ino)
-                .into_iter()
-                .map(|it| it.row());
             if let Some(writer) = self.upload_of_node(node) {
                 row = writer.row();
-            } else if let Some(last) = written.max_by_key(|it| it.ctime_ns) {
-                (row.size, row.allocated) = (last.size, last.allocated);
+            } else {
+                let writers = self.objects.writers(node.ino);
+                if let Some(last) = writers
+                    .iter()
+                    .map(|it| it.row())
+                    .max_by_key(|it| it.ctime_ns)
+                {
+                    (row.size, row.allocated) = (last.size, last.allocated);
+                }
             }
         }
         AttrReply::new(Attr::of(node.ino, &row), self.vfs.ttl)
