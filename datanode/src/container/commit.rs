@@ -101,8 +101,7 @@ impl Container {
 
     /// Rejects writes to a block that is missing committed data on this replica.
     fn check_complete(&self, local: i64) -> OpResult<()> {
-        let missing = self.missing.lock();
-        let Some(from) = missing.get(&local) else {
+        let Some(from) = self.missing_from(local) else {
             return Ok(());
         };
         let text = format!(
@@ -160,12 +159,7 @@ impl Container {
             return Err(self.was_deleted(local));
         }
         let committed = self.db().block(self.id, local)?.map_or(0, |row| row.size);
-        let end = self
-            .missing
-            .lock()
-            .get(&local)
-            .copied()
-            .unwrap_or(committed);
+        let end = self.missing_from(local).unwrap_or(committed);
         let created = self
             .layout
             .create_block(local)
@@ -246,7 +240,7 @@ impl Container {
             return Ok(DataStatus::Missing(text));
         }
         let chunks = &expected.chunks;
-        if let Some(from) = self.missing.lock().get(&local) {
+        if let Some(from) = self.missing_from(local) {
             return Ok(DataStatus::Missing(format!(
                 "data from offset {from} is being repaired"
             )));
@@ -373,7 +367,7 @@ impl Container {
                     reason,
                     "committed data is missing, scheduling repair"
                 );
-                let from = *self.missing.lock().entry(commit.local).or_insert(old_size);
+                let from = self.add_gap(commit.local, old_size, commit.bcsid);
                 change.put_missing(commit.local, from);
                 true
             }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::repair::ANY_COMMIT;
 use super::{Container, Descriptor, FILE_PER_BLOCK, State};
 use crate::error::{OpResult, StartError};
 use crate::layout::descriptor_path;
@@ -132,7 +133,9 @@ impl Container {
     fn recover(&self) -> OpResult<()> {
         self.finish_deletions()?;
         self.find_orphan_files()?;
-        *self.missing.lock() = self.db().missing(self.id)?.into_iter().collect();
+        for (local, from) in self.db().missing(self.id)? {
+            self.add_gap(local, from, ANY_COMMIT);
+        }
         if self.state() == State::Closed || self.state() == State::Unhealthy {
             return Ok(());
         }
@@ -150,12 +153,7 @@ impl Container {
             let chunks = self.db().chunks(self.id, local, stored, stored + 1)?;
             let from = chunks.first().map_or(stored, |chunk| chunk.offset);
             tracing::warn!(block = %format!("{}/{local}", self.id), from, "block file is shorter than its committed length, scheduling repair");
-            let from = *self
-                .missing
-                .lock()
-                .entry(local)
-                .and_modify(|f| *f = from.min(*f))
-                .or_insert(from);
+            let from = self.add_gap(local, from, ANY_COMMIT);
             change.put_missing(local, from);
         }
         self.db().write(change, false)

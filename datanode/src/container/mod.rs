@@ -45,6 +45,7 @@ pub use shared_files::{ShareError, ShareRequest};
 use crate::error::{OpError, OpResult};
 use crate::rows::{BlockDb, BlockRow, Counters};
 use crate::volume::Volume;
+use repair::Gap;
 use shared_files::SharedFiles;
 
 /// The lifecycle state of a container replica. A replica only moves forward, in declaration order.
@@ -125,8 +126,8 @@ pub struct Container {
     rows_lock: Mutex<()>,
     counters: Mutex<Counters>,
     open: Mutex<HashMap<i64, Arc<OpenBlock>>>,
-    /// Blocks with missing committed data: local id → offset of the first missing byte.
-    missing: Mutex<HashMap<i64, u64>>,
+    /// Blocks with missing committed data: local id → start of the missing part.
+    missing: Mutex<HashMap<i64, Gap>>,
     /// The verification errors of the `missing` blocks that were found corrupt.
     damage: Mutex<HashMap<i64, String>>,
     /// Block files found at startup although the container had no block rows.
@@ -182,7 +183,15 @@ impl Container {
         let descriptor = self.descriptor.lock().clone();
         let counters = *self.counters.lock();
         let closed = matches!(descriptor.state, State::Closed | State::QuasiClosed);
-        let is_missing_data = closed && !self.missing.lock().is_empty();
+        // Read after the counters: a commit records its gap before it raises the sequence id.
+        let (incomplete_blocks, first_incomplete) = {
+            let missing = self.missing.lock();
+            (
+                missing.len() as u64,
+                missing.values().map(|gap| gap.bcsid).min(),
+            )
+        };
+        let is_missing_data = closed && incomplete_blocks > 0;
         let failed = self.volume.failure().is_some();
         let state = if is_missing_data || failed {
             State::Unhealthy
@@ -198,6 +207,8 @@ impl Container {
             pipeline_id: descriptor.pipeline_id,
             empty: self.is_empty(),
             delete_transaction_id: counters.delete_tx,
+            incomplete_blocks,
+            first_incomplete_bcsid: first_incomplete.unwrap_or(0),
         }
     }
 

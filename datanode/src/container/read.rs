@@ -105,13 +105,7 @@ impl Container {
             );
             return Err(OpError::new(Code::BlockNotCommitted, text));
         };
-        if let Some(from) = self
-            .missing
-            .lock()
-            .get(&local)
-            .copied()
-            .filter(|from| *from < end)
-        {
+        if let Some(from) = self.missing_from(local).filter(|from| *from < end) {
             return Err(self.missing_data_error(local, from));
         }
         if offset == end {

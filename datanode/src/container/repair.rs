@@ -6,17 +6,47 @@ use crate::chunk::Chunk;
 use crate::error::OpResult;
 use crate::rows::Change;
 
+/// Stands for the commit of lost or damaged data, because rows record only the latest commit of a block.
+pub(super) const ANY_COMMIT: u64 = 1;
+
+/// The start of the part of a block that this replica lacks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Gap {
+    pub(super) offset: u64,
+    /// Sequence id of the first affected commit, or [`ANY_COMMIT`].
+    pub(super) bcsid: u64,
+}
+
 impl Container {
+    /// Returns the offset of the first committed byte of a block that this replica lacks.
+    pub(super) fn missing_from(&self, local: i64) -> Option<u64> {
+        self.missing.lock().get(&local).map(|gap| gap.offset)
+    }
+
+    /// Records in memory that a block lacks data from `offset`. Returns the start of its whole gap.
+    pub(super) fn add_gap(&self, local: i64, offset: u64, bcsid: u64) -> u64 {
+        let mut missing = self.missing.lock();
+        let gap = missing.entry(local).or_insert(Gap { offset, bcsid });
+        gap.offset = gap.offset.min(offset);
+        gap.bcsid = gap.bcsid.min(bcsid);
+        gap.offset
+    }
+
     /// Returns the local id and first missing offset of each incomplete block, sorted by id.
     pub fn incomplete_blocks(&self) -> Vec<(i64, u64)> {
-        let mut all: Vec<_> = self.missing.lock().iter().map(|(l, f)| (*l, *f)).collect();
+        let mut all: Vec<_> = self
+            .missing
+            .lock()
+            .iter()
+            .map(|(l, gap)| (*l, gap.offset))
+            .collect();
         all.sort_unstable();
         all
     }
 
     /// Returns the missing or corrupt chunks of an incomplete block.
     pub fn chunks_to_fetch(&self, local: i64) -> OpResult<Vec<Chunk>> {
-        let Some(from) = self.missing.lock().get(&local).copied() else {
+        let Some(from) = self.missing_from(local) else {
             return Ok(Vec::new());
         };
         let mut missing = Vec::new();
@@ -89,12 +119,7 @@ impl Container {
         tracing::error!(block = %format!("{}/{local}", self.id), reason, "stored data is damaged");
         self.damage.lock().insert(local, reason);
         self.shared_files.invalidate_verified(local);
-        let from = {
-            let mut missing = self.missing.lock();
-            let from = missing.entry(local).or_insert(chunk.offset);
-            *from = chunk.offset.min(*from);
-            *from
-        };
+        let from = self.add_gap(local, chunk.offset, ANY_COMMIT);
         let mut change = Change::new(self.id);
         change.put_missing(local, from);
         self.db().write(change, true)?;

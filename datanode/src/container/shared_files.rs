@@ -392,7 +392,7 @@ impl Container {
         parent.map_err(failed)?;
         self.layout.copy_block(local, to).map_err(failed)?;
         let copy = disk.open(to, OpenMode::Write).map_err(failed)?;
-        let missing = self.missing.lock().get(&local).copied();
+        let missing = self.missing_from(local);
         for chunk in self.chunks(local)? {
             if missing.is_some_and(|from| chunk.end() > from) {
                 break;

@@ -93,6 +93,8 @@ impl Scm {
                 used_bytes: replica.used_bytes,
                 block_count: replica.blocks,
                 bcsid: replica.sequence_id,
+                incomplete_blocks: replica.incomplete_blocks,
+                first_incomplete_bcsid: replica.first_incomplete_bcsid,
                 ..Default::default()
             }),
         };

@@ -22,6 +22,10 @@ pub(crate) struct Replica {
     pub(crate) delete_transaction: u64,
     /// Whether the replica holds no data.
     pub(crate) empty: bool,
+    /// Committed blocks whose bytes the replica lacks.
+    pub(crate) incomplete_blocks: u64,
+    /// The lowest commit whose bytes the replica lacks, or 0.
+    pub(crate) first_incomplete_bcsid: u64,
 }
 
 #[derive(Debug, Default)]
@@ -162,6 +166,8 @@ fn parse(node: DatanodeId, entry: &ContainerReplica) -> Option<Replica> {
         sequence_id: entry.bcsid,
         delete_transaction: entry.delete_transaction_id,
         empty: entry.empty,
+        incomplete_blocks: entry.incomplete_blocks,
+        first_incomplete_bcsid: entry.first_incomplete_bcsid,
     })
 }
 

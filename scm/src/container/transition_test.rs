@@ -52,6 +52,8 @@ fn replica(node: u128, state: ReplicaState, sequence_id: u64) -> Replica {
         blocks: 1,
         sequence_id,
         empty: false,
+        incomplete_blocks: 0,
+        first_incomplete_bcsid: 0,
     }
 }
 

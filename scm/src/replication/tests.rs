@@ -32,6 +32,8 @@ fn replica(node: u128, sequence_id: u64) -> Replica {
         sequence_id,
         delete_transaction: 0,
         empty: false,
+        incomplete_blocks: 0,
+        first_incomplete_bcsid: 0,
     }
 }
 
