@@ -26,12 +26,13 @@ pub(crate) async fn close(node: &Arc<Node>, id: i64, force: bool) -> OpResult<()
         };
         return finish(node, &container, state).await;
     };
-    on_container(&container, Lane::Write, |container| container.begin_close()).await?;
+    // A leader with a full disk must still let the others close.
+    let begun = on_container(&container, Lane::Write, |container| container.begin_close()).await;
     node.containers.mark_changed(id);
     if pipeline.group.is_leader() {
         pipeline::close_in_log(&pipeline, id).await?;
     }
-    Ok(())
+    begun
 }
 
 async fn finish(

@@ -83,9 +83,37 @@ impl Node {
         created.or_else(|error| self.containers.find(id).ok_or(error))
     }
 
+    /// Returns the container that a commit changes. If no disk can hold it, gives up this replica for good and fails
+    /// with `CONTAINER_MISSING`: the other members continue, and SCM copies it later. Blocking.
+    pub(crate) fn container_for_commit(&self, id: i64, pipeline: &str) -> OpResult<Arc<Container>> {
+        self.get_or_create_container(id, pipeline, 0)
+            .or_else(|error| {
+                let has_no_disk = self
+                    .volumes()?
+                    .iter()
+                    .all(|volume| volume.failure().is_some());
+                if error.code == Code::ContainerMissing
+                    || !(has_no_disk || error.code == Code::DiskOutOfSpace)
+                {
+                    return Err(error);
+                }
+                self.containers
+                    .decide_creation(id, || self.pipelines.store().record_created(pipeline, id))?;
+                // A concurrent write may have created it after all, and must not miss this commit.
+                self.containers
+                    .find(id)
+                    .ok_or(OpError::new(Code::ContainerMissing, error.message))
+            })
+    }
+
     /// Creates a container that has never existed on this datanode. A lost container, for example on a missing disk, is
     /// not recreated: the empty container would look like a valid replica. Blocking.
     pub(crate) fn create_container(&self, new: &NewContainer) -> OpResult<Arc<Container>> {
+        self.containers
+            .decide_creation(new.id, || self.create_once(new))
+    }
+
+    fn create_once(&self, new: &NewContainer) -> OpResult<Arc<Container>> {
         let store = self.pipelines.store();
         if store.has_created(&new.pipeline_id, new.id)? && self.containers.find(new.id).is_none() {
             let text = format!(

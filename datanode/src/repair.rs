@@ -1,5 +1,7 @@
 //! Fetches missing committed data from other replicas. Data is missing after a write bypassed this datanode, after a
 //! power cut lost unsynced writes, or when the scanner finds damage.
+//!
+//! The worker asks the members of the container's pipeline. If that fails, SCM names the current holders ([`reconcile`]).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +9,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::scm::ListCommitsRequest;
 use tokio_util::sync::CancellationToken;
 
 use crate::chunk::Chunk;
@@ -31,37 +35,110 @@ impl Worker for Repairer {
     }
 
     async fn work(&mut self, shutdown: &CancellationToken) -> Result<Next, WorkError> {
-        let mut left = 0usize;
+        let mut next = Next::WhenWoken;
         for container in self.node.containers.list() {
             let usable =
                 container.state() != State::Deleted && container.volume().failure().is_none();
-            for (local, _) in container.incomplete_blocks().into_iter().filter(|_| usable) {
-                if shutdown.is_cancelled() {
-                    return Ok(Next::Done);
-                }
-                if let Err(error) = repair(&self.node, &container, local).await {
-                    tracing::info!(block = %format!("{}/{local}", container.id()), %error, "block repair failed, will retry");
-                    left += 1;
-                }
+            if !usable || container.incomplete_blocks().is_empty() {
+                continue;
+            }
+            let repaired = async {
+                let members = self.node.pipelines.members(&container.pipeline_id())?;
+                let others = members.into_iter().filter(|it| it.uuid != self.node.uuid);
+                repair(
+                    &self.node,
+                    &container,
+                    others.map(|it| it.address).collect(),
+                )
+                .await
+            };
+            let repaired = tokio::select! {
+                biased;
+                () = shutdown.cancelled() => return Ok(Next::Done),
+                repaired = repaired => repaired,
+            };
+            if let Err(error) = repaired {
+                tracing::info!(container = container.id(), %error, "block repair failed, will retry");
+            }
+            if !container.incomplete_blocks().is_empty() {
+                next = Next::After(RETRY_DELAY);
             }
         }
-        Ok(if left > 0 {
-            Next::After(RETRY_DELAY)
-        } else {
-            Next::WhenWoken
-        })
+        Ok(next)
     }
 }
 
-async fn repair(node: &Arc<Node>, container: &Arc<Container>, local: i64) -> OpResult<()> {
-    loop {
-        let chunks = on_container(container, Lane::Read, move |c| c.chunks_to_fetch(local)).await?;
-        for chunk in chunks {
-            fetch(node, container, local, chunk).await?;
+/// Completes a closed replica: takes the commits that it lacks from the first of `peers`, and data from any of them.
+pub(crate) async fn reconcile(node: &Node, id: i64, peers: Vec<String>) -> OpResult<()> {
+    let container = node.containers.get(id)?;
+    let newest = peers
+        .first()
+        .ok_or_else(|| OpError::malformed("no peers"))?;
+    let merged = merge_commits(node, &container, newest).await;
+    let repaired = repair(node, &container, peers).await;
+    node.containers.mark_changed(id);
+    merged.and(repaired)
+}
+
+async fn merge_commits(node: &Node, container: &Arc<Container>, peer: &str) -> OpResult<()> {
+    let after_bcsid = container.counters().bcsid;
+    let (mut next, mut reached) = (Some(0), u64::MAX);
+    while let Some(start) = next {
+        let request = ListCommitsRequest {
+            container_id: container.id(),
+            after_bcsid,
+            start,
+        };
+        let page = node.peers.list_commits(peer, request).await?;
+        if page.next.is_some_and(|next| next <= start) {
+            return Err(OpError::malformed(format!(
+                "{peer} repeats a page of commits"
+            )));
         }
-        if on_container(container, Lane::Sync, move |c| c.finish_repair(local)).await? {
-            break;
+        // The peer's replica may have been replaced between two pages.
+        (next, reached) = (page.next, reached.min(page.bcsid));
+        let merge = move |c: &Container| {
+            page.blocks
+                .iter()
+                .try_for_each(|block| c.merge_block(block))
+        };
+        on_container(container, Lane::Write, merge).await?;
+    }
+    on_container(container, Lane::Sync, move |c| c.finish_merge(reached)).await
+}
+
+/// Tries each incomplete block once, and returns the first error.
+async fn repair(node: &Node, container: &Arc<Container>, mut peers: Vec<String>) -> OpResult<()> {
+    let mut done = Ok(());
+    for (local, _) in container.incomplete_blocks() {
+        match repair_block(node, container, local, &mut peers).await {
+            Err(error) if error.code == Code::DiskOutOfSpace => return Err(error),
+            repaired => done = done.and(repaired),
         }
+    }
+    done
+}
+
+async fn repair_block(
+    node: &Node,
+    container: &Arc<Container>,
+    local: i64,
+    peers: &mut [String],
+) -> OpResult<()> {
+    let bcsid = container.counters().bcsid;
+    let plan = move |c: &Container| {
+        let chunks = c.chunks_to_fetch(local)?;
+        c.volume()
+            .check_free_space(chunks.first().map_or(0, |chunk| chunk.len.into()))?;
+        Ok(chunks)
+    };
+    for chunk in on_container(container, Lane::Read, plan).await? {
+        fetch(node, container, (local, chunk), peers).await?;
+    }
+    if !on_container(container, Lane::Sync, move |c| c.finish_repair(local)).await? {
+        // The commit that has extended the block also wakes the worker.
+        container.record_fetched(local, bcsid);
+        return Ok(());
     }
     on_container(container, Lane::Read, move |c| {
         c.finish_block(local);
@@ -74,33 +151,31 @@ async fn repair(node: &Arc<Node>, container: &Arc<Container>, local: i64) -> OpR
     Ok(())
 }
 
+/// Moves a peer that fails to the end of `peers`, so that it does not delay every chunk.
 async fn fetch(
-    node: &Arc<Node>,
+    node: &Node,
     container: &Arc<Container>,
-    local: i64,
-    chunk: Chunk,
+    (local, chunk): (i64, Chunk),
+    peers: &mut [String],
 ) -> OpResult<()> {
     let mut last = OpError::internal("no other member of the pipeline is known");
-    for member in node.pipelines.members(&container.pipeline_id())? {
-        if member.uuid == node.uuid {
-            continue;
-        }
-        let fetched = node
-            .peers
-            .fetch(&member.address, (container.id(), local), &chunk)
-            .await;
-        let chunk = chunk.clone();
-        let stored = match fetched {
-            Ok(data) => {
-                let work = move |c: &Container| c.store_fetched(local, &chunk, &data);
-                on_container(container, Lane::Write, work).await
-            }
-            Err(error) => Err(error),
+    for _ in 0..peers.len() {
+        let stored = async {
+            let data = node
+                .peers
+                .fetch(&peers[0], (container.id(), local), &chunk)
+                .await?;
+            let chunk = chunk.clone();
+            on_container(container, Lane::Write, move |c| {
+                c.store_fetched(local, &chunk, &data)
+            })
+            .await
         };
-        match stored {
+        match stored.await {
             Ok(()) => return Ok(()),
             Err(error) => last = error,
         }
+        peers.rotate_left(1);
     }
     Err(last)
 }

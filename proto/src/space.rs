@@ -4,6 +4,33 @@ use std::collections::HashMap;
 
 use crate::scm::StorageReport;
 
+/// A disk is full below this many free bytes, the default size of a block, or below a twentieth of a small disk.
+const FULL_BELOW_BYTES: u64 = 256 << 20;
+
+/// Whether a disk can take new data. The level in the middle keeps placement from oscillating.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Room {
+    /// Writes move to other disks, if there are any.
+    Full,
+    /// Writes continue, but none move here.
+    Low,
+    Ample,
+}
+
+impl Room {
+    /// Classifies a disk.
+    pub fn of(disk: &StorageReport) -> Self {
+        let limit = (disk.capacity / 20).min(FULL_BELOW_BYTES);
+        if disk.failed || disk.remaining <= limit {
+            Self::Full
+        } else if disk.remaining <= 2 * limit {
+            Self::Low
+        } else {
+            Self::Ample
+        }
+    }
+}
+
 /// Disk space of one or more datanodes, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {

@@ -5,8 +5,11 @@
 //! missed heartbeats and retries actions that had no effect.
 
 mod containers;
+mod lag;
 mod pipelines;
+mod replacement;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +41,9 @@ pub(crate) struct Coordinator {
     term: Option<u64>,
     /// The number of forced exits from safe mode when this SCM first caught up with the log. `None` before that.
     forced_exits: Option<u64>,
+    lag: lag::LagTracker,
+    /// Containers with a replica that was commanded to close. The next sweep repeats the command if it had no effect.
+    unclosed: BTreeSet<ContainerId>,
 }
 
 #[async_trait]
@@ -67,6 +73,8 @@ impl Coordinator {
             last_sweep: None,
             term: None,
             forced_exits: None,
+            lag: lag::LagTracker::default(),
+            unclosed: BTreeSet::new(),
         }
     }
 
@@ -81,11 +89,14 @@ impl Coordinator {
             self.forced_exits.get_or_insert(exits);
         }
         self.refresh_health(now);
+        self.forget_lost_replicas();
         if term.is_some() {
             let interval = self.scm.settings.health_interval;
             let sweep = self.last_sweep.is_none_or(|last| now - last >= interval);
             if sweep {
                 self.last_sweep = Some(now);
+                self.lag.check(&self.scm, now);
+                self.scm.work_queue.mark(std::mem::take(&mut self.unclosed));
             }
             self.rotate_key().await?;
             self.record_datanodes().await?;

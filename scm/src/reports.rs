@@ -16,7 +16,7 @@ use crate::node::admission::admit;
 use crate::node::report_order::ReportOrder;
 use crate::node::{CommandKey, Registration};
 use crate::pipeline::reports::CloseRequest;
-use crate::replication;
+use crate::replication::{self, TaskEnd};
 use crate::rows::datanode_id;
 use crate::scm::Scm;
 
@@ -205,10 +205,23 @@ impl Scm {
                 self.reports.left(pipeline, id);
                 true
             }
-            Some(CommandKey::Replicate(container, _) | CommandKey::DeleteContainer(container))
-                if !status.success =>
-            {
-                self.replication_queue.fail(container);
+            Some(key @ CommandKey::ClosePipeline(_)) => {
+                // A member that has just started refuses until it has replayed its log.
+                self.nodes
+                    .allow_repeat(id, key, self.clock.monotonic() + self.settings.heartbeat);
+                false
+            }
+            Some(
+                key @ (CommandKey::Replicate(container, _)
+                | CommandKey::Reconcile(container)
+                | CommandKey::DeleteContainer(container)),
+            ) => {
+                self.replication_queue.end(TaskEnd {
+                    container,
+                    node: id,
+                    key,
+                    success: status.success,
+                });
                 self.workers.wake(replication::NAME);
                 false
             }

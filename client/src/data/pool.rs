@@ -138,6 +138,12 @@ impl BlockPool {
         self.ready.lock().push_front((Instant::now(), location));
     }
 
+    /// Releases all preallocated blocks, so that the next one comes from a container that is open now.
+    pub(super) fn discard(&self) {
+        let ready = std::mem::take(&mut *self.ready.lock());
+        self.finished(ready.iter().map(|(_, block)| block.source()).collect());
+    }
+
     /// Queues blocks that receive no more writes. The session releases them with its next keepalive.
     pub(super) fn finished(&self, mut blocks: Vec<BlockSource>) {
         self.done.lock().append(&mut blocks);

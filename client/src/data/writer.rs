@@ -322,6 +322,10 @@ impl FileWriter {
             self.queue.extend(block.into_uncommitted());
             self.queue.make_contiguous().sort_by_key(|chunk| chunk.seq);
         }
+        // Containers often close together, and trying each of them would use up the attempts.
+        if self.failures > 0 && matches!(error, ClientError::Datanode { .. }) {
+            self.pool.discard();
+        }
         self.record_failure(error, stalled)
     }
 

@@ -68,6 +68,18 @@ impl Container {
         written.map_err(|error| self.io_failed("write to block in", &error))
     }
 
+    /// Records that a block, which is still being written, has been fetched up to commit `bcsid`.
+    pub fn record_fetched(&self, local: i64, bcsid: u64) {
+        let mut missing = self.missing.lock();
+        // Damage may have been found behind the fetch.
+        if let Some(gap) = missing
+            .get_mut(&local)
+            .filter(|gap| gap.bcsid != ANY_COMMIT)
+        {
+            gap.bcsid = gap.bcsid.max(bcsid + 1);
+        }
+    }
+
     /// Makes a repaired block durable, then readable. Returns false if chunks are still missing, for example after a
     /// concurrent commit.
     pub fn finish_repair(&self, local: i64) -> OpResult<bool> {

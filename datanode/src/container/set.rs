@@ -20,6 +20,8 @@ pub struct ContainerSet {
     all: DashMap<i64, Arc<Container>>,
     /// Serializes the creation and removal of each container.
     id_locks: IdLocks,
+    /// Locked before `id_locks`.
+    decision_locks: IdLocks,
     /// Ids of the containers that are being imported.
     importing: Mutex<HashSet<i64>>,
     changes: Mutex<Changes>,
@@ -71,6 +73,11 @@ impl ContainerSet {
         self.all.get(&id).map(|entry| entry.value().clone())
     }
 
+    /// Runs `work`, which decides whether the container is created, while no other such decision runs. Blocking.
+    pub fn decide_creation<T>(&self, id: i64, work: impl FnOnce() -> T) -> T {
+        self.decision_locks.run(id, work)
+    }
+
     /// Returns all containers, sorted by id.
     pub fn list(&self) -> Vec<Arc<Container>> {
         let mut all: Vec<_> = self.all.iter().map(|entry| entry.value().clone()).collect();
@@ -89,7 +96,7 @@ impl ContainerSet {
             let text = format!("container {} already exists on this datanode", new.id);
             return Err(OpError::new(Code::ContainerExists, text));
         }
-        let volume = volumes.choose(new.required_space)?;
+        let volume = self.choose_volume(volumes, new.required_space)?;
         let create = || Container::create(&volume, new);
         let container = Arc::new(volume.creations().watch(create)?);
         self.all.insert(new.id, container.clone());

@@ -247,22 +247,25 @@ impl Endpoint {
             .map_or(0, |volumes| volumes.failures().len());
         let full_report =
             failures != self.seen_failures || self.full_report_at.is_none_or(|at| now >= at);
+        // Taken first, so that the reports show the effects of these commands.
+        let statuses = self.commands.take_statuses();
         let (changes, containers) = match full_report {
             true => report::all_containers(node).await,
             false => report::changed_containers(node, self.seen_changes).await,
         };
         let cluster = shared.join.cluster();
-        let statuses = self.commands.take_statuses();
+        let storage = self.disks.report(node).await;
+        let close_containers = report::full_containers(node, &storage);
         let request = HeartbeatRequest {
             datanode_uuid: node.uuid.to_string(),
             cluster_id: cluster.map_or_else(String::new, |cluster| cluster.cluster_id),
-            storage: self.disks.report(node).await,
+            storage,
             full_report,
             containers,
             pipelines: node.pipelines.report(),
             command_status: statuses.clone(),
             pipeline_actions: node.pipelines.actions(),
-            close_containers: report::full_containers(node),
+            close_containers,
             known_secret_keys_version: self.keys_version,
             report: Some(report::datanode(&shared)),
             incarnation: self.incarnation,

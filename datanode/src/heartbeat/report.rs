@@ -9,6 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ozone_proto::monitor::DatanodeReport;
 use ozone_proto::scm::{ContainerReplica, StorageReport};
+use ozone_proto::space::Room;
 
 use super::Heartbeats;
 use crate::container::State;
@@ -132,7 +133,7 @@ pub(super) async fn changed_containers(
     let (mut reports, count) = node.containers.changes_since(seen);
     let reported: Vec<i64> = reports.iter().map(|report| report.container_id).collect();
     let written = node.containers.list();
-    let written = written.iter().filter(|c| c.state() == State::Open);
+    let written = written.iter().filter(|c| c.state() <= State::Closing);
     reports.extend(
         written
             .filter(|c| !reported.contains(&c.id()))
@@ -141,11 +142,18 @@ pub(super) async fn changed_containers(
     (count, reports)
 }
 
-/// Returns the open containers that are full.
-pub(super) fn full_containers(node: &Arc<Node>) -> Vec<i64> {
+/// Returns the open containers that are full, or whose disk is full while another has room.
+pub(super) fn full_containers(node: &Arc<Node>, disks: &[StorageReport]) -> Vec<i64> {
+    let has_room = disks.iter().any(|disk| Room::of(disk) == Room::Ample);
+    let must_leave = |volume: &str| {
+        has_room
+            && disks
+                .iter()
+                .any(|disk| disk.storage_uuid == volume && Room::of(disk) == Room::Full)
+    };
     let all = node.containers.list();
-    let full = all
-        .iter()
-        .filter(|c| c.state() == State::Open && c.is_full());
+    let full = all.iter().filter(|c| {
+        c.state() == State::Open && (c.is_full() || must_leave(c.volume().storage_id()))
+    });
     full.map(|container| container.id()).collect()
 }

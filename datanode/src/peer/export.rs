@@ -5,11 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::import_container_part::Part;
-use ozone_proto::scm::{ImportBlock, ImportContainerPart, ImportHeader};
+use ozone_proto::scm::{ImportContainerPart, ImportHeader};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::chunk::Chunk;
 use crate::container::{Container, State};
 use crate::error::{OpError, OpResult};
 use crate::io::Lane;
@@ -103,24 +102,18 @@ async fn send_block(
     row: BlockRow,
 ) -> OpResult<bool> {
     let chunks = on_container(container, Lane::Read, move |c| c.chunks(local)).await?;
-    let block = ImportBlock {
-        local_id: local,
-        size: row.size,
-        bcsid: row.bcsid,
-        flags: row.flags,
-        chunks: chunks.iter().map(Chunk::to_stored).collect(),
-    };
+    let block = row.to_wire(local, &chunks);
     if !send_part(parts, Part::Block(block)).await {
         return Ok(false);
     }
     for chunk in chunks {
         let read = on_container(container, Lane::Read, move |container| {
-            let data = container.raw_bytes(local, chunk.offset, u64::from(chunk.len))?;
-            if let Err(error) = chunk.verify(&data) {
+            let data = container.raw_bytes(local, chunk.offset, u64::from(chunk.len));
+            let verified = data.and_then(|data| chunk.verify(&data).map(|()| Bytes::from(data)));
+            if verified.is_err() {
                 container.check_chunk(local, &chunk)?;
-                return Err(error);
             }
-            Ok(Bytes::from(data))
+            verified
         });
         if !send_part(parts, Part::Data(read.await?)).await {
             return Ok(false);

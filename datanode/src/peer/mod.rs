@@ -16,6 +16,7 @@ use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::datanode_peer_service_client::DatanodePeerServiceClient;
+use ozone_proto::scm::{ListCommitsRequest, ListCommitsResponse};
 use ozone_rpc::channel::Channels;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -184,6 +185,23 @@ impl Peers {
         tokio::time::timeout(RPC_TIMEOUT, fetching)
             .await
             .map_err(late)?
+    }
+
+    /// Fetches a page of the commits of a closed replica from the datanode at `address`.
+    pub(crate) async fn list_commits(
+        &self,
+        address: &str,
+        request: ListCommitsRequest,
+    ) -> OpResult<ListCommitsResponse> {
+        let mut client = self.client(address)?;
+        let pending = client.list_commits(self.request((request.container_id, 0), request));
+        match tokio::time::timeout(RPC_TIMEOUT, pending).await {
+            Ok(Ok(page)) => Ok(page.into_inner()),
+            Ok(Err(status)) => Err(OpError::internal(format!("{address}: {status}"))),
+            Err(_) => Err(OpError::internal(format!(
+                "{address}: no response within {RPC_TIMEOUT:?}"
+            ))),
+        }
     }
 
     fn is_unresponsive(&self, address: &str) -> bool {

@@ -7,7 +7,7 @@ use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::datanode_peer_service_server::DatanodePeerService;
 use ozone_proto::scm::{
     FetchBlockRequest, FetchBlockResponse, ImportContainerPart, ImportContainerResponse,
-    SyncBlockRequest, SyncBlockResponse,
+    ListCommitsRequest, ListCommitsResponse, SyncBlockRequest, SyncBlockResponse,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -132,6 +132,30 @@ impl DatanodePeerService for PeerService {
             }
         });
         Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn list_commits(
+        &self,
+        request: Request<ListCommitsRequest>,
+    ) -> Result<Response<ListCommitsResponse>, Status> {
+        let ListCommitsRequest {
+            container_id,
+            after_bcsid,
+            start,
+        } = *request.get_ref();
+        let page = async {
+            self.node
+                .tokens
+                .check_container(token_of(&request), container_id, Access::Copy)?;
+            let container = self.node.containers.get(container_id)?;
+            on_container(&container, Lane::Read, move |c| {
+                c.commits_after(after_bcsid, start)
+            })
+            .await
+        };
+        page.await
+            .map(Response::new)
+            .map_err(|error| status(&error))
     }
 
     async fn import_container(

@@ -135,9 +135,13 @@ async fn container_of(node: &Arc<Node>, proposal: &Proposal) -> OpResult<Arc<Con
     }
     let (shared, id, name) = (node.clone(), proposal.container, proposal.pipeline.clone());
     let created = run_blocking(move || shared.get_or_create_container(id, &name, 0));
-    pipeline
+    let created = pipeline
         .transfer_if_stalled(node, id, pipeline.transfer_if_slow(node, created))
-        .await
+        .await;
+    created.map_err(|error| match error.code {
+        Code::IoException | Code::DiskOutOfSpace => pipeline.transfer_after(node, error),
+        _ => error,
+    })
 }
 
 /// Waits until a quorum stores the data, and returns the UUIDs of these members.

@@ -9,7 +9,7 @@ use ozone_raft::Peer;
 
 use super::Pipeline;
 use super::commit::not_leader;
-use crate::error::OpResult;
+use crate::error::{OpError, OpResult};
 use crate::node::Node;
 
 /// How long a commit waits for the disks of the leader.
@@ -72,6 +72,13 @@ impl Pipeline {
         }
     }
 
+    /// Transfers leadership after an `error` of this member's disks. Returns the redirect, or else the error.
+    pub(super) fn transfer_after(&self, node: &Node, error: OpError) -> OpError {
+        self.begin_transfer(node, STALLED_TRANSFER_COOLDOWN);
+        self.successor()
+            .map_or(error, |successor| not_leader(Some(successor)))
+    }
+
     /// Transfers leadership and returns the successor. Waits for as long as there is none.
     async fn transfer_leadership(&self, node: &Node, cooldown: Duration) -> Peer {
         loop {
@@ -118,7 +125,7 @@ impl Pipeline {
             to: member.peer(),
         });
         let (group, pipeline, to) = (self.group.clone(), self.id, member.uuid);
-        tracing::warn!(%pipeline, %to, "a disk is stalled, transferring leadership");
+        tracing::warn!(%pipeline, %to, "a disk is stalled or unusable, transferring leadership");
         tokio::spawn(async move {
             if let Err(error) = group.transfer_leadership(to).await {
                 tracing::debug!(%pipeline, %error, "leadership transfer was not confirmed");

@@ -191,8 +191,7 @@ impl PipelineStateMachine {
     }
 
     fn commit_block(&self, node: &Node, bcsid: u64, commit: CommitBlock) -> OpResult<CommitReply> {
-        let container =
-            node.get_or_create_container(commit.container_id, &self.id.to_string(), 0)?;
+        let container = node.container_for_commit(commit.container_id, &self.id.to_string())?;
         let chunks = commit
             .chunks
             .iter()

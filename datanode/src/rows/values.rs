@@ -1,6 +1,9 @@
 //! Row encodings: a version byte, then big-endian numbers.
 
 use ozone_kv::{CodecError, ValueCodec};
+use ozone_proto::scm::ImportBlock;
+
+use crate::chunk::Chunk;
 
 const ROW_VERSION: u8 = 1;
 
@@ -13,6 +16,19 @@ pub struct BlockRow {
     pub bcsid: u64,
     /// Opaque client flags.
     pub flags: i64,
+}
+
+impl BlockRow {
+    /// Describes the block to another datanode.
+    pub(crate) fn to_wire(self, local: i64, chunks: &[Chunk]) -> ImportBlock {
+        ImportBlock {
+            local_id: local,
+            size: self.size,
+            bcsid: self.bcsid,
+            flags: self.flags,
+            chunks: chunks.iter().map(Chunk::to_stored).collect(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

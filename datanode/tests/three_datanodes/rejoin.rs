@@ -2,7 +2,8 @@
 
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{
-    CloseContainer, ClosePipeline, DeleteContainer, ReplicaState, ReplicateContainer,
+    CloseContainer, ClosePipeline, DeleteContainer, ReconcileContainer, ReplicaState,
+    ReplicateContainer,
 };
 use uuid::Uuid;
 
@@ -101,7 +102,7 @@ async fn fallen_behind() -> (Fixture, Uuid, Vec<BlockWriter>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lagging_member_is_reported_and_receives_new_replicas() {
+async fn a_lagging_member_is_reported_and_its_replica_is_completed_or_replaced() {
     let (mut fixture, behind, blocks) = fallen_behind().await;
     let rest = fixture.others(behind);
     let action = fixture.scm.action(fixture.leader).await;
@@ -133,6 +134,23 @@ async fn a_lagging_member_is_reported_and_receives_new_replicas() {
         r.state() == ReplicaState::ReplicaQuasiClosed && r.block_count == 1
     };
     fixture.scm.replica(behind, 1, short).await;
+    let reconcile = Body::ReconcileContainer(ReconcileContainer {
+        container_id: 1,
+        peers: fixture.details(&[fixture.leader]),
+    });
+    let completed = fixture.scm.execute(behind, reconcile).await;
+    assert!(completed.success, "{}", completed.message);
+    let counters = |member: Uuid| {
+        fixture.datanodes[&member]
+            .containers()
+            .find(1)
+            .unwrap()
+            .counters()
+    };
+    assert_eq!(counters(behind), counters(fixture.leader));
+    for block in &blocks {
+        assert!(fixture.read(behind, block.block).await == block.written);
+    }
     let delete = Body::DeleteContainer(DeleteContainer {
         container_id: 1,
         force: true,

@@ -177,10 +177,13 @@ impl Scm {
     pub(crate) async fn create_pipeline(&self, factor: i32) -> Result<hdds::Pipeline, ScmError> {
         let replication = replication(factor)?;
         let mut possible = self
-            .plan_pipelines(Limits {
-                ones: true,
-                ..self.settings.pipelines
-            })
+            .plan_pipelines(
+                &self.pipeline_candidates(|_| false),
+                Limits {
+                    ones: true,
+                    ..self.settings.pipelines
+                },
+            )
             .into_iter();
         let refusal = || {
             ScmError::Refused(format!(

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ozone_common::ids::{BlockId, ContainerId, LocalId, PipelineId};
+use ozone_proto::space::Room;
 
 use super::choose::{self, ExcludeList};
 use crate::container::{Container, LifeCycleState};
@@ -95,25 +96,35 @@ impl Scm {
                 max_count: MAX_BLOCKS_PER_REQUEST,
             });
         }
-        let candidates = self.candidates(request).await?;
+        let mut candidates = self.candidates(request).await?;
         let ids = self.local_ids(request.count).await?;
         let mut blocks = Vec::with_capacity(candidates.len());
         let now_ms = self.clock.wall_ms();
         let first_turn = self.allocator.turn.fetch_add(1, Ordering::Relaxed);
         for (turn, id) in (first_turn..).zip(ids) {
-            let pipeline = &candidates[turn % candidates.len()];
-            let container = self
-                .container(pipeline, turn / candidates.len(), request)
-                .await?;
+            let (pipeline, container) = loop {
+                let pipeline = candidates[turn % candidates.len()].clone();
+                let container = self
+                    .container(&pipeline, turn / candidates.len(), request)
+                    .await;
+                let is_open = || {
+                    self.store
+                        .model()
+                        .pipeline(pipeline.id)
+                        .is_some_and(|it| it.is_open())
+                };
+                if container.is_ok() || is_open() {
+                    break (pipeline, container?);
+                }
+                // The pipeline is being replaced.
+                candidates = self.candidates(request).await?;
+            };
             self.allocator.last_used.lock().insert(container, now_ms);
             let id = BlockId {
                 container,
                 local: LocalId(id),
             };
-            blocks.push(AllocatedBlock {
-                id,
-                pipeline: pipeline.clone(),
-            });
+            blocks.push(AllocatedBlock { id, pipeline });
         }
         Ok(blocks)
     }
@@ -127,7 +138,8 @@ impl Scm {
             self.log.require_leader()?;
             let open = self.open_pipelines(request.replication);
             if !open.is_empty() {
-                return Ok(choose::candidates(open, &request.excluded));
+                let allowed = choose::candidates(open, &request.excluded);
+                return Ok(choose::by_free_space(allowed, |it| self.free_space(it)));
             }
             let left = deadline.saturating_sub(self.clock.monotonic());
             let usable = self.writable_nodes().len();
@@ -143,6 +155,18 @@ impl Scm {
                 () = self.clock.sleep(left) => {}
             }
         }
+    }
+
+    /// Returns the free bytes of the fullest member, or 0 if a member is full or silent.
+    fn free_space(&self, pipeline: &Pipeline) -> u64 {
+        let free = pipeline.members.iter().map(|id| {
+            let node = self
+                .nodes
+                .view(*id)
+                .filter(|it| it.is_usable() && self.nodes.room(*id) != Room::Full);
+            node.map_or(0, |node| node.remaining)
+        });
+        free.min().unwrap_or(0)
     }
 
     pub(crate) fn open_pipelines(&self, replication: Replication) -> Vec<Arc<Pipeline>> {

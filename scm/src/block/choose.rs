@@ -9,6 +9,9 @@ use crate::container::id_from_wire;
 use crate::pipeline::Pipeline;
 use crate::pipeline::wire::parse_pipeline_id;
 
+/// The most blocks that a pipeline gets for each block of the fullest one.
+const MAX_WEIGHT: u64 = 8;
+
 /// Datanodes, containers and pipelines on which a client has seen failures.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ExcludeList {
@@ -51,6 +54,26 @@ pub(crate) fn candidates<P: AsRef<Pipeline>>(open: Vec<P>, excluded: &ExcludeLis
             .collect();
     }
     open
+}
+
+/// Returns a round-robin schedule in which each pipeline appears in proportion to its `free` bytes. Pipelines without
+/// any appear only if there is no other.
+pub(crate) fn by_free_space<P: Clone>(pipelines: Vec<P>, free: impl Fn(&P) -> u64) -> Vec<P> {
+    let mut roomy: Vec<_> = pipelines.iter().map(|it| (it, free(it))).collect();
+    roomy.retain(|(_, free)| *free > 0);
+    let sizes = || roomy.iter().map(|(_, free)| *free);
+    let (Some(least), Some(most)) = (sizes().min(), sizes().max()) else {
+        return pipelines;
+    };
+    let unit = least.max(most / MAX_WEIGHT);
+    let mut schedule = Vec::new();
+    for round in 0..MAX_WEIGHT {
+        let due = roomy
+            .iter()
+            .filter(|(_, free)| round == 0 || free.saturating_add(unit / 2) / unit > round);
+        schedule.extend(due.map(|(pipeline, _)| P::clone(pipeline)));
+    }
+    schedule
 }
 
 /// Returns the first container, round-robin from position `turn`, that is not excluded and has space for `size` bytes.
@@ -98,6 +121,15 @@ mod tests {
 
     fn ids(pipelines: &[Arc<Pipeline>]) -> Vec<PipelineId> {
         pipelines.iter().map(|pipeline| pipeline.id).collect()
+    }
+
+    #[test]
+    fn pipelines_get_blocks_in_proportion_to_their_free_space() {
+        let schedule = |free: &[u64]| by_free_space(free.to_vec(), |free| *free);
+        assert_eq!(schedule(&[100, 110]), [100, 110]);
+        assert_eq!(schedule(&[100, 0, 290]), [100, 290, 290, 290]);
+        assert_eq!(schedule(&[1, 1 << 40]).len(), 9);
+        assert_eq!(schedule(&[0, 0]), [0, 0]);
     }
 
     #[test]

@@ -28,8 +28,26 @@ pub(crate) struct Replica {
     pub(crate) first_incomplete_bcsid: u64,
 }
 
+impl Replica {
+    /// Returns the last commit up to which the replica has all bytes.
+    pub(crate) fn complete_through(&self) -> u64 {
+        let before_gap = self.first_incomplete_bcsid.checked_sub(1);
+        before_gap.map_or(self.sequence_id, |last| last.min(self.sequence_id))
+    }
+
+    /// Whether the replica still accepts commits.
+    pub(crate) fn is_unclosed(&self) -> bool {
+        matches!(
+            self.state,
+            ReplicaState::ReplicaOpen | ReplicaState::ReplicaClosing
+        )
+    }
+}
+
 #[derive(Debug, Default)]
 struct Maps {
+    /// The last reports of open replicas that their datanodes no longer have, until the container has closed.
+    lost: HashMap<ContainerId, Vec<Replica>>,
     by_container: HashMap<ContainerId, Vec<Replica>>,
     by_node: HashMap<DatanodeId, BTreeSet<ContainerId>>,
 }
@@ -95,6 +113,20 @@ impl Replicas {
         self.maps.read().of(container).copied().collect()
     }
 
+    /// Returns the last reports of the replicas that vanished while they were open.
+    pub(crate) fn lost(&self, container: &Container) -> Vec<Replica> {
+        let maps = self.maps.read();
+        let lost = maps.lost.get(&container.id).into_iter().flatten();
+        lost.filter(|replica| container.may_be_on(replica.node))
+            .copied()
+            .collect()
+    }
+
+    /// Forgets the lost replicas of all containers but those to `keep`.
+    pub(crate) fn retain_lost(&self, keep: impl Fn(ContainerId) -> bool) {
+        self.maps.write().lost.retain(|id, _| keep(*id));
+    }
+
     /// Returns the bytes of block data in the largest replica.
     pub(crate) fn used_bytes(&self, container: &Container) -> u64 {
         let maps = self.maps.read();
@@ -145,6 +177,14 @@ impl Maps {
 
     fn remove(&mut self, id: ContainerId, node: DatanodeId) -> bool {
         if let Some(replicas) = self.by_container.get_mut(&id) {
+            if let Some(replica) = replicas
+                .iter()
+                .find(|it| it.node == node && it.is_unclosed())
+            {
+                let lost = self.lost.entry(id).or_default();
+                lost.retain(|old| old.node != node);
+                lost.push(*replica);
+            }
             replicas.retain(|replica| replica.node != node);
             if replicas.is_empty() {
                 self.by_container.remove(&id);

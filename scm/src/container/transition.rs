@@ -1,6 +1,7 @@
 //! Pure function from a container's state and reported replicas to the next actions.
 //!
-//! A container closes when it is full, on request, or when its pipeline closes. Replicas agree on their content by
+//! A container closes when it is full, on request, when it loses a replica, or when its pipeline closes.
+//! Replicas agree on their content by
 //! closing through the pipeline. Without the pipeline they become quasi-closed, and the highest sequence id in a quorum
 //! wins, because every quorum contains all acknowledged writes. A container is deleted if it was never written, or if
 //! it closed without blocks and all its replicas are empty.
@@ -34,6 +35,8 @@ pub(crate) struct ContainerView<'a> {
     pub(crate) container: &'a Container,
     /// Replicas on datanodes that are not dead.
     pub(crate) replicas: &'a [Replica],
+    /// The last reports of replicas that vanished while they were open.
+    pub(crate) lost: &'a [Replica],
     pub(crate) pipeline: PipelineStatus,
     /// The pipeline's members, or `None` if the pipeline has been removed.
     pub(crate) members: Option<&'a [DatanodeId]>,
@@ -108,13 +111,7 @@ impl ContainerView<'_> {
 
     /// Returns close commands for the replicas that still accept writes.
     fn close_open(&self) -> Vec<Action> {
-        let writable = |replica: &&Replica| {
-            matches!(
-                replica.state,
-                ReplicaState::ReplicaOpen | ReplicaState::ReplicaClosing
-            )
-        };
-        let open = self.replicas.iter().filter(writable);
+        let open = self.replicas.iter().filter(|it| it.is_unclosed());
         open.map(|replica| Action::Close {
             node: replica.node,
             force: false,
@@ -127,11 +124,24 @@ impl ContainerView<'_> {
         let must_close = self.close_requested
             || self.pipeline != PipelineStatus::Open
             || self.is_full()
+            || !self.lost.is_empty()
             || self.replicas.iter().any(ended);
-        match must_close {
-            true => vec![Self::to(LifeCycleState::Closing, self.replicas.iter())],
-            false => Vec::new(),
+        if !must_close {
+            return Vec::new();
         }
+        // The blocks of a lost replica prove that the container was written. The survivors decide on its last commit.
+        let lost: Vec<_> = self
+            .lost
+            .iter()
+            .map(|it| Replica {
+                sequence_id: 0,
+                ..*it
+            })
+            .collect();
+        vec![Self::to(
+            LifeCycleState::Closing,
+            self.replicas.iter().chain(&lost),
+        )]
     }
 
     fn decide_closing(&self) -> Vec<Action> {
@@ -144,7 +154,8 @@ impl ContainerView<'_> {
             return vec![Self::to(LifeCycleState::QuasiClosed, closed)];
         }
         let cleared = matches!(self.pipeline, PipelineStatus::Closed { cleared: true, .. });
-        if self.replicas.is_empty() && cleared {
+        let was_written = self.container.blocks > 0 || self.lost.iter().any(|it| it.blocks > 0);
+        if self.replicas.is_empty() && cleared && !was_written {
             return vec![Self::to(LifeCycleState::Deleting, [].iter())];
         }
         self.close_open()
@@ -157,7 +168,8 @@ impl ContainerView<'_> {
             member_lost,
         } = self.pipeline
         else {
-            return false;
+            // Under an open pipeline, only replicas on a disk that has returned are quasi-closed.
+            return self.close_open().is_empty();
         };
         // A member that has left the pipeline without a replica will not create one.
         let failed = cleared || self.has(ReplicaState::ReplicaUnhealthy);

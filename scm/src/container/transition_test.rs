@@ -67,6 +67,7 @@ fn decide_three(
         replicas,
         pipeline,
         members: Some(&[node_id(1), node_id(2), node_id(3)]),
+        lost: &[],
         size_limit: LIMIT,
         close_requested: false,
     })
@@ -129,6 +130,7 @@ fn container_closes_when_full_unhealthy_requested_or_without_pipeline() {
         replicas: &[],
         pipeline: OPEN,
         members: Some(&[node_id(1)]),
+        lost: &[],
         size_limit: LIMIT,
         close_requested: true,
     });
@@ -207,6 +209,7 @@ fn copies_do_not_count_toward_the_quorum() {
             replicas,
             pipeline: LOST,
             members: None,
+            lost: &[],
             size_limit: LIMIT,
             close_requested: false,
         })
@@ -283,6 +286,7 @@ fn container_is_empty_only_after_all_members_report() {
             replicas,
             pipeline: LOST,
             members,
+            lost: &[],
             size_limit: LIMIT,
             close_requested: false,
         });
@@ -306,4 +310,32 @@ fn container_is_empty_only_after_all_members_report() {
     let three = |replicas: &[Replica]| decide(Replication::Three, replicas, Some(&members));
     assert_eq!(three(&copied), None);
     assert_eq!(three(&[copied[0], copied[1], empty(3)]), deleting);
+}
+
+#[test]
+fn a_container_that_loses_its_last_replica_closes_and_is_not_taken_for_unwritten() {
+    let decide = |state, blocks, lost: &[Replica], pipeline| {
+        decide(&ContainerView {
+            container: &Container {
+                blocks,
+                ..container(state, Replication::One)
+            },
+            replicas: &[],
+            lost,
+            pipeline,
+            members: None,
+            size_limit: LIMIT,
+            close_requested: false,
+        })
+    };
+    let (lost, to) = ([replica(1, Open, 3)], LifeCycleState::Closing);
+    let closing = Action::Move {
+        to,
+        used_bytes: 10,
+        blocks: 1,
+        sequence_id: 0,
+    };
+    assert_eq!(decide(LifeCycleState::Open, 0, &lost, OPEN), [closing]);
+    assert!(decide(to, 1, &[], LEFT).is_empty());
+    assert!(decide(to, 0, &lost, LEFT).is_empty());
 }

@@ -14,12 +14,12 @@ use crate::node::{CommandKey, NodeCommand};
 use crate::ops::{Command, MoveContainer};
 use crate::pipeline::transition::MemberStatus;
 
-const CLOSE_RESEND_INTERVAL: Duration = Duration::from_secs(10);
+const CLOSE_RESEND_INTERVAL: Duration = Duration::from_secs(2);
 const DELETE_RESEND_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Coordinator {
     /// Reconciles all dirty containers, and repeats until no container changes state.
-    pub(super) async fn reconcile_containers(&self, now: Duration) -> Result<(), ScmError> {
+    pub(super) async fn reconcile_containers(&mut self, now: Duration) -> Result<(), ScmError> {
         loop {
             let changed = self.scm.work_queue.take();
             if changed.is_empty() {
@@ -39,8 +39,17 @@ impl Coordinator {
         }
     }
 
+    /// Forgets the lost replicas of containers that have closed.
+    pub(super) fn forget_lost_replicas(&self) {
+        let model = self.scm.store.model();
+        self.scm.replicas.retain_lost(|id| {
+            let state = model.container(id).map(|container| container.state);
+            matches!(state, Some(LifeCycleState::Open | LifeCycleState::Closing))
+        });
+    }
+
     /// Queues the datanode commands for a container and returns the state change to propose, if any.
-    fn reconcile_container(&self, id: ContainerId, now: Duration) -> Option<MoveContainer> {
+    fn reconcile_container(&mut self, id: ContainerId, now: Duration) -> Option<MoveContainer> {
         let found = self.scm.store.model().container(id).cloned();
         let Some(container) = found else {
             tracing::warn!(container = %id, "a datanode reported an unknown container");
@@ -51,10 +60,12 @@ impl Coordinator {
             self.scm.work_queue.clear_close_request(id);
         }
         let pipeline = self.scm.store.model().pipeline(container.pipeline).cloned();
+        let leader = pipeline.as_ref().and_then(|it| self.scm.reports.leader(it));
         let members = pipeline.map(|pipeline| pipeline.members.clone());
         let actions = decide(&ContainerView {
             container: &container,
             replicas: &self.scm.replicas.of(&container),
+            lost: &self.scm.replicas.lost(&container),
             members: members.as_deref(),
             pipeline: self.pipeline_status(&container, now),
             size_limit: self.scm.settings.container_size,
@@ -85,7 +96,12 @@ impl Coordinator {
                     });
                 }
                 Action::Close { node, force } => {
+                    self.unclosed.insert(id);
                     let command = close_command(&container, force);
+                    // Only the leader can close through the log, and it may have no open replica.
+                    if let Some(leader) = leader.filter(|_| !force) {
+                        self.scm.nodes.queue_command(leader, command.clone(), now);
+                    }
                     self.scm.nodes.queue_command(node, command, now);
                 }
                 Action::Delete { node, force } => {

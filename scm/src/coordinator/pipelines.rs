@@ -10,36 +10,60 @@ use ozone_proto::scm::{self as wire, command::Body};
 
 use super::Coordinator;
 use crate::container::LifeCycleState;
+use crate::container::replicas::Replica;
 use crate::error::ScmError;
 use crate::node::{CommandKey, Health, NodeCommand, is_maintenance};
 use crate::ops::{AddPipeline, ClosePipeline, Command, OpenPipeline, RemovePipeline};
-use crate::pipeline::Pipeline;
-use crate::pipeline::create::{Limits, NewPipeline, plan};
+use crate::pipeline::create::{Candidates, Limits, NewPipeline, plan, to_replace};
 use crate::pipeline::reports::{CloseRequest, MemberReport};
 use crate::pipeline::transition::{Decision, MemberStatus, PipelineView, decide};
+use crate::pipeline::{Pipeline, Replication};
 use crate::rows::uuid_bytes;
 use crate::scm::Scm;
 
-/// For this long after registration, an unreported pipeline does not count as missing: the datanode may still be
-/// opening it.
+/// For this long after registration, an unreported single-node pipeline does not count as missing: its log has no
+/// other copy, and the operator may be repairing it.
 const REGISTRATION_GRACE: Duration = Duration::from_secs(60);
 /// Minimum interval between repeats of a command.
 const RESEND_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the members of a closed pipeline keep it, so that its containers can close through its log.
+const CLEAN_CLOSE_WAIT_MS: u64 = 5_000;
 
 impl Coordinator {
     /// Returns whether any pipeline changed.
     pub(super) async fn reconcile_pipelines(&self, now: Duration) -> Result<bool, ScmError> {
-        let transitions = self.pipeline_transitions(now);
+        let candidates = self.scm.pipeline_candidates(|id| self.lag.lags(id));
+        let transitions = self.pipeline_transitions(&candidates, now);
         let mut changed = self.propose_all(transitions).await?;
-        let planned = self.scm.plan_pipelines(self.scm.settings.pipelines);
+        changed += self
+            .propose_all(self.make_room(&candidates).into_iter().collect())
+            .await?;
+        let planned = self
+            .scm
+            .plan_pipelines(&candidates, self.scm.settings.pipelines);
         let planned = planned.into_iter().map(Command::AddPipeline).collect();
         changed += self.propose_all(planned).await?;
         Ok(changed > 0)
     }
 
+    /// Closes a pipeline if that is the only way to use an idle datanode.
+    fn make_room(&self, candidates: &Candidates) -> Option<Command> {
+        let pipelines = self.pipelines();
+        let alive = pipelines
+            .iter()
+            .map(AsRef::as_ref)
+            .filter(|it: &&Pipeline| it.is_alive());
+        let id = to_replace(candidates, alive, self.scm.settings.pipelines)?;
+        tracing::info!(pipeline = %id, reason = "a datanode has no pipeline", "closing pipeline");
+        Some(Command::ClosePipeline(ClosePipeline {
+            id: uuid_bytes(id),
+            at_ms: self.scm.clock.wall_ms(),
+        }))
+    }
+
     pub(super) fn member_status(
         &self,
-        id: PipelineId,
+        pipeline: &Pipeline,
         member: DatanodeId,
         now: Duration,
     ) -> MemberStatus {
@@ -47,13 +71,15 @@ impl Coordinator {
         if view.as_ref().is_none_or(|view| view.health == Health::Dead) {
             return MemberStatus::Lost;
         }
-        if let Some(report) = self.scm.reports.report(id, member) {
+        let is_settled =
+            pipeline.replication == Replication::Three && self.scm.reports.is_settled(member);
+        if let Some(report) = self.scm.reports.report(pipeline.id, member) {
             return MemberStatus::Serving {
                 leader: report.leader.is_some(),
             };
         }
         match self.scm.nodes.age(member, now) {
-            Some(age) if age >= REGISTRATION_GRACE => MemberStatus::Missing,
+            Some(age) if is_settled || age >= REGISTRATION_GRACE => MemberStatus::Missing,
             _ => MemberStatus::Unreported,
         }
     }
@@ -61,7 +87,7 @@ impl Coordinator {
     pub(super) fn member_statuses(&self, pipeline: &Pipeline, now: Duration) -> Vec<MemberStatus> {
         let members = pipeline.members.iter();
         members
-            .map(|member| self.member_status(pipeline.id, *member, now))
+            .map(|member| self.member_status(pipeline, *member, now))
             .collect()
     }
 
@@ -69,13 +95,15 @@ impl Coordinator {
         self.scm.store.model().pipelines().cloned().collect()
     }
 
-    fn pipeline_transitions(&self, now: Duration) -> Vec<Command> {
+    fn pipeline_transitions(&self, candidates: &Candidates, now: Duration) -> Vec<Command> {
         let (at_ms, busy) = (self.scm.clock.wall_ms(), self.busy_pipelines());
         let usable = self.scm.writable_nodes().len();
         let mut commands = Vec::new();
         for pipeline in self.pipelines() {
             let close_request = self.scm.reports.close_request(&pipeline);
             let close_request = close_request.or_else(|| self.absent_member(&pipeline));
+            let close_request =
+                close_request.or_else(|| self.unfit_member(&pipeline, candidates, now));
             let decision = decide(&PipelineView {
                 pipeline: &pipeline,
                 members: &self.member_statuses(&pipeline, now),
@@ -125,10 +153,22 @@ impl Coordinator {
         closing.map(|container| container.pipeline).collect()
     }
 
+    /// Returns the pipelines with a container that waits for replicas to close.
+    fn pipelines_with_unclosed_replicas(&self) -> HashSet<PipelineId> {
+        let model = self.scm.store.model();
+        let in_transition = model.in_transition().filter_map(|id| model.container(id));
+        let waiting =
+            in_transition.filter(|it| self.scm.replicas.of(it).iter().any(Replica::is_unclosed));
+        waiting.map(|container| container.pipeline).collect()
+    }
+
     /// Commands datanodes to create missing pipelines and to leave closed or unknown ones.
     pub(super) fn queue_pipeline_commands(&self, now: Duration) {
         let pipelines = self.pipelines();
+        let closing = self.pipelines_with_unclosed_replicas();
         for pipeline in &pipelines {
+            let age_ms = self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms);
+            let is_needed = closing.contains(&pipeline.id) && age_ms < CLEAN_CLOSE_WAIT_MS;
             for member in &pipeline.members {
                 let report = self.scm.reports.report(pipeline.id, *member);
                 match (pipeline.is_alive(), report) {
@@ -136,8 +176,8 @@ impl Coordinator {
                     (true, Some(report)) => {
                         self.queue_address_update(pipeline, *member, &report, now)
                     }
-                    (false, Some(_)) => self.queue_close(pipeline.id, *member, now),
-                    (false, None) => {}
+                    (false, Some(_)) if !is_needed => self.queue_close(pipeline.id, *member, now),
+                    (false, _) => {}
                 }
             }
         }
@@ -172,7 +212,7 @@ impl Coordinator {
     fn queue_create(&self, pipeline: &Pipeline, member: DatanodeId, now: Duration) {
         let young = self.scm.clock.wall_ms().abs_diff(pipeline.changed_ms)
             < crate::pipeline::transition::CREATION_TIMEOUT_MS;
-        if !young || self.scm.nodes.age(member, now).is_none() {
+        if !young || !self.may_join(pipeline, member, now) {
             return;
         }
         let create = wire::CreatePipeline {
@@ -200,11 +240,12 @@ impl Coordinator {
 
 impl Scm {
     /// Returns the pipelines that `limits` allow in addition to the existing ones.
-    pub(crate) fn plan_pipelines(&self, limits: Limits) -> Vec<AddPipeline> {
-        let mut writable = self.writable_nodes();
+    pub(crate) fn plan_pipelines(
+        &self,
+        candidates: &Candidates,
+        limits: Limits,
+    ) -> Vec<AddPipeline> {
         let model = self.store.model();
-        // `AddPipeline` accepts only datanodes whose registration is persisted.
-        writable.retain(|id| model.datanode(*id).is_some());
         let alive = model
             .pipelines()
             .map(AsRef::as_ref)
@@ -216,7 +257,7 @@ impl Scm {
             suggested_leader: uuid_bytes(new.leader),
             at_ms: self.clock.wall_ms(),
         };
-        plan(&writable, alive, limits)
+        plan(candidates, alive, limits)
             .into_iter()
             .map(command)
             .collect()

@@ -21,6 +21,7 @@ pub(crate) enum CommandKey {
     DeleteContainer(ContainerId),
     /// Holds the target datanode.
     Replicate(ContainerId, DatanodeId),
+    Reconcile(ContainerId),
     /// Holds a unique batch number.
     DeleteBlocks(u64),
 }

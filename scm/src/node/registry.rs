@@ -9,7 +9,7 @@ use ozone_common::ids::DatanodeId;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::monitor::DatanodeReport;
 use ozone_proto::scm::{Command, StorageReport};
-use ozone_proto::space::Space;
+use ozone_proto::space::{Room, Space};
 
 use super::commands::CommandQueue;
 use super::health::HealthTimeouts;
@@ -362,6 +362,22 @@ impl Nodes {
             .nodes
             .get(&id)
             .map(|node| node.details.clone())
+    }
+
+    /// Returns the room on a datanode's best disk. A new datanode reports no disks until it has formatted them.
+    pub(crate) fn room(&self, id: DatanodeId) -> Room {
+        let state = self.state.read();
+        let disks = state
+            .nodes
+            .get(&id)
+            .into_iter()
+            .flat_map(|node| &node.storage);
+        disks.map(Room::of).max().unwrap_or(Room::Low)
+    }
+
+    /// Returns the time since a datanode's last heartbeat.
+    pub(crate) fn silence(&self, id: DatanodeId, now: Duration) -> Option<Duration> {
+        Some(now.saturating_sub(self.state.read().nodes.get(&id)?.last_heartbeat))
     }
 
     /// Returns the lowest number of working disks among these datanodes.

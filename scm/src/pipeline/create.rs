@@ -1,10 +1,10 @@
 //! Pipeline placement: a pure function from the usable datanodes and existing pipelines to new pipelines.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
-use ozone_common::ids::DatanodeId;
+use ozone_common::ids::{DatanodeId, PipelineId};
 
-use super::{Pipeline, Replication};
+use super::{Pipeline, PipelineState, Replication};
 
 /// Limits on pipeline creation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,6 +13,40 @@ pub(crate) struct Limits {
     pub(crate) three_per_node: usize,
     /// Whether every datanode gets a single-node pipeline.
     pub(crate) ones: bool,
+}
+
+/// The datanodes that may receive data, best first.
+#[derive(Debug)]
+pub(crate) struct Candidates {
+    all: Vec<DatanodeId>,
+    /// How many of them, from the start, have room and keep up.
+    fit: usize,
+}
+
+impl Candidates {
+    /// `nodes` are in descending order of free space.
+    pub(crate) fn new(
+        nodes: impl Iterator<Item = DatanodeId>,
+        is_fit: impl Fn(DatanodeId) -> bool,
+    ) -> Self {
+        let (mut all, unfit): (Vec<_>, Vec<_>) = nodes.partition(|id| is_fit(*id));
+        let fit = all.len();
+        all.extend(unfit);
+        Self { all, fit }
+    }
+
+    /// Whether a three-way pipeline can consist of fit datanodes.
+    pub(crate) fn has_fit_pipeline(&self) -> bool {
+        self.fit >= Replication::Three.replicas()
+    }
+
+    /// Returns the fit datanodes, and as many others as one pipeline needs: two members can still acknowledge writes.
+    fn for_threes(&self) -> &[DatanodeId] {
+        &self.all[..self
+            .fit
+            .max(Replication::Three.replicas())
+            .min(self.all.len())]
+    }
 }
 
 /// A pipeline to create.
@@ -27,32 +61,69 @@ pub(crate) struct NewPipeline {
 /// Returns the pipelines to create in addition to `alive`: a single-node pipeline per usable datanode, and three-way
 /// pipelines on the least loaded datanodes.
 pub(crate) fn plan<'a>(
-    usable: &[DatanodeId],
+    candidates: &Candidates,
     alive: impl Iterator<Item = &'a Pipeline>,
     limits: Limits,
 ) -> Vec<NewPipeline> {
-    let mut load = Load::default();
-    for pipeline in alive {
-        load.add(
-            pipeline.replication,
-            &pipeline.members,
-            pipeline.suggested_leader,
-        );
-    }
+    let mut load = Load::of(alive);
     let mut plans = Vec::new();
     if limits.ones {
-        let alone = usable.iter().filter(|node| !load.ones.contains_key(node));
+        let alone = candidates
+            .all
+            .iter()
+            .filter(|node| !load.ones.contains_key(node));
         plans.extend(alone.map(|node| NewPipeline {
             members: vec![*node],
             replication: Replication::One,
             leader: *node,
         }));
     }
-    while let Some(three) = next_three(usable, &load, limits.three_per_node) {
+    while let Some(three) = next_three(candidates.for_threes(), &load, limits.three_per_node) {
         load.add(Replication::Three, &three.members, Some(three.leader));
         plans.push(three);
     }
     plans
+}
+
+/// Returns the pipeline to close so that [`plan`] can use an idle datanode, if the limit leaves it no partners.
+///
+/// One member at least keeps another pipeline, so each replacement lowers the number of idle datanodes.
+pub(crate) fn to_replace<'a>(
+    candidates: &Candidates,
+    alive: impl Iterator<Item = &'a Pipeline>,
+    limits: Limits,
+) -> Option<PipelineId> {
+    let threes: Vec<_> = alive
+        .filter(|it| it.replication == Replication::Three)
+        .collect();
+    let (load, fit) = (
+        Load::of(threes.iter().copied()),
+        &candidates.all[..candidates.fit],
+    );
+    if fit.iter().all(|node| load.threes.contains_key(node))
+        || threes
+            .iter()
+            .any(|it| it.state == PipelineState::PipelineAllocated)
+        || next_three(fit, &load, limits.three_per_node).is_some()
+    {
+        return None;
+    }
+    let usable: HashSet<_> = candidates.for_threes().iter().collect();
+    let covered = |pipeline: &Pipeline| {
+        pipeline
+            .members
+            .iter()
+            .filter(|id| count(&load.threes, **id) > 1)
+            .count()
+    };
+    let frees_partners =
+        |pipeline: &Pipeline| pipeline.members.iter().all(|id| usable.contains(id));
+    let spare = threes
+        .into_iter()
+        .filter(|it| it.is_open() && covered(it) > 0 && frees_partners(it));
+    spare
+        .max_by_key(|it| (covered(it), it.changed_ms, it.id))
+        .map(|it| it.id)
 }
 
 /// Pipeline counts per datanode and per pair of datanodes.
@@ -65,6 +136,18 @@ struct Load {
 }
 
 impl Load {
+    fn of<'a>(pipelines: impl Iterator<Item = &'a Pipeline>) -> Self {
+        let mut load = Self::default();
+        for pipeline in pipelines {
+            load.add(
+                pipeline.replication,
+                &pipeline.members,
+                pipeline.suggested_leader,
+            );
+        }
+        load
+    }
+
     fn add(&mut self, kind: Replication, members: &[DatanodeId], leader: Option<DatanodeId>) {
         let count = match kind {
             Replication::One => &mut self.ones,
@@ -96,13 +179,14 @@ fn count(map: &HashMap<DatanodeId, usize>, node: DatanodeId) -> usize {
     map.get(&node).copied().unwrap_or(0)
 }
 
-/// Picks the three least loaded datanodes below `limit`. Ties go to datanodes that share the fewest pipelines.
+/// Picks the three least loaded datanodes below `limit`. Ties go to datanodes that share the fewest pipelines,
+/// then to the earlier one.
 fn next_three(usable: &[DatanodeId], load: &Load, limit: usize) -> Option<NewPipeline> {
     let mut members: Vec<DatanodeId> = Vec::new();
     for _ in 0..Replication::Three.replicas() {
         let free = usable.iter().copied();
         let free = free.filter(|n| !members.contains(n) && count(&load.threes, *n) < limit);
-        let best = free.min_by_key(|n| (count(&load.threes, *n), load.together(*n, &members), *n));
+        let best = free.min_by_key(|n| (count(&load.threes, *n), load.together(*n, &members)));
         members.push(best?);
     }
     let leader = members
@@ -119,8 +203,6 @@ fn next_three(usable: &[DatanodeId], load: &Load, limit: usize) -> Option<NewPip
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
-    use ozone_proto::hdds::PipelineState;
-
     use super::*;
     use crate::ops::testing::{node_id, pipeline_id};
 
@@ -129,8 +211,8 @@ mod tests {
         ones: true,
     };
 
-    fn nodes(range: std::ops::RangeInclusive<u128>) -> Vec<DatanodeId> {
-        range.map(node_id).collect()
+    fn nodes(range: std::ops::RangeInclusive<u128>) -> Candidates {
+        Candidates::new(range.map(node_id), |_| true)
     }
 
     fn existing(plans: &[NewPipeline]) -> Vec<Pipeline> {
@@ -150,6 +232,37 @@ mod tests {
     fn threes(plans: &[NewPipeline]) -> Vec<&NewPipeline> {
         let three = |p: &&NewPipeline| p.replication == Replication::Three;
         plans.iter().filter(three).collect()
+    }
+
+    #[test]
+    fn a_joining_datanode_gets_a_pipeline_by_at_most_one_replacement() {
+        let mut plans = Vec::new();
+        for size in 3..=30 {
+            let (nodes, mut alive) = (nodes(1..=size), existing(&plans));
+            let replaced = to_replace(&nodes, alive.iter(), LIMITS);
+            if let Some(at) = alive.iter().position(|it| Some(it.id) == replaced) {
+                alive.remove(at);
+                plans.remove(at);
+            }
+            plans.extend(plan(&nodes, alive.iter(), LIMITS));
+            let alive = existing(&plans);
+            assert_eq!(Load::of(alive.iter()).threes.len(), nodes.all.len());
+            assert_eq!(to_replace(&nodes, alive.iter(), LIMITS), None);
+        }
+    }
+
+    #[test]
+    fn an_unfit_datanode_is_used_only_without_an_alternative() {
+        for (size, is_used) in [(3, true), (4, false)] {
+            let nodes = Candidates::new((1..=size).map(node_id), |id| id != node_id(1));
+            let plans = plan(&nodes, std::iter::empty(), LIMITS);
+            assert_eq!(
+                threes(&plans)
+                    .iter()
+                    .any(|it| it.members.contains(&node_id(1))),
+                is_used
+            );
+        }
     }
 
     #[test]
@@ -182,7 +295,7 @@ mod tests {
         let plans = plan(&nodes(1..=6), std::iter::empty(), LIMITS);
         let threes = threes(&plans);
         assert_eq!(threes.len(), 4);
-        for node in nodes(1..=6) {
+        for node in nodes(1..=6).all {
             let of = threes.iter().filter(|p| p.members.contains(&node)).count();
             assert_eq!(of, 2, "{node}");
         }

@@ -47,6 +47,8 @@ impl PipelineEntry {
 #[derive(Debug, Default)]
 pub(crate) struct PipelineReports {
     all: RwLock<HashMap<PipelineId, PipelineEntry>>,
+    /// The datanodes that have sent a heartbeat since their registration.
+    settled: RwLock<BTreeSet<DatanodeId>>,
 }
 
 impl PipelineReports {
@@ -84,7 +86,18 @@ impl PipelineReports {
             }
             all.retain(|_, known| !known.members.is_empty() || !known.close_requests.is_empty());
         }
+        drop(all);
+        if complete {
+            self.settled.write().remove(&node);
+        } else {
+            self.settled.write().insert(node);
+        }
         changed
+    }
+
+    /// Whether a datanode has reported all its pipelines. It opens them before its first heartbeat.
+    pub(crate) fn is_settled(&self, node: DatanodeId) -> bool {
+        self.settled.read().contains(&node)
     }
 
     /// Records a close request. Returns true if it is the datanode's first for this pipeline, or more urgent than the
@@ -153,6 +166,7 @@ impl PipelineReports {
 
     /// Discards all reports and close requests of a datanode.
     pub(crate) fn drop_node(&self, node: DatanodeId) {
+        self.settled.write().remove(&node);
         for known in self.all.write().values_mut() {
             known.members.remove(&node);
             known.close_requests.remove(&node);

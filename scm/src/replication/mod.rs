@@ -2,8 +2,8 @@
 //!
 //! If a closed container has too few good replicas, a datanode with a good replica copies it to a datanode without one.
 //! If it has too many, because a dead datanode returned or a damaged replica was replaced, one is deleted. Damaged
-//! replicas and stale replicas (closed at a lower sequence id) do not count. If there is no other target, a stale
-//! replica is deleted so that its datanode can receive a copy.
+//! replicas and stale replicas (closed at a lower sequence id) do not count. They are completed in place if
+//! possible ([`repair`]).
 //!
 //! A replica is deleted only while enough others have the highest known sequence id. A replica is missing only once its
 //! datanode is dead, so after a start SCM waits for every datanode that may hold one. A container that cannot close,
@@ -16,6 +16,8 @@ pub(crate) mod drain;
 mod health;
 mod moves;
 mod queue;
+mod repair;
+mod task;
 mod worker;
 
 use std::collections::BTreeSet;
@@ -30,51 +32,15 @@ use crate::node::{Health, NodeView, OperationalState, is_maintenance};
 
 pub(crate) use health::{detailed_health_of, health_of};
 pub(crate) use moves::{Move, is_movable};
-pub(crate) use queue::CheckQueue;
+pub(crate) use queue::{CheckQueue, TaskEnd};
+pub(crate) use task::ReplicationTask;
 pub(crate) use worker::{NAME, Replicator};
 
 /// Replicas that stay in service during a maintenance; the default of Apache Ozone.
 pub(crate) const MAINTENANCE_MINIMUM: usize = 2;
 
-/// The next repair step for a container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ReplicationTask {
-    /// Copy the replica on `source` to `target`.
-    Copy {
-        source: DatanodeId,
-        target: DatanodeId,
-    },
-    /// Delete the replica on `node`.
-    Delete { node: DatanodeId },
-}
-
-impl ReplicationTask {
-    /// Returns the datanodes that take part in the task.
-    pub(crate) fn involved(self) -> impl Iterator<Item = DatanodeId> {
-        let (first, second) = match self {
-            Self::Copy { source, target } => (source, Some(target)),
-            Self::Delete { node } => (node, None),
-        };
-        std::iter::once(first).chain(second)
-    }
-
-    /// Returns the datanode that receives the command.
-    pub(crate) fn receiver(&self) -> DatanodeId {
-        match self {
-            Self::Copy { source, .. } => *source,
-            Self::Delete { node } => *node,
-        }
-    }
-
-    /// Whether the reported replicas show that the task is complete.
-    pub(crate) fn is_done(&self, replicas: &[Replica]) -> bool {
-        let holds = |id| replicas.iter().any(|replica| replica.node == id);
-        match self {
-            Self::Copy { target, .. } => holds(*target),
-            Self::Delete { node } => !holds(*node),
-        }
-    }
-}
+/// The load of a datanode that has recently failed a task for the container.
+const FAILED: usize = usize::MAX;
 
 /// A container with its replicas and all datanodes.
 pub(crate) struct ReplicationView<'a> {
@@ -177,33 +143,13 @@ impl ReplicationView<'_> {
         self.replicas.iter().filter(|replica| self.is_good(replica))
     }
 
-    /// Whether a datanode that may hold a replica has neither registered since SCM started nor been declared dead.
+    /// Whether a datanode in service that may hold a replica has neither registered since SCM started nor been declared dead.
     fn awaits_reports(&self) -> bool {
-        let silent = |node: &NodeView| !node.registered && node.health != Health::Dead;
+        let silent = |node: &NodeView| {
+            !node.registered && node.health != Health::Dead && self.in_service(node.id)
+        };
         let mut holders = self.holders().into_iter();
         holders.any(|id| self.node(id).is_none_or(silent))
-    }
-
-    fn copy<'r>(
-        &self,
-        sources: impl Iterator<Item = &'r Replica>,
-        excluded: &[DatanodeId],
-        busy: impl Fn(DatanodeId) -> usize,
-    ) -> Option<ReplicationTask> {
-        let sources = sources.map(|replica| replica.node);
-        let source = sources
-            .filter(|id| self.usable(*id))
-            .min_by_key(|id| (busy(*id), *id))?;
-        let free = self.nodes.iter().filter(|node| {
-            let holds = self.replicas.iter().any(|replica| replica.node == node.id);
-            node.is_writable() && !holds && node.remaining > self.container.used_bytes
-        });
-        let free = free.filter(|node| !excluded.contains(&node.id));
-        let target = free.min_by_key(|node| (busy(node.id), u64::MAX - node.remaining, node.id))?;
-        Some(ReplicationTask::Copy {
-            source,
-            target: target.id,
-        })
     }
 
     fn is_member_lost(&self) -> bool {
@@ -237,24 +183,6 @@ impl ReplicationView<'_> {
             && staying.map(sequence_id).max() == whole.map(sequence_id).max()
     }
 
-    /// Copies the most recent replica of a quasi-closed container if a member is dead or no quorum has a replica.
-    /// Otherwise the container closes once all members have reported.
-    fn copy_quasi_closed(&self, busy: impl Fn(DatanodeId) -> usize) -> Option<ReplicationTask> {
-        let members = &self.container.members;
-        let member_lost = self.is_member_lost();
-        if self.has_enough_quasi_closed() || !self.is_stuck() {
-            return None;
-        }
-        let quasi = || {
-            let all = self.replicas.iter();
-            all.filter(|replica| replica.state == ReplicaState::ReplicaQuasiClosed)
-        };
-        let longest = quasi().map(|replica| replica.sequence_id).max()?;
-        // A member may still create its own replica from its log, and a copy would cost it its vote.
-        let excluded = if member_lost { &[] } else { &members[..] };
-        self.copy(quasi().filter(|r| r.sequence_id == longest), excluded, busy)
-    }
-
     /// Whether these replicas form a quorum of the members. Copies do not vote: they only repeat their source.
     fn is_quorum<'r>(&self, replicas: impl Iterator<Item = &'r Replica>) -> bool {
         let originals = replicas.filter(|r| !self.container.copies.contains(&r.node));
@@ -264,20 +192,6 @@ impl ReplicationView<'_> {
     /// Whether closed replicas differ in their sequence ids, and no quorum confirms the highest.
     fn is_disputed(&self) -> bool {
         self.replicas.iter().any(|r| self.is_stale(r)) && !self.is_quorum(self.good())
-    }
-
-    /// Deletes a stale replica so that its datanode can become a copy target. This loses no data if the good replicas
-    /// form a quorum. Damaged replicas stay, because they are repaired in place, block by block.
-    fn free_target(&self) -> Option<ReplicationTask> {
-        let good = self.good().filter(|replica| self.usable(replica.node));
-        if !self.is_quorum(good) {
-            return None;
-        }
-        let bad = self.replicas.iter().filter(|r| self.writable(r.node));
-        let mut stale = bad.filter(|replica| self.is_stale(replica));
-        stale
-            .next()
-            .map(|replica| ReplicationTask::Delete { node: replica.node })
     }
 
     fn is_stale(&self, replica: &Replica) -> bool {
@@ -315,9 +229,14 @@ fn is_damaged(replica: &Replica) -> bool {
     replica.state == ReplicaState::ReplicaUnhealthy
 }
 
+/// Whether the replica is closed and its metadata is usable, even if it lacks data.
+fn has_rows(replica: &Replica) -> bool {
+    !replica.is_unclosed() && (!is_damaged(replica) || replica.incomplete_blocks > 0)
+}
+
 /// Returns the next repair step, or `None` if the container is healthy, is not closed, or lacks a source or a target.
 /// `busy` returns the current load of a datanode.
-pub(crate) fn decide(
+fn decide(
     container: &Container,
     replicas: &[Replica],
     nodes: &[NodeView],
@@ -332,11 +251,10 @@ pub(crate) fn decide(
     let wanted = container.replication.replicas();
     let task = match container.state {
         LifeCycleState::Closed | LifeCycleState::QuasiClosed if view.awaits_reports() => None,
-        LifeCycleState::QuasiClosed => view.copy_quasi_closed(busy),
-        LifeCycleState::Closed if view.is_under_replicated() => {
-            let copy = view.copy(view.good(), &[], busy);
-            copy.or_else(|| view.free_target())
-        }
+        LifeCycleState::QuasiClosed => view
+            .copy_quasi_closed(&busy)
+            .or_else(|| view.reconcile(is_damaged, &busy)),
+        LifeCycleState::Closed if view.is_under_replicated() => view.restore(&busy),
         LifeCycleState::Closed => view.delete(wanted),
         _ => None,
     };

@@ -1,10 +1,11 @@
 //! The work queue of the replication worker.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ozone_common::ids::ContainerId;
+use ozone_common::ids::{ContainerId, DatanodeId};
 
 use crate::lock::Mutex;
+use crate::node::CommandKey;
 
 /// Collects the containers whose replicas need a check.
 #[derive(Debug, Default)]
@@ -16,8 +17,17 @@ pub(crate) struct PendingChecks {
     /// Check all containers, because a datanode has registered or died.
     pub(crate) all: bool,
     pub(crate) containers: BTreeSet<ContainerId>,
-    /// Containers whose task has failed. A subset of `containers`.
-    pub(crate) failed: BTreeSet<ContainerId>,
+    /// The last command that each datanode has finished for a container in `containers`.
+    pub(crate) ended: BTreeMap<(ContainerId, DatanodeId), TaskEnd>,
+}
+
+/// A datanode's result of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TaskEnd {
+    pub(crate) container: ContainerId,
+    pub(crate) node: DatanodeId,
+    pub(crate) key: CommandKey,
+    pub(crate) success: bool,
 }
 
 impl CheckQueue {
@@ -25,11 +35,11 @@ impl CheckQueue {
         self.0.lock().containers.extend(containers);
     }
 
-    /// Records that the container's task has failed, and requests a check.
-    pub(crate) fn fail(&self, container: ContainerId) {
+    /// Records the result of a task, and requests a check.
+    pub(crate) fn end(&self, end: TaskEnd) {
         let mut checks = self.0.lock();
-        checks.containers.insert(container);
-        checks.failed.insert(container);
+        checks.containers.insert(end.container);
+        checks.ended.insert((end.container, end.node), end);
     }
 
     pub(crate) fn mark_all(&self) {

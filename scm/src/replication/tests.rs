@@ -120,39 +120,88 @@ fn replica_on_a_stale_datanode_does_not_justify_a_deletion() {
     assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), None);
 }
 
-#[test]
-fn a_damaged_replica_stays_while_there_are_too_few_good_ones() {
-    let mut replicas = [replica(1, 7), replica(2, 7), replica(3, 7)];
-    replicas[2].state = ReplicaState::ReplicaUnhealthy;
-    let nodes = [node(1, 900), node(2, 900), node(3, 900), node(4, 900)];
-    assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), task(1, 4));
-    assert_eq!(decide(&closed(), &replicas, &nodes[..3], |_| 0), None);
+fn in_place(node: u128) -> Option<ReplicationTask> {
+    Some(ReplicationTask::Reconcile {
+        node: node_id(node),
+    })
+}
+
+fn damaged(node: u128, incomplete_blocks: u64) -> Replica {
+    Replica {
+        state: ReplicaState::ReplicaUnhealthy,
+        incomplete_blocks,
+        ..replica(node, 7)
+    }
 }
 
 #[test]
-fn stale_replica_is_deleted_once_a_quorum_is_up_to_date() {
+fn a_damaged_replica_is_deleted_only_as_the_last_resort_beside_two_good_ones() {
+    let mut replicas = [replica(1, 7), replica(2, 7), damaged(3, 1)];
+    let mut nodes = [node(1, 900), node(2, 900), node(3, 900), node(4, 900)];
+    assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), in_place(3));
+    let failed = |id| if id == node_id(3) { FAILED } else { 0 };
+    assert_eq!(decide(&closed(), &replicas, &nodes, failed), task(1, 4));
+    assert_eq!(
+        decide(&closed(), &replicas, &nodes[..3], failed),
+        deletion(3)
+    );
+    assert_eq!(
+        decide(&closed(), &replicas[1..], &nodes[1..3], failed),
+        in_place(3)
+    );
+    replicas[2] = damaged(3, 0);
+    assert_eq!(
+        decide(&closed(), &replicas, &nodes[..3], |_| 0),
+        deletion(3)
+    );
+    nodes[2].remaining = 0;
+    assert_eq!(decide(&closed(), &replicas, &nodes[..3], |_| 0), None);
+    let all = [1, 2, 3].map(|node| damaged(node, 1));
+    assert_eq!(decide(&closed(), &all, &nodes, |_| 0), in_place(1));
+}
+
+#[test]
+fn a_stale_replica_catches_up_in_place_unless_it_missed_deletions() {
     let mut replicas = vec![replica(1, 7), replica(2, 5), replica(3, 5)];
     replicas[1].state = ReplicaState::ReplicaQuasiClosed;
     replicas[2].state = ReplicaState::ReplicaQuasiClosed;
     let nodes = [node(1, 900), node(2, 900), node(3, 900), node(4, 900)];
     let decide = |replicas: &[Replica], nodes| decide(&closed(), replicas, nodes, |_| 0);
+    assert_eq!(decide(&replicas, &nodes), in_place(2));
+    replicas[0].delete_transaction = 1;
     assert_eq!(decide(&replicas, &nodes), task(1, 4));
     assert_eq!(
         decide(&replicas, &nodes[..3]),
-        None,
+        in_place(2),
         "one good replica is not a quorum"
     );
-    replicas[1] = replica(2, 7);
+    replicas[1] = Replica {
+        node: node_id(2),
+        ..replicas[0]
+    };
     assert_eq!(decide(&replicas, &nodes[..3]), deletion(3));
     replicas.pop();
     assert_eq!(decide(&replicas, &nodes[..3]), task(1, 3));
 }
 
 #[test]
+fn the_last_replica_is_copied_even_if_it_is_stale() {
+    let nodes = [node(1, 900), node(2, 900)];
+    assert_eq!(
+        decide(&closed(), &[replica(1, 5)], &nodes, |_| 0),
+        task(1, 2)
+    );
+}
+
+#[test]
 fn unconfirmed_sequence_id_causes_no_deletion() {
     let replicas = [replica(1, 7), replica(2, 7), replica(3, 1_000_000)];
     let nodes = [node(1, 900), node(2, 900), node(3, 900)];
-    assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), None);
+    assert_eq!(decide(&closed(), &replicas, &nodes, |_| 0), in_place(1));
+    assert_eq!(
+        decide(&closed(), &replicas, &nodes, |_| FAILED),
+        in_place(1)
+    );
 }
 
 #[test]
@@ -168,7 +217,8 @@ fn copies_do_not_confirm_the_sequence_id_of_their_source() {
         let nodes: Vec<_> = (1..=count).map(|n| node(n, 900)).collect();
         let mut replicas = vec![replica(1, 7), replica(2, 7)];
         replicas.extend((3..=count).map(|n| replica(n, 99)));
-        assert_eq!(decide(&container, &replicas, &nodes, |_| 0), None);
+        let repair = in_place(1).filter(|_| count == 4);
+        assert_eq!(decide(&container, &replicas, &nodes, |_| 0), repair);
         replicas[1].sequence_id = 99;
         assert_eq!(decide(&container, &replicas, &nodes, |_| 0), deletion(1));
     }
@@ -194,6 +244,8 @@ fn copy_waits_until_all_holders_register_or_die() {
     assert_eq!(decide(&[silent(Health::Healthy)]), None);
     assert_eq!(decide(&[silent(Health::Stale)]), None);
     assert_eq!(decide(&[silent(Health::Dead)]), task(1, 4));
+    let retired = with_state(OperationalState::Decommissioned, silent(Health::Healthy));
+    assert_eq!(decide(&[retired]), task(1, 4));
 }
 
 #[test]

@@ -9,32 +9,38 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::worker::{Next, WorkError, Worker};
-use ozone_proto::scm::{self as wire, command::Body};
+use ozone_proto::scm::ReplicaState;
 use tokio_util::sync::CancellationToken;
 
-use super::{ReplicationTask, ReplicationView, decide};
+use super::task::RETRY_DELAY;
+use super::{FAILED, ReplicationTask, ReplicationView, TaskEnd, decide};
 use crate::container::replicas::Replica;
-use crate::container::{Container, id_to_wire};
+use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
-use crate::node::{CommandKey, Health, NodeCommand};
+use crate::node::{Health, NodeCommand};
 use crate::ops::add_copies::{AddCopies, Copy};
 use crate::ops::{Command, CondemnReplica};
+use crate::reports::millis;
 use crate::rows::uuid_bytes;
 use crate::scm::{CONTAINER_PAGE, Scm};
 
 pub(crate) const NAME: &str = "scm-replication";
-/// Delay before a postponed task or a refused deletion is retried.
-const RETRY_DELAY: Duration = Duration::from_secs(3);
-/// Delay before a failed copy is retried between the same datanodes.
-const COPY_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// How long followers get to close their replicas after the first member has closed.
-const CLOSE_GRACE_MS: u64 = 30_000;
+/// How long followers get to close and complete their replicas after the first member has closed.
+const CLOSE_GRACE_MS: u64 = 3_000;
+
+/// A dispatched task. Times are monotonic.
+#[derive(Clone, Copy)]
+struct InFlight {
+    task: ReplicationTask,
+    started: Duration,
+    /// When the task counts as lost unless reports show its effect.
+    deadline: Duration,
+}
 
 /// Schedules replica copies and deletions.
 pub(crate) struct Replicator {
     scm: Arc<Scm>,
-    /// Tasks in flight, with their monotonic start times.
-    in_flight: HashMap<ContainerId, (ReplicationTask, Duration)>,
+    in_flight: HashMap<ContainerId, InFlight>,
     /// When a datanode last failed a task for a container. Other datanodes are preferred.
     failed: HashMap<(ContainerId, DatanodeId), Duration>,
     /// Containers whose task could not be dispatched yet.
@@ -76,7 +82,9 @@ impl Worker for Replicator {
             self.check_drains().await
         };
         match result.await {
-            Ok(false) if self.postponed.is_empty() => Ok(Next::After(interval)),
+            Ok(false) if self.postponed.is_empty() && self.in_flight.is_empty() => {
+                Ok(Next::After(interval))
+            }
             Ok(_) => Ok(Next::After(interval.min(RETRY_DELAY))),
             Err(ScmError::NotLeader | ScmError::ShuttingDown) => Ok(Next::WhenWoken),
             Err(error) => Err(error.into()),
@@ -103,7 +111,7 @@ impl Replicator {
         let interval = self.scm.settings.replication_interval;
         let mut checks = self.scm.replication_queue.take();
         // Ordinary writes wake this worker too, and must not cost a check of the whole backlog.
-        let mut changed = checks.containers.iter().chain(&checks.failed);
+        let mut changed = checks.containers.iter();
         if changed.any(|id| self.in_flight.contains_key(id)) || now >= self.last_retry + RETRY_DELAY
         {
             self.last_retry = now;
@@ -111,10 +119,10 @@ impl Replicator {
                 .containers
                 .extend(std::mem::take(&mut self.postponed));
         }
-        checks
-            .failed
-            .iter()
-            .for_each(|id| self.record_failure(*id, now));
+        for end in checks.ended.values() {
+            self.record_end(end, now);
+        }
+        checks.containers.extend(self.drop_lost_tasks(now));
         let sweep = self
             .last_sweep
             .is_none_or(|last| now.saturating_sub(last) >= interval);
@@ -146,16 +154,42 @@ impl Replicator {
         Ok(!pending.is_empty())
     }
 
-    /// Drops the failed task of a container and deprioritizes its datanodes.
-    fn record_failure(&mut self, id: ContainerId, now: Duration) {
-        if let Some((task, _)) = self.in_flight.remove(&id) {
-            self.scm
-                .nodes
-                .allow_repeat(task.receiver(), key_of(id, task), now + retry_delay(task));
-            let involved = task.involved();
-            let failed = involved.map(|node| ((id, node), now));
-            self.failed.extend(failed);
+    /// Drops a failed task and deprioritizes its datanodes. The effect of a successful one must be reported soon: the
+    /// new replica may already be lost again.
+    fn record_end(&mut self, end: &TaskEnd, now: Duration) {
+        let id = end.container;
+        let running = self.in_flight.get_mut(&id);
+        let Some(running) =
+            running.filter(|it| it.task.key(id) == end.key && it.task.receiver() == end.node)
+        else {
+            return;
+        };
+        if end.success {
+            running.deadline = now + RETRY_DELAY + self.scm.settings.heartbeat;
+            return;
         }
+        let task = running.task;
+        self.in_flight.remove(&id);
+        self.scm
+            .nodes
+            .allow_repeat(end.node, end.key, now + task.retry_delay());
+        self.failed
+            .extend(task.involved().map(|node| ((id, node), now)));
+    }
+
+    /// Drops the tasks that will never end, and returns their containers.
+    fn drop_lost_tasks(&mut self, now: Duration) -> Vec<ContainerId> {
+        let (scm, mut lost) = (&self.scm, Vec::new());
+        self.in_flight.retain(|id, running| {
+            let is_lost = now >= running.deadline || is_interrupted(scm, *id, running, now);
+            if is_lost {
+                scm.nodes
+                    .allow_repeat(running.task.receiver(), running.task.key(*id), now);
+                lost.push(*id);
+            }
+            !is_lost
+        });
+        lost
     }
 
     async fn check_all(&mut self, gate: &CancellationToken) -> Result<(), ScmError> {
@@ -187,7 +221,7 @@ impl Replicator {
         for node in self
             .in_flight
             .values()
-            .flat_map(|(task, _)| task.involved())
+            .flat_map(|running| running.task.involved())
         {
             *counts.entry(node).or_default() += 1;
         }
@@ -198,24 +232,19 @@ impl Replicator {
         let now = self.scm.clock.monotonic();
         let timeout = self.scm.settings.replication_timeout;
         let nodes = self.scm.node_views();
-        let scm = &self.scm;
-        self.in_flight.retain(|_, (task, at)| {
-            let age = now.saturating_sub(*at);
-            age < timeout && !is_lost(scm, *task, age, now)
-        });
         self.failed
             .retain(|_, at| now.saturating_sub(*at) < timeout);
         let (mut scheduled, mut moved) = (Vec::new(), Vec::new());
         let mut counts = self.task_counts();
         for container in containers {
             let replicas = self.scm.replicas.of(container);
-            match self.in_flight.get(&container.id) {
-                Some((task, _)) if !task.is_done(&replicas) => continue,
+            match self.in_flight.get(&container.id).map(|it| it.task) {
+                Some(task) if !task.is_done(&replicas) => continue,
                 // The same command may be needed again when another datanode is lost.
-                Some((done, _)) => {
+                Some(done) => {
                     self.scm
                         .nodes
-                        .allow_repeat(done.receiver(), key_of(container.id, *done), now)
+                        .allow_repeat(done.receiver(), done.key(container.id), now)
                 }
                 None => {}
             }
@@ -224,7 +253,7 @@ impl Replicator {
             }
             let busy = |id: DatanodeId| counts.get(&id).copied().unwrap_or(0);
             let load = |id: DatanodeId| match self.failed.contains_key(&(container.id, id)) {
-                true => usize::MAX,
+                true => FAILED,
                 false => busy(id),
             };
             let planned = self.scm.moves.lock().get(&container.id).copied();
@@ -235,17 +264,27 @@ impl Replicator {
             };
             let task = planned.and_then(|planned| planned.next_task(&view));
             let Some(task) = task.or_else(|| decide(container, &replicas, &nodes, load)) else {
+                if view.awaits_space() {
+                    self.postponed.insert(container.id);
+                }
                 continue;
             };
             let at_limit = busy(task.receiver()) >= self.scm.settings.replication_limit;
             if at_limit
                 || self.is_backing_off(container.id, task, now)
-                || self.is_closing(container, &replicas)
+                || self.is_early(container, &replicas, task)
             {
                 self.postponed.insert(container.id);
                 continue;
             }
-            self.in_flight.insert(container.id, (task, now));
+            self.in_flight.insert(
+                container.id,
+                InFlight {
+                    task,
+                    started: now,
+                    deadline: now + timeout,
+                },
+            );
             counts = self.task_counts();
             scheduled.push((container.id, task));
             if let (Some(_), ReplicationTask::Delete { node }) = (planned, task) {
@@ -267,17 +306,36 @@ impl Replicator {
     /// Whether the task has just failed on the same datanodes. It must not take a slot from other containers.
     fn is_backing_off(&self, id: ContainerId, task: ReplicationTask, now: Duration) -> bool {
         let mut failures = task.involved().map(|node| self.failed.get(&(id, node)));
-        failures.all(|at| at.is_some_and(|at| now < *at + retry_delay(task)))
+        failures.all(|at| at.is_some_and(|at| now < *at + task.retry_delay()))
     }
 
-    /// Whether replicas that are not closed yet are about to be: a copy would be wasted.
-    fn is_closing(&self, container: &Container, replicas: &[Replica]) -> bool {
-        let open = [
-            wire::ReplicaState::ReplicaOpen,
-            wire::ReplicaState::ReplicaClosing,
-        ];
-        self.scm.clock.wall_ms().abs_diff(container.changed_ms) < CLOSE_GRACE_MS
-            && replicas.iter().any(|replica| open.contains(&replica.state))
+    /// Whether the pipeline may still complete or create a replica, so that the task would be wasted.
+    fn is_early(&self, container: &Container, replicas: &[Replica], task: ReplicationTask) -> bool {
+        if let ReplicationTask::Copy { target, .. } = task
+            && container.state == LifeCycleState::QuasiClosed
+            && self
+                .scm
+                .reports
+                .report(container.pipeline, target)
+                .is_some()
+            && self
+                .scm
+                .store
+                .model()
+                .pipeline(container.pipeline)
+                .is_some_and(|it| !it.is_alive())
+        {
+            return true;
+        }
+        let is_settling = |it: &Replica| {
+            it.is_unclosed()
+                || it.incomplete_blocks > 0
+                || (it.state == ReplicaState::ReplicaQuasiClosed
+                    && it.sequence_id >= container.sequence_id)
+        };
+        let grace = CLOSE_GRACE_MS + 2 * millis(self.scm.settings.heartbeat);
+        self.scm.clock.wall_ms().abs_diff(container.changed_ms) < grace
+            && replicas.iter().any(is_settling)
     }
 
     /// Persists the copy targets before dispatch: SCM would otherwise ignore their reports. Also persists the sources of
@@ -292,7 +350,7 @@ impl Replicator {
                 container: id.get(),
                 node: uuid_bytes(*target),
             }),
-            ReplicationTask::Delete { .. } => None,
+            ReplicationTask::Reconcile { .. } | ReplicationTask::Delete { .. } => None,
         });
         let copies: Vec<_> = copies.collect();
         if !copies.is_empty() {
@@ -311,25 +369,12 @@ impl Replicator {
 
     fn dispatch(&mut self, id: ContainerId, task: ReplicationTask, now: Duration) {
         let resend_interval = self.scm.settings.replication_timeout;
-        let container_id = id_to_wire(id);
-        let body = match task {
-            ReplicationTask::Copy { target, .. } => {
-                let copy = wire::ReplicateContainer {
-                    container_id,
-                    target: self.scm.details(target),
-                };
-                Body::ReplicateContainer(copy)
-            }
-            ReplicationTask::Delete { .. } => {
-                let delete = wire::DeleteContainer {
-                    container_id,
-                    force: true,
-                };
-                Body::DeleteContainer(delete)
-            }
+        let Some(container) = self.scm.store.model().container(id).cloned() else {
+            return;
         };
+        let body = task.command(&self.scm, &container);
         let command = NodeCommand {
-            key: key_of(id, task),
+            key: task.key(id),
             body,
             resend_interval,
         };
@@ -342,34 +387,26 @@ impl Replicator {
     }
 }
 
-/// Whether a copy that was scheduled `age` ago will never end, because its source has died or restarted since. A deletion
-/// may still be running, so it is never given up early.
-fn is_lost(scm: &Scm, task: ReplicationTask, age: Duration, now: Duration) -> bool {
-    let ReplicationTask::Copy { source, .. } = task else {
-        return false;
+/// Whether the task's datanode has died or restarted since. A deletion may still be running then, so it is given up only
+/// if deleting one replica too many would lose no data.
+fn is_interrupted(scm: &Scm, id: ContainerId, running: &InFlight, now: Duration) -> bool {
+    let is_single = || {
+        scm.store
+            .model()
+            .container(id)
+            .is_some_and(|it| it.replication.replicas() == 1)
     };
+    if matches!(running.task, ReplicationTask::Delete { .. }) && is_single() {
+        return false;
+    }
+    let node = running.task.receiver();
     let is_dead = scm
         .nodes
-        .view(source)
+        .view(node)
         .is_none_or(|node| node.health == Health::Dead);
     is_dead
         || scm
             .nodes
-            .age(source, now)
-            .is_none_or(|registered| registered < age)
-}
-
-fn retry_delay(task: ReplicationTask) -> Duration {
-    match task {
-        ReplicationTask::Copy { .. } => COPY_RETRY_DELAY,
-        // A datanode that has just returned refuses deletions until it has replayed its logs.
-        ReplicationTask::Delete { .. } => RETRY_DELAY,
-    }
-}
-
-fn key_of(id: ContainerId, task: ReplicationTask) -> CommandKey {
-    match task {
-        ReplicationTask::Copy { target, .. } => CommandKey::Replicate(id, target),
-        ReplicationTask::Delete { .. } => CommandKey::DeleteContainer(id),
-    }
+            .age(node, now)
+            .is_none_or(|registered| registered < now.saturating_sub(running.started))
 }

@@ -17,6 +17,7 @@ mod paused_datanode;
 mod paused_scm;
 mod preconditions;
 mod reclaim;
+mod redundancy;
 mod security;
 mod shutdown;
 mod startup;

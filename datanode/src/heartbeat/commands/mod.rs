@@ -6,6 +6,7 @@ mod close_pipeline;
 mod create_pipeline;
 mod delete_blocks;
 mod delete_container;
+mod reconcile_container;
 mod replicate_container;
 
 use std::collections::HashSet;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{Command, CommandStatus};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
 
 use crate::error::OpResult;
 use crate::node::Node;
@@ -25,7 +26,6 @@ const MAX_CONCURRENT_DELETIONS: usize = 4;
 /// Runs the commands of one SCM.
 pub(super) struct Commands {
     shared: Arc<Shared>,
-    ordered: mpsc::UnboundedSender<Command>,
 }
 
 struct Shared {
@@ -51,26 +51,14 @@ impl Commands {
             replications: Semaphore::new(replications.max(1)),
             deletions: Semaphore::new(MAX_CONCURRENT_DELETIONS),
         });
-        let (ordered, queue) = mpsc::unbounded_channel();
-        tokio::spawn(run_in_order(shared.clone(), queue));
-        Self { shared, ordered }
+        Self { shared }
     }
 
     /// Starts commands, skipping duplicates of running commands.
     pub(super) fn start(&self, commands: Vec<Command>) {
         for command in commands {
-            if !self.shared.running.lock().insert(command.id) {
-                continue;
-            }
-            match &command.body {
-                // Keep these in order: a pipeline must outlive the container closes that go through its log.
-                Some(Body::CloseContainer(_) | Body::ClosePipeline(_)) => {
-                    // The queue closes only at shutdown.
-                    let _ = self.ordered.send(command);
-                }
-                _ => {
-                    tokio::spawn(self.shared.clone().run(command));
-                }
+            if self.shared.running.lock().insert(command.id) {
+                tokio::spawn(self.shared.clone().run(command));
             }
         }
     }
@@ -85,18 +73,6 @@ impl Commands {
         let mut done = self.shared.done.lock();
         let newer = std::mem::replace(&mut *done, statuses);
         done.extend(newer);
-    }
-}
-
-async fn run_in_order(shared: Arc<Shared>, mut queue: mpsc::UnboundedReceiver<Command>) {
-    let shutdown = shared.node.shutdown.clone();
-    loop {
-        let next = tokio::select! {
-            () = shutdown.cancelled() => return,
-            next = queue.recv() => next,
-        };
-        let Some(command) = next else { return };
-        shared.clone().run(command).await;
     }
 }
 
@@ -139,6 +115,10 @@ impl Shared {
             Some(Body::ReplicateContainer(command)) => {
                 let _permit = self.replications.acquire().await;
                 replicate_container::run(node, command).await?;
+            }
+            Some(Body::ReconcileContainer(command)) => {
+                let _permit = self.replications.acquire().await;
+                reconcile_container::run(node, command).await?;
             }
             None => {
                 return Err(crate::error::OpError::malformed("unknown SCM command"));

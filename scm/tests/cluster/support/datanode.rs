@@ -217,11 +217,12 @@ impl FakeDatanode {
             }
             Body::CloseContainer(close) => {
                 let led = self.pipelines.contains_key(&close.pipeline_id) && !self.no_quorum;
-                let replica = self.containers.get_mut(&close.container_id).unwrap();
-                replica.state = match close.force || led {
-                    true => ReplicaState::ReplicaClosed as i32,
-                    false => ReplicaState::ReplicaQuasiClosed as i32,
-                };
+                if let Some(replica) = self.containers.get_mut(&close.container_id) {
+                    replica.state = match close.force || led {
+                        true => ReplicaState::ReplicaClosed as i32,
+                        false => ReplicaState::ReplicaQuasiClosed as i32,
+                    };
+                }
             }
             Body::DeleteBlocks(delete) => {
                 for tx in delete.transactions {
@@ -234,7 +235,7 @@ impl FakeDatanode {
                 self.containers.remove(&delete.container_id);
             }
             // The test makes the copy, because a fake datanode does not know its peers.
-            Body::ReplicateContainer(_) => {}
+            Body::ReplicateContainer(_) | Body::ReconcileContainer(_) => {}
         }
         self.command_status.push(done);
     }

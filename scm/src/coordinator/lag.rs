@@ -1,0 +1,81 @@
+//! Finds pipeline members that send heartbeats but do not catch up.
+//!
+//! Reports arrive at different times, so replicas of an open container always differ. A member lags if it still lacks
+//! data that another member had a whole period ago.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_proto::space::Room;
+
+use crate::container::Container;
+use crate::container::replicas::Replica;
+use crate::pipeline::Replication;
+use crate::scm::Scm;
+
+/// The time that a member gets to catch up, unless four heartbeats take longer.
+const PERIOD: Duration = Duration::from_secs(10);
+/// How long new pipelines avoid a datanode that has lagged. It closes no further containers meanwhile.
+const PENALTY: Duration = Duration::from_secs(120);
+
+/// All times are monotonic.
+#[derive(Debug, Default)]
+pub(super) struct LagTracker {
+    period_start: Duration,
+    /// The last commit that was complete on some replica at `period_start`.
+    targets: HashMap<ContainerId, u64>,
+    /// When each datanode was found to lag.
+    lagging: HashMap<DatanodeId, Duration>,
+}
+
+impl LagTracker {
+    pub(super) fn lags(&self, node: DatanodeId) -> bool {
+        self.lagging.contains_key(&node)
+    }
+
+    /// At the end of a period, requests the close of the containers in which a member lags.
+    pub(super) fn check(&mut self, scm: &Scm, now: Duration) {
+        let period = PERIOD.max(scm.settings.heartbeat * 4);
+        if now < self.period_start + period {
+            return;
+        }
+        self.period_start = now;
+        self.lagging.retain(|_, since| now < *since + PENALTY);
+        // A close would not help a silent or a full datanode. Other rules replace their pipelines.
+        let could_catch_up = |node| {
+            scm.nodes.age(node, now).is_some_and(|age| age >= period)
+                && scm
+                    .nodes
+                    .silence(node, now)
+                    .is_some_and(|it| it < period / 2)
+                && scm.nodes.room(node) != Room::Full
+        };
+        let targets = std::mem::take(&mut self.targets);
+        for container in open_containers(scm) {
+            let replicas = scm.replicas.of(&container);
+            let target = targets.get(&container.id).copied().unwrap_or(0);
+            for &node in &container.members {
+                let own = replicas.iter().find(|replica| replica.node == node);
+                let lags =
+                    own.map_or(0, Replica::complete_through) < target && could_catch_up(node);
+                if lags && *self.lagging.entry(node).or_insert(now) == now {
+                    tracing::warn!(container = %container.id, %node, "closing a container whose replica does not catch up");
+                    scm.work_queue.request_close(container.id);
+                }
+            }
+            let best = replicas.iter().map(Replica::complete_through).max();
+            self.targets.insert(container.id, best.unwrap_or(0));
+        }
+    }
+}
+
+fn open_containers(scm: &Scm) -> Vec<Arc<Container>> {
+    let model = scm.store.model();
+    let replicated = model
+        .pipelines()
+        .filter(|it| it.replication == Replication::Three);
+    let open = replicated.flat_map(|pipeline| model.open_containers(pipeline.id));
+    open.filter_map(|id| model.container(id).cloned()).collect()
+}

@@ -1,0 +1,140 @@
+//! Chooses how a container with too few good replicas gets another.
+
+use ozone_common::ids::DatanodeId;
+use ozone_proto::scm::ReplicaState;
+
+use super::{FAILED, ReplicationTask, ReplicationView, has_rows, is_damaged};
+use crate::container::LifeCycleState;
+use crate::container::replicas::Replica;
+
+/// Returns the number of tasks of a datanode, or [`FAILED`].
+type Load<'a> = &'a dyn Fn(DatanodeId) -> usize;
+
+impl ReplicationView<'_> {
+    /// Returns the next step for a closed container. In order of preference:
+    ///
+    /// 1. Complete a replica in place, unless it has missed deletions, which are not resent.
+    /// 2. Copy to another datanode.
+    /// 3. Delete a bad replica, so that its datanode can receive a copy.
+    /// 4. Complete any replica in place.
+    pub(super) fn restore(&self, load: Load<'_>) -> Option<ReplicationTask> {
+        let deletions = self
+            .good()
+            .map(|it| it.delete_transaction)
+            .min()
+            .unwrap_or(0);
+        let is_promising = |it: &Replica| {
+            it.delete_transaction >= deletions && load(it.node) != FAILED && self.writable(it.node)
+        };
+        self.reconcile(is_promising, load)
+            .or_else(|| self.copy(self.good(), &[], load))
+            .or_else(|| self.free_target(load))
+            .or_else(|| self.salvage(load))
+            .or_else(|| self.reconcile(|_| true, load))
+    }
+
+    /// Whether a repair may become possible without any change of a replica, because space is freed.
+    pub(super) fn awaits_space(&self) -> bool {
+        let lacks_replica = |id| self.good().all(|replica| replica.node != id);
+        self.container.state == LifeCycleState::Closed
+            && self.is_under_replicated()
+            && self.good().next().is_some()
+            && self
+                .nodes
+                .iter()
+                .any(|node| node.is_writable() && lacks_replica(node.id))
+    }
+
+    /// Picks an `eligible` replica that lacks data or commits which another replica may have.
+    pub(super) fn reconcile(
+        &self,
+        eligible: impl Fn(&Replica) -> bool,
+        load: Load<'_>,
+    ) -> Option<ReplicationTask> {
+        let reachable = || {
+            self.replicas
+                .iter()
+                .filter(|it| has_rows(it) && self.usable(it.node))
+        };
+        let can_gain = |own: &Replica| {
+            let mut peers = reachable().filter(|peer| peer.node != own.node);
+            peers.any(|peer| {
+                is_damaged(own) || (self.is_stale(own) && peer.sequence_id > own.sequence_id)
+            })
+        };
+        let wanting =
+            reachable().filter(|it| eligible(it) && can_gain(it) && !self.is_condemned(it.node));
+        let node = wanting
+            .map(|it| it.node)
+            .min_by_key(|id| (load(*id), *id))?;
+        Some(ReplicationTask::Reconcile { node })
+    }
+
+    fn copy<'r>(
+        &self,
+        sources: impl Iterator<Item = &'r Replica>,
+        excluded: &[DatanodeId],
+        load: Load<'_>,
+    ) -> Option<ReplicationTask> {
+        let source = sources
+            .filter(|it| self.usable(it.node))
+            .min_by_key(|it| (load(it.node), it.node))?;
+        let free = self.nodes.iter().filter(|node| {
+            let holds = self.replicas.iter().any(|replica| replica.node == node.id);
+            node.is_writable() && !holds && node.remaining > source.used_bytes
+        });
+        let free = free.filter(|node| !excluded.contains(&node.id));
+        let target = free.min_by_key(|node| (load(node.id), u64::MAX - node.remaining, node.id))?;
+        Some(ReplicationTask::Copy {
+            source: source.node,
+            target: target.id,
+        })
+    }
+
+    /// Copies the most recent replica of a quasi-closed container if a member is dead or no quorum has a replica.
+    /// Otherwise the container closes once all members have reported.
+    pub(super) fn copy_quasi_closed(&self, load: Load<'_>) -> Option<ReplicationTask> {
+        self.is_stuck().then(|| self.salvage(load))?
+    }
+
+    /// Copies the most recent undamaged replica, although it may lack the last commits.
+    fn salvage(&self, load: Load<'_>) -> Option<ReplicationTask> {
+        if self.has_enough_quasi_closed() || self.good().next().is_some() {
+            return None;
+        }
+        let closed = [
+            ReplicaState::ReplicaQuasiClosed,
+            ReplicaState::ReplicaClosed,
+        ];
+        let whole = || self.replicas.iter().filter(|it| closed.contains(&it.state));
+        let longest = whole().map(|replica| replica.sequence_id).max()?;
+        let sources = || whole().filter(|replica| replica.sequence_id == longest);
+        // A member's own replica may still return, and a copy would cost it its vote.
+        self.copy(sources(), &self.container.members, load)
+            .or_else(|| self.copy(sources(), &[], load))
+    }
+
+    /// Deletes a bad replica on a datanode that has room for a copy, while two good ones answer. A stale replica also
+    /// needs a quorum of the members against it, and an incomplete one must have failed its repair in place.
+    fn free_target(&self, load: Load<'_>) -> Option<ReplicationTask> {
+        let good = || self.lasting().filter(|replica| self.usable(replica.node));
+        if good().count() < self.container.replication.quorum() {
+            return None;
+        }
+        let size = good().map(|replica| replica.used_bytes).max()?;
+        let is_dispensable = |it: &Replica| {
+            if is_damaged(it) {
+                !has_rows(it) || load(it.node) == FAILED
+            } else {
+                self.is_stale(it) && self.is_quorum(good())
+            }
+        };
+        let mut targets = self
+            .replicas
+            .iter()
+            .filter(|it| self.writable(it.node) && self.remaining(it.node) > size);
+        targets
+            .find(|it| is_dispensable(it))
+            .map(|it| ReplicationTask::Delete { node: it.node })
+    }
+}

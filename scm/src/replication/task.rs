@@ -1,0 +1,109 @@
+//! The steps of a repair, and the commands that carry them out.
+
+use std::time::Duration;
+
+use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_proto::scm::{self as wire, command::Body};
+
+use super::{has_rows, is_damaged};
+use crate::container::replicas::Replica;
+use crate::container::{Container, id_to_wire};
+use crate::node::CommandKey;
+use crate::scm::Scm;
+
+/// Delay before a postponed task or a refused deletion is retried.
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// Delay before a failed transfer is retried between the same datanodes.
+const TRANSFER_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// The next repair step for a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReplicationTask {
+    /// Copy the replica on `source` to `target`.
+    Copy {
+        source: DatanodeId,
+        target: DatanodeId,
+    },
+    /// Complete the replica on `node` in place, from all others.
+    Reconcile { node: DatanodeId },
+    /// Delete the replica on `node`.
+    Delete { node: DatanodeId },
+}
+
+impl ReplicationTask {
+    /// Returns the datanodes that take part in the task.
+    pub(super) fn involved(self) -> impl Iterator<Item = DatanodeId> {
+        let target = match self {
+            Self::Copy { target, .. } => Some(target),
+            Self::Reconcile { .. } | Self::Delete { .. } => None,
+        };
+        std::iter::once(self.receiver()).chain(target)
+    }
+
+    /// Returns the datanode that receives the command.
+    pub(super) fn receiver(self) -> DatanodeId {
+        match self {
+            Self::Copy { source, .. } => source,
+            Self::Reconcile { node } | Self::Delete { node } => node,
+        }
+    }
+
+    /// Whether the reported replicas show that the task is complete.
+    pub(super) fn is_done(self, replicas: &[Replica]) -> bool {
+        let on = |id| replicas.iter().find(|replica| replica.node == id);
+        match self {
+            Self::Copy { target, .. } => on(target).is_some(),
+            Self::Reconcile { node } => on(node).is_none_or(|own| {
+                !is_damaged(own) && replicas.iter().all(|it| it.sequence_id <= own.sequence_id)
+            }),
+            Self::Delete { node } => on(node).is_none(),
+        }
+    }
+
+    pub(super) fn retry_delay(self) -> Duration {
+        match self {
+            Self::Copy { .. } | Self::Reconcile { .. } => TRANSFER_RETRY_DELAY,
+            // A datanode that has just returned refuses deletions until it has replayed its logs.
+            Self::Delete { .. } => RETRY_DELAY,
+        }
+    }
+
+    pub(super) fn key(self, id: ContainerId) -> CommandKey {
+        match self {
+            Self::Copy { target, .. } => CommandKey::Replicate(id, target),
+            Self::Reconcile { .. } => CommandKey::Reconcile(id),
+            Self::Delete { .. } => CommandKey::DeleteContainer(id),
+        }
+    }
+
+    pub(super) fn command(self, scm: &Scm, container: &Container) -> Body {
+        let container_id = id_to_wire(container.id);
+        match self {
+            Self::Copy { target, .. } => Body::ReplicateContainer(wire::ReplicateContainer {
+                container_id,
+                target: scm.details(target),
+            }),
+            Self::Reconcile { node } => {
+                let mut peers = scm.replicas.of(container);
+                peers.retain(|it| {
+                    it.node != node && scm.nodes.view(it.node).is_some_and(|it| it.is_usable())
+                });
+                // A whole replica that closed the container goes before one with a longer, unconfirmed tail.
+                peers.sort_by_key(|it| {
+                    let is_final = it.state == wire::ReplicaState::ReplicaClosed
+                        && it.sequence_id >= container.sequence_id;
+                    std::cmp::Reverse((is_final, has_rows(it), it.sequence_id))
+                });
+                let peers = peers.iter().filter_map(|it| scm.details(it.node)).collect();
+                Body::ReconcileContainer(wire::ReconcileContainer {
+                    container_id,
+                    peers,
+                })
+            }
+            Self::Delete { .. } => Body::DeleteContainer(wire::DeleteContainer {
+                container_id,
+                force: true,
+            }),
+        }
+    }
+}
