@@ -167,7 +167,7 @@ impl Create {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
         let address = Address::parse(&self.target.uri)?;
         let (volume, bucket) = address.bucket()?;
-        let replication = self.replication.explicit(shell.config())?;
+        let replication = self.replication.explicit()?;
         let (space, namespace) = (self.quota.space()?, self.quota.namespace()?);
         let client = shell.client(&address).await?;
         let user = &client.caller().user;
@@ -257,7 +257,7 @@ impl Target {
             || CliError::Argument("Replication type and config must be specified.".to_owned());
         let args = BucketArgs {
             default_replication_config: Some(replication_config(
-                options.explicit(shell.config())?.ok_or_else(missing)?,
+                options.explicit()?.ok_or_else(missing)?,
             )),
             ..Default::default()
         };

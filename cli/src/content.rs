@@ -1,7 +1,7 @@
 //! Reads the content of a key sequentially.
 
 use bytes::Bytes;
-use ozone_client::objects::KeyName;
+use ozone_client::objects::{KeyName, Objects};
 use ozone_client::wire::om::KeyInfo;
 use ozone_client::{Client, FileReader};
 
@@ -15,37 +15,27 @@ pub(crate) struct Content {
     key: String,
     pub(crate) info: KeyInfo,
     at: u64,
-    /// `None` for a directory.
-    reader: Option<FileReader>,
+    reader: FileReader,
 }
 
 impl Content {
-    /// Opens a key, which may be a directory: that has no bytes. `display_path` is the name used in error messages.
-    pub(crate) async fn open_any(
+    /// Opens a key. `display_path` is the name used in error messages.
+    pub(crate) async fn open(
         client: &Client,
         name: KeyName<'_>,
         display_path: String,
     ) -> Result<Self> {
-        let (info, reader) = client.objects().read_object(name).await?;
+        let objects: &Objects = client.objects();
+        let (info, reader) = objects.read_object(name).await?;
+        let Some(reader) = reader else {
+            return Err(CliError::NotAFile { key: display_path });
+        };
         Ok(Self {
             key: display_path,
             info,
             at: 0,
             reader,
         })
-    }
-
-    /// Like [`open_any`](Self::open_any), but refuses a directory, whose empty copy would pass for a copy of its files.
-    pub(crate) async fn open(
-        client: &Client,
-        name: KeyName<'_>,
-        display_path: String,
-    ) -> Result<Self> {
-        let content = Self::open_any(client, name, display_path).await?;
-        match content.reader {
-            Some(_) => Ok(content),
-            None => Err(CliError::NotAFile { key: content.key }),
-        }
     }
 
     /// Returns the next buffers, or an empty list at the end.
@@ -55,10 +45,10 @@ impl Content {
             "read past the end of the key"
         );
         let want = (self.info.data_size - self.at).min(READ_SIZE);
-        let Some(reader) = self.reader.as_mut().filter(|_| want > 0) else {
+        if want == 0 {
             return Ok(Vec::new());
-        };
-        let pieces = reader.read_pieces(self.at, want as usize).await?;
+        }
+        let pieces = self.reader.read_pieces(self.at, want as usize).await?;
         if pieces.is_empty() {
             return Err(CliError::ShortRead {
                 key: self.key.clone(),

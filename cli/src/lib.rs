@@ -29,6 +29,7 @@ mod s3_access;
 mod script;
 mod sh;
 mod shell;
+mod single_dash;
 mod snapshot;
 mod table;
 mod tenant;
@@ -46,5 +47,6 @@ pub use replicas::{ComparisonError, ReplicaReport, ReplicaSummary, TableSummary}
 pub use replication::ReplicationView;
 pub use s3::{S3Args, run_s3};
 pub use sh::{ShArgs, run_sh};
+pub use single_dash::expand_options;
 pub use table::format_table;
 pub use tenant::TenantArgs;

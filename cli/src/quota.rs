@@ -10,7 +10,7 @@ use crate::shell::Shell;
 /// The quotas of a volume, bucket or directory.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct QuotaOptions {
-    /// Maximum size of all copies, such as 10GB
+    /// Maximum size of all copies, such as 10GB, 10GiB or 1.5TB
     #[arg(
         long = "space-quota",
         visible_alias = "quota",
@@ -30,9 +30,7 @@ pub(crate) struct QuotaOptions {
 impl QuotaOptions {
     /// Parses the space quota, in bytes.
     pub(crate) fn space(&self) -> Result<Option<i64>> {
-        quota("space", self.space.as_deref(), |text| {
-            parse_size(text).ok().filter(|_| !text.contains('.'))
-        })
+        quota("space", self.space.as_deref(), |text| parse_size(text).ok())
     }
 
     /// Parses the namespace quota, a number of buckets or keys.
@@ -109,9 +107,9 @@ fn quota(
     let Some(text) = text else {
         return Ok(None);
     };
-    let unit = match kind {
-        "space" => ", with a unit such as MB, GB or TB",
-        _ => "",
+    let expected = match kind {
+        "space" => "size, such as 500MB, 10GiB or 1.5TB",
+        _ => "integer",
     };
     match parse(text).and_then(|value| i64::try_from(value).ok()) {
         Some(value) if value > 0 => Ok(Some(value)),
@@ -120,7 +118,7 @@ fn quota(
             "Invalid value for {kind} quota: {text}"
         ))),
         _ => Err(CliError::Argument(format!(
-            "{text} is invalid: a {kind} quota must be a positive integer{unit}"
+            "{text} is invalid: a {kind} quota must be a positive {expected}"
         ))),
     }
 }
@@ -142,6 +140,8 @@ mod tests {
         let quotas = options("10GB", "100");
         assert_eq!(quotas.space().unwrap(), Some(10 << 30));
         assert_eq!(quotas.namespace().unwrap(), Some(100));
+        assert_eq!(options("10GiB", "1").space().unwrap(), Some(10 << 30));
+        assert_eq!(options("1.5TB", "1").space().unwrap(), Some(3 << 39));
         assert_eq!(QuotaOptions::default().space().unwrap(), None);
     }
 
@@ -154,7 +154,7 @@ mod tests {
             let error = quotas.namespace().unwrap_err().to_string();
             assert_eq!(error, format!("Invalid value for namespace quota: {text}"));
         }
-        for text in ["ten", "1.5GB", "1.5", ""] {
+        for text in ["ten", "1.5XB", "1.5", ""] {
             let quotas = options(text, text);
             let wanted = format!("{text} is invalid");
             let error = quotas.space().unwrap_err().to_string();

@@ -1,6 +1,6 @@
 //! Recursive deletion of volumes and buckets.
 
-use std::io::{BufRead, IsTerminal};
+use std::io::BufRead;
 
 use ozone_client::Objects;
 use ozone_client::objects::{BucketName, KeyName, Page};
@@ -34,13 +34,8 @@ impl RecursiveOptions {
         };
         let prompt = format!(
             "This command will delete {kind} recursively.\nThere is no recovery option after using \
-             this command, and {warning}\nEnter 'yes' to proceed': "
+             this command, and {warning}\nEnter 'yes' to proceed: "
         );
-        // Ozone prints the prompt as one line, with `%n` for each break. Scripts skip that line.
-        let prompt = match std::io::stdout().is_terminal() {
-            true => prompt,
-            false => prompt.replace('\n', "%n"),
-        };
         print(prompt.as_bytes()).await?;
         let answer = tokio::task::spawn_blocking(|| {
             let mut line = String::new();

@@ -73,58 +73,41 @@ impl ReplicationOptions {
     /// Sets only the factor, for commands where `-t` has another meaning.
     pub(crate) fn from_factor(replication: Option<String>) -> Self {
         Self {
-            kind: replication.as_ref().map(|_| Kind::Ratis),
+            kind: None,
             replication,
         }
     }
 
-    /// Returns the replication given on the command line, if any. As in Ozone, `--replication` needs a type: from
-    /// `--type`, or from `ozone.replication.type`.
-    pub(crate) fn explicit(&self, config: &Config) -> Result<Option<Replication>> {
-        let replicas = self.replication.as_deref();
-        let kind = match (self.kind, replicas) {
-            (None, None) => return Ok(None),
-            (Some(kind), _) => kind,
-            (None, Some(replicas)) => configured_kind(config)?.ok_or_else(|| {
-                CliError::Argument(format!(
-                    "Replication type must be specified for: {replicas}. Add --type RATIS"
-                ))
-            })?,
-        };
-        replication(kind, replicas).map(Some)
+    /// Returns the replication given on the command line, if any.
+    pub(crate) fn explicit(&self) -> Result<Option<Replication>> {
+        if self.kind.is_none() && self.replication.is_none() {
+            return Ok(None);
+        }
+        let kind = self.kind.unwrap_or(Kind::Ratis);
+        replication(kind, self.replication.as_deref().unwrap_or("THREE")).map(Some)
     }
 
     /// Like `explicit`, but falls back to `ozone.replication` and `ozone.replication.type`.
     pub(crate) fn or_configured(&self, config: &Config) -> Result<Option<Replication>> {
-        if let Some(explicit) = self.explicit(config)? {
+        if let Some(explicit) = self.explicit()? {
             return Ok(Some(explicit));
         }
-        match (
-            configured_kind(config)?,
-            config.get_str("ozone.replication")?,
-        ) {
-            (None, "") => Ok(None),
-            (kind, replicas) => {
-                let replicas = Some(replicas).filter(|it| !it.is_empty());
-                replication(kind.unwrap_or(Kind::Ratis), replicas).map(Some)
-            }
-        }
+        let value = |key| config.get_str(key).map(|v| (!v.is_empty()).then_some(v));
+        let configured = Self {
+            kind: value("ozone.replication.type")?
+                .map(|kind| {
+                    let unknown = |_| unknown_kind(kind, "ozone.replication.type");
+                    Kind::from_str(kind, true).map_err(unknown)
+                })
+                .transpose()
+                .map_err(CliError::Argument)?,
+            replication: value("ozone.replication")?.map(str::to_owned),
+        };
+        configured.explicit()
     }
 }
 
-fn configured_kind(config: &Config) -> Result<Option<Kind>> {
-    const KEY: &str = "ozone.replication.type";
-    match config.get_str(KEY)? {
-        "" => Ok(None),
-        kind => match Kind::from_str(kind, true) {
-            Ok(kind) => Ok(Some(kind)),
-            Err(_) => Err(CliError::Argument(unknown_kind(kind, KEY))),
-        },
-    }
-}
-
-fn replication(kind: Kind, replicas: Option<&str>) -> Result<Replication> {
-    let replicas = replicas.unwrap_or("THREE");
+fn replication(kind: Kind, replicas: &str) -> Result<Replication> {
     let invalid = |why: &str| CliError::Argument(format!("Invalid replication {replicas}: {why}"));
     if kind != Kind::Ratis {
         return Err(invalid(
@@ -182,7 +165,7 @@ mod tests {
     fn the_command_line_wins_over_the_configuration() {
         let plain = Config::default();
         let one = Config::from_pairs([("ozone.replication", "ONE")]).unwrap();
-        let (three, none) = (options(Some(Kind::Ratis), Some("3")), options(None, None));
+        let (three, none) = (options(None, Some("3")), options(None, None));
         assert_eq!(factor(&three, &one), Some(ReplicationFactor::Three));
         assert_eq!(factor(&none, &one), Some(ReplicationFactor::One));
         assert_eq!(factor(&none, &plain), None);
@@ -191,28 +174,14 @@ mod tests {
     }
 
     #[test]
-    fn a_factor_needs_a_type_from_the_command_line_or_the_configuration() {
-        let one = options(None, Some("ONE"));
-        let error = one.explicit(&Config::default()).unwrap_err().to_string();
-        assert!(error.contains("--type RATIS"), "{error}");
-        let typed = Config::from_pairs([("ozone.replication.type", "RATIS")]).unwrap();
-        assert_eq!(factor(&one, &typed), Some(ReplicationFactor::One));
-    }
-
-    #[test]
     fn unsupported_replication_is_rejected() {
-        let plain = Config::default();
-        assert!(
-            options(Some(Kind::Ratis), Some("TWO"))
-                .explicit(&plain)
-                .is_err()
-        );
+        assert!(options(None, Some("TWO")).explicit().is_err());
         let config = Config::from_pairs([("ozone.replication.type", "STANDALONE")]).unwrap();
         let error = options(None, None).or_configured(&config).unwrap_err();
         let error = error.to_string();
         assert!(error.contains("Invalid value 'STANDALONE'"), "{error}");
         let ec = options(Some(Kind::Ec), Some("rs-3-2-1024k"));
-        let error = ec.explicit(&plain).unwrap_err().to_string();
+        let error = ec.explicit().unwrap_err().to_string();
         assert!(error.contains("rs-3-2-1024k"), "{error}");
     }
 

@@ -10,6 +10,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use crate::error::{CliError, EXIT_FAILURE, Result};
 use crate::output::print;
 use crate::sh::{ShArgs, exit, print_stderr, run_command};
+use crate::single_dash::expand_options;
 
 const PROMPT: &[u8] = b"ozone sh> ";
 
@@ -22,7 +23,8 @@ async fn run_line(line: &str, config: &Config) -> bool {
     if words.is_empty() {
         return true;
     }
-    match ShArgs::try_parse_from(["ozone sh".to_owned()].into_iter().chain(words)) {
+    let words = ["ozone sh".to_owned()].into_iter().chain(words);
+    match ShArgs::try_parse_from(expand_options(words.map(Into::into).collect())) {
         Ok(args) => run_command(args, config).await == ExitCode::SUCCESS,
         // Help counts as an error too.
         Err(error) => error.print().is_ok() && !error.use_stderr(),

@@ -1,7 +1,7 @@
 //! Parsing and formatting of sizes and durations for configuration and the command line.
 //!
-//! Size units are powers of 1024 (`KB`, `MB`, `GB`, `TB`, `PB`). Duration units are `ns us ms s m h d`. Both may be
-//! in either case. Only sizes may have a fraction.
+//! Size units are powers of 1024 (`KB`, `MB`, `GB`, `TB`, `PB`, also written `K` or `KiB`). Duration units are
+//! `ns us ms s m h d`. Both may be in either case. Only sizes may have a fraction.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ const NANOS: [(&str, u64); 7] = [
     ("d", 86_400_000_000_000),
 ];
 
-/// Parses `1.5GB`, `256 mb`, `16K` or a bare number of bytes.
+/// Parses `1.5GB`, `256 mb`, `10GiB`, `16K` or a bare number of bytes.
 pub fn parse_size(text: &str) -> Result<u64, UnitError> {
     let bad = || UnitError {
         what: "size",
@@ -47,9 +47,10 @@ pub fn parse_size(text: &str) -> Result<u64, UnitError> {
     if unit.is_empty() {
         return number.parse().map_err(|_| bad());
     }
+    let prefix = unit.strip_suffix("IB").unwrap_or(&unit);
     let shift = SIZE_UNITS
         .iter()
-        .find(|(name, _)| *name == unit || (name.len() == 2 && name[..1] == unit))
+        .find(|(name, _)| *name == unit || (name.len() == 2 && name[..1] == *prefix))
         .map(|(_, shift)| *shift)
         .ok_or_else(bad)?;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
@@ -148,6 +149,7 @@ mod tests {
         assert_eq!(parse_size("16 kb").unwrap(), 16 << 10);
         assert_eq!(parse_size("4M").unwrap(), 4 << 20);
         assert_eq!(parse_size("100TB").unwrap(), 100 << 40);
+        assert_eq!(parse_size("10GiB").unwrap(), 10 << 30);
         assert_eq!(parse_size("77").unwrap(), 77);
         assert_eq!(parse_size("7B").unwrap(), 7);
     }
@@ -156,7 +158,16 @@ mod tests {
     fn fractions_negatives_and_overflow_are_refused() {
         assert_eq!(parse_size("1.5GB").unwrap(), 3 << 29);
         assert_eq!(parse_duration("1H").unwrap(), Duration::from_secs(3600));
-        for text in ["1.5", "1.2.3GB", "-1", "", "GB", "5XB", "99999999999PB"] {
+        for text in [
+            "1.5",
+            "1.2.3GB",
+            "-1",
+            "",
+            "GB",
+            "5XB",
+            "5iB",
+            "99999999999PB",
+        ] {
             assert!(parse_size(text).is_err(), "{text}");
         }
         for text in ["1.5s", "-1", "", "5 weeks", "99999999999999d"] {

@@ -13,7 +13,6 @@ mod target;
 mod usage;
 mod view;
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -134,24 +133,6 @@ impl std::fmt::Display for ServerRole {
             Self::Scm => "scm",
         })
     }
-}
-
-/// Translates the long options that Apache Ozone's `admin` commands write with one dash, which clap cannot parse.
-pub(crate) fn expand_options(mut words: Vec<OsString>) -> Vec<OsString> {
-    const OPTIONS: [(&str, &str); 4] = [
-        ("-host", "--service-host"),
-        ("-id", "--service-id"),
-        ("-nodeid", "--nodeid"),
-        ("-hostname", "--hostname"),
-    ];
-    for word in words.iter_mut().skip_while(|word| *word != "admin") {
-        let text = word.to_string_lossy();
-        let (name, value) = text.split_at(text.find('=').unwrap_or(text.len()));
-        if let Some((_, long)) = OPTIONS.iter().find(|(short, _)| *short == name) {
-            *word = format!("{long}{value}").into();
-        }
-    }
-    words
 }
 
 pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {

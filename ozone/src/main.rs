@@ -145,7 +145,7 @@ fn main() -> ExitCode {
         .get(command_position(&line))
         .cloned()
         .unwrap_or_default();
-    let mut args = match Args::try_parse_from(admin::expand_options(escape_fs_args(line))) {
+    let mut args = match Args::try_parse_from(ozone_cli::expand_options(escape_fs_args(line))) {
         Ok(args) => args,
         Err(error)
             if error.kind() == ErrorKind::InvalidSubcommand

@@ -53,9 +53,14 @@ fn split_options(mut words: Vec<String>) -> (Vec<String>, Vec<String>) {
     (words, rest)
 }
 
-/// Changes ownership to `[owner][:group]`.
+/// Changes ownership to `[owner][:group]`. An owner without an account on this host is more often a typing error than
+/// a user of S3 or of a certificate, so it needs `-byName`.
 pub(super) async fn chown(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
-    let args = CHANGE.parse(words)?;
+    let format = CommandFormat {
+        flags: &["R", "byName"],
+        ..CHANGE
+    };
+    let args = format.parse(words)?;
     let text = args.arguments[0].clone();
     let (owner, group) = match text.split_once(':') {
         Some((owner, group)) => (owner.to_owned(), group.to_owned()),
@@ -64,6 +69,11 @@ pub(super) async fn chown(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     if !is_name(&owner) || !is_name(&group) || (owner.is_empty() && group.is_empty()) {
         let text = format!("'{text}' does not match expected pattern for [owner][:group].");
         return Err(FsError::Argument(text));
+    }
+    if !owner.is_empty() && !args.has("byName") && !has_account(owner.clone()).await {
+        return Err(FsError::Other(format!(
+            "invalid user: {owner}. For a user without an account on this host, add -byName"
+        )));
     }
     change_owner(run, &args.arguments[1..], args.has("R"), (owner, group)).await
 }
@@ -100,6 +110,11 @@ async fn change_owner(
         set.map_err(|error| failed("ownership", item, &error))
     };
     apply_to_all(run, arguments, recursive, change).await
+}
+
+async fn has_account(user: String) -> bool {
+    let id = tokio::task::spawn_blocking(move || ozone_common::caller::user_id(&user));
+    matches!(id.await, Ok(Some(_)))
 }
 
 fn is_name(text: &str) -> bool {

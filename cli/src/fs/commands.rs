@@ -50,8 +50,8 @@ pub(super) const COMMANDS: &[Command] = &[
     ),
     command(
         "chown",
-        "[-R] [OWNER][:[GROUP]] PATH...",
-        "Changes owner and group of a file. -R modifies the files recursively. If only the owner or group is specified then only the owner or group is modified.",
+        "[-R] [-byName] [OWNER][:[GROUP]] PATH...",
+        "Changes owner and group of a file. -R modifies the files recursively. If only the owner or group is specified then only the owner or group is modified. -byName accepts an owner that has no account on this host.",
     ),
     command(
         "concat",

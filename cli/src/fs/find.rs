@@ -60,7 +60,6 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Vec<Term>> {
 }
 
 async fn search(run: &mut Run<'_>, top: Item, terms: &[Term]) -> Result<()> {
-    top.check_recursive_listing()?;
     apply(run, &top, terms).await?;
     if !top.is_directory() {
         return Ok(());

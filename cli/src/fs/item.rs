@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ozone_client::ofs::{FileStatus, Level};
+use ozone_client::ofs::FileStatus;
 
 use super::error::{FsError, Result};
-use super::filesystem::{Cluster, FileSystem};
+use super::filesystem::FileSystem;
 use super::location::{join, name_of, parent_of};
 
 /// A path with its filesystem and status.
@@ -104,27 +104,6 @@ impl Item {
 
     pub(super) fn same_system(&self, other: &Self) -> bool {
         self.system.uri() == other.system.uri()
-    }
-
-    /// Returns the cluster of the item, and the item's level in it.
-    pub(super) fn level(&self) -> Option<(&Cluster, Level)> {
-        match &*self.system {
-            FileSystem::Cluster(cluster) => Some((cluster, cluster.path(&self.path).ok()?.level())),
-            FileSystem::Local => None,
-        }
-    }
-
-    /// Refuses the root and volumes, as Ozone does, so that a slip does not list a whole cluster.
-    pub(super) fn check_recursive_listing(&self) -> Result<()> {
-        let pattern = match self.level() {
-            Some((_, Level::Root)) => "*/*",
-            Some((_, Level::Volume)) => "*",
-            _ => return Ok(()),
-        };
-        Err(FsError::Other(format!(
-            "Recursive list root/volume using ofs is not supported. Instead name the buckets: '{}'",
-            self.child(pattern, None).text
-        )))
     }
 
     pub(super) fn check_not_directory(&self) -> Result<()> {

@@ -1,9 +1,9 @@
 //! `-ls`.
 
-use ozone_client::ofs::{FileStatus, Kind, Level};
+use ozone_client::ofs::{FileStatus, Kind};
 
 use super::display::{local_minute, permission, size};
-use super::error::{BackendError, Result};
+use super::error::Result;
 use super::filesystem::Entries;
 use super::item::Item;
 use super::options::{ANY, CommandFormat};
@@ -87,18 +87,7 @@ pub(super) async fn ls(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
 impl List {
     /// Prints the entry count and the entries of a directory.
     async fn directory(&mut self, run: &mut Run<'_>, dir: Item) -> Result<()> {
-        let mut items = self.sorted(&dir).await?;
-        // As in Ozone, the root shows the user's volumes.
-        if let Some((cluster, Level::Root)) = dir.level() {
-            let volumes = cluster.ofs.callers_volumes().await;
-            let volumes = volumes.map_err(|error| BackendError::from(error).at(&dir.text))?;
-            let all = items.len();
-            items.retain(|item| volumes.contains(item.name()));
-            if items.len() < all {
-                run.remark("ls: the volumes of other users are not shown: use -ls -d '/*'")
-                    .await?;
-            }
-        }
+        let items = self.sorted(&dir).await?;
         if !items.is_empty() && !self.only_paths {
             run.line(&format!("Found {} items", items.len())).await?;
         }
@@ -107,7 +96,6 @@ impl List {
 
     /// Prints a directory recursively. In ascending name order, entries are streamed page by page.
     async fn tree(&mut self, run: &mut Run<'_>, top: Item) -> Result<()> {
-        top.check_recursive_listing()?;
         let mut open = vec![self.group(top).await?];
         while let Some(mut group) = open.pop() {
             let item = match group.next(self).await {
@@ -153,7 +141,7 @@ impl List {
 
     /// Reads all entries of a directory and sorts them as requested.
     async fn sorted(&self, dir: &Item) -> Result<Vec<Item>> {
-        let failed = |error: BackendError| error.at(&dir.text);
+        let failed = |error: super::error::BackendError| error.at(&dir.text);
         let mut entries = dir.system.list(&dir.path).await.map_err(failed)?;
         let mut items = Vec::new();
         loop {

@@ -39,7 +39,7 @@ impl Checksum {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
         let address = self.target.address(shell).await?;
         let (key, client) = (address.key()?, shell.client(&address).await?);
-        let mut content = Content::open_any(client, key, self.target.uri.clone()).await?;
+        let mut content = Content::open(client, key, self.target.uri.clone()).await?;
         let (algorithm, checksum) = match self.combine_mode {
             CombineMode::CompositeCrc if content.info.data_size > 0 => {
                 composite_crc(&mut content).await?

@@ -92,9 +92,7 @@ impl Rewrite {
             || CliError::Argument("Replication type and config must be specified.".to_owned());
         let (key, replication) = (
             address.key()?,
-            self.replication
-                .explicit(shell.config())?
-                .ok_or_else(missing)?,
+            self.replication.explicit()?.ok_or_else(missing)?,
         );
         let client = shell.client(&address).await?;
         let content = Content::open(client, key, self.target.uri.clone()).await?;

@@ -5,7 +5,7 @@ use ozone_client::objects::Page;
 
 use super::view::KeyView;
 use crate::address::Address;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::output::Listing;
 use crate::page::{ListOptions, PAGE_SIZE, Pages};
 use crate::sh::print_stderr;
@@ -31,6 +31,8 @@ struct Walk<'a> {
     left: u64,
     /// Whether more keys exist beyond the limit.
     truncated: bool,
+    /// One array for all buckets.
+    listing: Listing,
 }
 
 impl List {
@@ -44,11 +46,13 @@ impl List {
             snapshot_prefix,
             left: limit,
             truncated: false,
+            listing: Listing::default(),
         };
         match bucket {
             Some(bucket) => walk.bucket(volume, bucket).await?,
             None => walk.volume(volume).await?,
         }
+        walk.listing.end().await?;
         if walk.truncated {
             print_stderr(&format!(
                 "Listing first {limit} entries of the result. Use --length (-l) to override max \
@@ -69,7 +73,11 @@ impl Walk<'_> {
                 buckets.last().map(|b| b.bucket_name.as_str()),
             );
             for bucket in buckets {
-                self.bucket(volume, &bucket.bucket_name).await?;
+                match self.bucket(volume, &bucket.bucket_name).await {
+                    // A dangling link has no keys, nor has a bucket that was deleted meanwhile.
+                    Err(CliError::Client(error)) if error.is_not_found() => {}
+                    listed => listed?,
+                }
                 if self.truncated {
                     return Ok(());
                 }
@@ -78,18 +86,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Prints one array for the bucket, as Apache Ozone does, unless earlier buckets have reached the limit.
-    async fn bucket(&mut self, volume: &str, bucket: &str) -> Result<()> {
-        let (mut listing, is_within_limit) = (Listing::default(), self.left > 0);
-        self.keys(volume, bucket, &mut listing).await?;
-        match is_within_limit {
-            true => listing.end().await,
-            false => Ok(()),
-        }
-    }
-
     /// If the limit is already reached, only checks whether the bucket has a matching key.
-    async fn keys(&mut self, volume: &str, bucket: &str, listing: &mut Listing) -> Result<()> {
+    async fn bucket(&mut self, volume: &str, bucket: &str) -> Result<()> {
         let mut start = match self.options.start.as_str() {
             "" => String::new(),
             start => format!("{}{start}", self.snapshot_prefix),
@@ -110,7 +108,9 @@ impl Walk<'_> {
             }
             start = last.key_name.clone();
             self.left = self.left.saturating_sub(keys.len() as u64);
-            listing.print(keys.into_iter().map(KeyView::from)).await?;
+            self.listing
+                .print(keys.into_iter().map(KeyView::from))
+                .await?;
             self.truncated = more && self.left == 0;
             if !more || self.truncated {
                 return Ok(());

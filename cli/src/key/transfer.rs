@@ -47,7 +47,7 @@ pub(super) async fn get(get: Get, shell: &Shell<'_>) -> Result<()> {
 pub(super) async fn cat(target: &Target, shell: &Shell<'_>) -> Result<()> {
     let address = target.address(shell).await?;
     let (key, client) = (address.key()?, shell.client(&address).await?);
-    let content = Content::open_any(client, key, target.uri.clone()).await?;
+    let content = Content::open(client, key, target.uri.clone()).await?;
     copy(content, &mut tokio::io::stdout(), CliError::Output).await
 }
 

@@ -72,10 +72,6 @@ impl From<KeyInfo> for KeyView {
 impl From<KeyInfo> for KeyDetails {
     fn from(mut info: KeyInfo) -> Self {
         let latest = info.key_location_list.pop();
-        // As in Ozone, only a listing shows the owner of a directory.
-        if !info.is_file() {
-            info.owner_name = None;
-        }
         Self {
             ozone_key_locations: latest.map_or_else(Vec::new, |l| locations(&l.key_locations)),
             generation: info.update_id(),

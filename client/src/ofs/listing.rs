@@ -1,16 +1,13 @@
 //! Paginated directory listings.
 
-use std::collections::HashSet;
-
-use ozone_proto::namespace::{AclEntry, DirRef};
-use ozone_proto::native_acl::{Identity, LIST};
+use ozone_proto::namespace::DirRef;
 
 use super::Ofs;
 use super::error::Result;
 use super::path::OfsPath;
 use super::status::{FileStatus, Kind};
 use crate::namespace::location_of;
-use crate::objects::{BucketName, Page};
+use crate::objects::BucketName;
 
 /// Entries per request.
 const PAGE_SIZE: u32 = 1000;
@@ -23,32 +20,6 @@ pub struct Listing {
     dir: DirRef,
     after: Vec<u8>,
     more: bool,
-}
-
-impl Ofs {
-    /// Returns the names of the volumes that the caller owns, or whose ACL lets the caller list them.
-    pub async fn callers_volumes(&self) -> Result<HashSet<String>> {
-        let caller = self.client.caller();
-        let identity = Identity {
-            user: caller.user.clone(),
-            groups: caller.groups.clone(),
-            ..Identity::default()
-        };
-        let (mut names, mut page) = (HashSet::new(), Page::default());
-        loop {
-            let volumes = self.client.objects().list_volumes(None, &page).await?;
-            let Some(last) = volumes.last() else {
-                return Ok(names);
-            };
-            page.start.clone_from(&last.volume);
-            for volume in volumes {
-                let acl: Vec<_> = volume.volume_acls.iter().map(AclEntry::from).collect();
-                if volume.owner_name == caller.user || identity.granted_by(&acl) & LIST != 0 {
-                    names.insert(volume.volume);
-                }
-            }
-        }
-    }
 }
 
 impl Listing {

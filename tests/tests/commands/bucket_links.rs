@@ -189,13 +189,16 @@ fn a_link_cycle_does_not_break_traversal_and_can_be_removed() {
     let words: Vec<_> = sum.split_whitespace().collect();
     assert_eq!((words[1], words[2]), ("1", "5"), "{sum}");
     assert_eq!(ozone_fs::ok(&cluster, &["-expunge", "-immediate"]), "");
-    let all = ozone_fs::fs_with(&cluster, &["-ls", "-R", "-C", "/vol/*"], b"");
+    let all = ozone_fs::fs_with(&cluster, &["-ls", "-R", "-C", "/vol"], b"");
     let (paths, stderr) = (
         String::from_utf8(all.stdout).unwrap(),
         String::from_utf8(all.stderr).unwrap(),
     );
     assert!(paths.contains("/vol/bucket/f\n"), "{paths}");
-    assert!(stderr.contains("OBJECT_STORE"), "{stderr}");
+    assert!(
+        paths.contains("/vol/objects\n") && stderr.contains("OBJECT_STORE"),
+        "{paths}{stderr}"
+    );
     cluster.sh("bucket delete vol/lna");
     fs::remove_file(cluster.mountpoint().join("vol/lnb")).unwrap();
     assert!(!cluster.sh("bucket list vol").contains("ln"));

@@ -137,19 +137,54 @@ fn dots_in_a_key_are_resolved_in_a_tree_and_kept_in_an_object_store() {
 }
 
 #[test]
-fn a_directory_reads_as_an_empty_key_and_is_never_copied_as_one() {
+fn a_directory_is_never_read_as_an_empty_key() {
     let cluster = Cluster::start(ClusterOptions::default());
     fs::create_dir(cluster.bucket("vol", "bucket").join("dir")).unwrap();
-    assert_eq!(cluster.sh("key cat vol/bucket/dir/"), "");
-    assert_eq!(
-        json(&cluster, "key checksum vol/bucket/dir/")["dataSize"],
-        0
-    );
+    assert_eq!(json(&cluster, "key info vol/bucket/dir/")["owner"], "root");
     let get = format!(
         "key get vol/bucket/dir {}/copy",
         cluster.scratch().display()
     );
-    for copy in [&get, "key cp vol/bucket dir copy"] {
-        assert!(cluster.sh_refused(copy).contains("NOT_A_FILE"));
+    for read in [
+        &get,
+        "key cp vol/bucket dir copy",
+        "key cat vol/bucket/dir/",
+        "key checksum vol/bucket/dir",
+    ] {
+        assert!(cluster.sh_refused(read).contains("NOT_A_FILE"), "{read}");
     }
+}
+
+#[test]
+fn scripts_get_one_json_array_and_may_use_ozones_short_forms() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    cluster.sh("volume create vol --space-quota 1.5TB");
+    assert_eq!(
+        json(&cluster, "volume info vol")["quotaInBytes"],
+        3_u64 << 39
+    );
+    assert_eq!(json(&cluster, "key list vol"), serde_json::json!([]));
+    for bucket in ["one", "two"] {
+        cluster.sh(&format!(
+            "bucket create vol/{bucket} --replication ONE --space-quota 10GiB"
+        ));
+        fs::write(cluster.bucket("vol", bucket).join("key"), "").unwrap();
+    }
+    cluster.sh("bucket link vol/missing vol/dangling");
+    assert_eq!(json(&cluster, "key list vol")[1]["bucketName"], "two");
+
+    cluster.sh("bucket setacl -al user:root:a,user:games:rl vol/one");
+    cluster.succeed(&["sh", "--execute", "bucket addacl -al=user:games:rl vol/two"]);
+    for bucket in ["one", "two"] {
+        let acl = cluster.sh(&format!("bucket getacl --no-json vol/{bucket}"));
+        assert!(acl.contains("user:games:rl"), "{acl}");
+    }
+    let prompt = cluster
+        .ozone(&["sh", "volume", "delete", "-r", "vol"])
+        .stdout;
+    assert!(
+        String::from_utf8(prompt)
+            .unwrap()
+            .contains("recursively.\nThere is")
+    );
 }

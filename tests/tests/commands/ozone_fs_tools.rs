@@ -176,11 +176,17 @@ fn attribute_changes_are_visible_on_the_mount() {
         ),
         "chgrp: changing ownership of '/vol/bucket/dir': invalid group: no-such-group-here\n"
     );
+    let mistyped = refused(&cluster, 1, &["-chown", "gmaes", "/vol/bucket/dir/file"]);
+    assert!(mistyped.contains("invalid user: gmaes"), "{mistyped}");
+    assert_eq!(meta("dir/file").uid(), 12);
     for (owner, uid) in [("games", 5), ("not-on-this-host", u32::MAX - 1)] {
-        ok(&cluster, &["-chown", owner, "/vol/bucket/dir/file"]);
+        ok(
+            &cluster,
+            &["-chown", "-byName", owner, "/vol/bucket/dir/file"],
+        );
         let shown = ok(&cluster, &["-stat", "%u", "/vol/bucket/dir/file"]);
         assert_eq!((shown.trim(), meta("dir/file").uid()), (owner, uid));
-        ok(&cluster, &["-chown", owner, "/vol/bucket"]);
+        ok(&cluster, &["-chown", "-byName", owner, "/vol/bucket"]);
         assert_eq!(ok(&cluster, &["-stat", "%u", "/vol/bucket"]).trim(), owner);
         assert!(ok(&cluster, &["-ls", "/vol"]).contains(owner));
     }
@@ -344,26 +350,21 @@ fn getfacl_prints_named_entries_with_their_effective_rights() {
 }
 
 #[test]
-fn the_root_lists_the_users_volumes_and_only_buckets_are_listed_recursively() {
+fn the_root_lists_all_volumes_and_any_level_is_listed_recursively() {
     let cluster = Cluster::start(ClusterOptions::default());
     fs::write(cluster.bucket("own", "bucket").join("file"), "").unwrap();
     cluster.sh("volume create foreign --user games");
-    cluster.sh("volume create shared --user games");
-    cluster.sh("volume addacl -a user:root:rl shared");
-    assert_eq!(ok(&cluster, &["-ls", "-C", "/"]), "/own\n/shared\n");
+    assert_eq!(ok(&cluster, &["-ls", "-C", "/"]), "/foreign\n/own\n");
     assert_eq!(
         cluster.sh("volume getacl --no-json foreign"),
         "user:games:a,group:games:rl\n"
     );
-    for (command, remedy) in [
-        (&["-ls", "-R", "/own"][..], "'/own/*'"),
-        (&["-find", "/"], "'/*/*'"),
-    ] {
-        let refusal = refused(&cluster, 1, command);
-        assert!(refusal.contains(remedy), "{refusal}");
-    }
     assert_eq!(
-        ok(&cluster, &["-ls", "-R", "-C", "/*/*"]),
+        ok(&cluster, &["-ls", "-R", "-C", "/own"]),
+        "/own/bucket\n/own/bucket/file\n"
+    );
+    assert_eq!(
+        ok(&cluster, &["-find", "/", "-name", "file"]),
         "/own/bucket/file\n"
     );
 }

@@ -80,9 +80,7 @@ fn df_accounts_for_replicas_on_the_same_disk() {
     let three = cluster.bucket("vol", "three");
     succeed(
         &cluster,
-        &[
-            "sh", "bucket", "create", "vol/one", "-t", "RATIS", "-r", "ONE",
-        ],
+        &["sh", "bucket", "create", "vol/one", "-r", "ONE"],
     );
     let one = cluster.mountpoint().join("vol/one");
     let (disk, _) = disk_space(cluster.dir());
