@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# Prints the content, attributes and rights of everything that write.sh stores: `describe.sh BINARY DATA MOUNT`.
+set -euo pipefail
+export LC_ALL=C
+ozone=("$1" --conf "$2/conf/ozone-site.xml")
+cd "$3/vol"
+trees=(tree tree/.snapshot/*) stores=(flat flat/.snapshot/*)
+
+readlink link
+find "${trees[@]}" -mindepth 1 -type d -printf '%p %M %U:%G %T@\n' | sort
+find "${trees[@]}" "${stores[@]}" ! -type d -printf '%p %M %U:%G %n %s %T@ [%l]\n' | sort
+find "${trees[@]}" "${stores[@]}" -type f | sort | xargs sha256sum
+find "${trees[@]}" -mindepth 1 ! -type l | sort | xargs getfattr -d -e hex -m '^(user|system\.posix)'
+{
+  printf 'bucket getacl --no-json vol/%s\n' tree flat
+  printf 'key getacl --no-json vol/%s\n' tree/*/team{,/upload} flat/*/object
+} | "${ozone[@]}" sh --interactive
+printf 'bucket info vol/%s\n' tree flat | "${ozone[@]}" sh --interactive | grep -E '"(used|quotaIn|bucketLayout)'
