@@ -32,7 +32,7 @@ pub(crate) fn run(dir: &Path, sizes: &Sizes) -> Result<()> {
     let [one, three] = ["1", "3"].map(|oms| {
         let mut cluster = Cluster::new(ClusterOptions {
             dir: Some(dir.join(oms)),
-            ..ClusterOptions::default()
+            ..ClusterOptions::single_replica()
         });
         cluster.set_args(&["--oms", oms]);
         cluster.restart();

@@ -30,7 +30,7 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, many: usize) -> Result<()> {
         datanodes: args.datanodes(),
         replication: Some(args.replication.name()),
         dir: Some(dir.join("cluster")),
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let load = cluster.bucket("vol", "load");
     fill(&cluster, &cluster.bucket("vol", "few"), SMALL_BUCKET_FILES)?;

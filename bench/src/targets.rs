@@ -57,7 +57,7 @@ impl Targets {
             datanodes: args.datanodes(),
             replication: Some(args.replication.name()),
             dir: Some(disk.join("cluster")),
-            ..ClusterOptions::default()
+            ..ClusterOptions::single_replica()
         });
         let bucket = cluster.bucket("vol", "bench");
         let floor = Floor::start(&disk.join("memfs"))?;

@@ -11,8 +11,10 @@ use crate::corrupt::find;
 pub struct BlockLocation {
     container: i64,
     local: i64,
-    offset: u64,
-    length: u64,
+    /// The first byte in the block.
+    pub offset: u64,
+    /// The number of bytes.
+    pub length: u64,
 }
 
 impl BlockLocation {
@@ -36,15 +38,25 @@ impl BlockLocation {
             .collect()
     }
 
+    /// The end of the block file's path, from the container's directory on.
+    pub fn path(&self) -> PathBuf {
+        format!("{}/chunks/{}.block", self.container, self.local).into()
+    }
+
     /// Finds the block file under a datanode's data directory.
     pub fn file(&self, data: &Path) -> Option<PathBuf> {
-        let end = format!("{}/chunks/{}.block", self.container, self.local);
+        let end = self.path();
         find(data, &|path| path.ends_with(&end)).pop()
     }
 
     /// Reads this range from a datanode's data directory. Returns `None` if the replica is missing or too short.
     pub fn read(&self, data: &Path) -> Option<Vec<u8>> {
-        let file = File::open(self.file(data)?).ok()?;
+        self.read_file(&self.file(data)?)
+    }
+
+    /// Like [`read`](Self::read), from a block file.
+    pub fn read_file(&self, path: &Path) -> Option<Vec<u8>> {
+        let file = File::open(path).ok()?;
         let length = usize::try_from(self.length).expect("a length");
         let mut content = vec![0; length];
         file.read_exact_at(&mut content, self.offset).ok()?;

@@ -13,6 +13,7 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use crate::daemons::is_mounted;
+use crate::fsck::{FsckOutcome, responds};
 use crate::metrics;
 use crate::panics::assert_no_panic;
 use crate::refused::Refused;
@@ -39,22 +40,34 @@ pub struct ClusterOptions {
     pub environment: Vec<(&'static str, PathBuf)>,
     /// Whether Recon runs.
     pub recon: bool,
+    /// Whether the mount and the gateway call the OM inside the process, instead of over the network.
+    pub local_calls: bool,
 }
 
 impl Default for ClusterOptions {
     fn default() -> Self {
         Self {
-            datanodes: 1,
+            datanodes: 3,
             replication: None,
             sets: Vec::new(),
             dir: None,
             environment: Vec::new(),
             recon: false,
+            local_calls: false,
         }
     }
 }
 
 impl ClusterOptions {
+    /// One datanode and calls inside the process, for tests that are about that setup, or about exact sizes and files.
+    pub fn single_replica() -> Self {
+        Self {
+            datanodes: 1,
+            local_calls: true,
+            ..Self::default()
+        }
+    }
+
     /// Options with which S3 creates filesystem-optimised buckets instead of object stores.
     pub fn with_fso_buckets() -> Self {
         Self {
@@ -64,7 +77,7 @@ impl ClusterOptions {
     }
 }
 
-/// A cluster with a mount. Killed and unmounted on drop.
+/// A cluster with a mount. On drop it must pass fsck if it runs, and is killed and unmounted.
 pub struct Cluster {
     options: ClusterOptions,
     temp: TempDir,
@@ -183,6 +196,7 @@ impl Cluster {
             .arg("--datanodes")
             .arg(self.options.datanodes.to_string());
         command.args((!self.options.recon).then_some("--no-recon"));
+        command.args((!self.options.local_calls).then_some("--no-local-calls"));
         if let Some(replicas) = self.options.replication {
             command.args(["--replication", replicas]);
         }
@@ -377,7 +391,11 @@ pub fn cluster_dir(prefix: &str) -> TempDir {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        let mut fsck = FsckOutcome::default();
         if let Some(mut running) = self.running.take() {
+            if responds(running.child.id()) {
+                fsck = FsckOutcome::of(&self.dir.join("conf/ozone-site.xml"));
+            }
             let _ = running.child.kill();
             let _ = running.child.wait();
         }
@@ -387,6 +405,7 @@ impl Drop for Cluster {
         // Fails harmlessly if nothing is mounted.
         let _ = umount2(&self.mountpoint(), MntFlags::MNT_DETACH);
         assert_no_panic(&self.errors());
+        fsck.assert_clean();
     }
 }
 

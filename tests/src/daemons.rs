@@ -1,7 +1,7 @@
 //! A multi-process cluster, as in production. The servers share one `ozone-site.xml`, and can be killed and restarted
 //! individually.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,6 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cluster::{assert_fuse, binary, cluster_dir, pause, send_signal};
+use crate::fsck::{FsckOutcome, responds};
 use crate::http;
 use crate::panics::assert_no_panic_in;
 use crate::ports::free_ports;
@@ -99,7 +100,7 @@ impl DaemonOptions {
     }
 }
 
-/// The processes of a cluster. Killed and unmounted on drop.
+/// The processes of a cluster. On drop it must pass fsck if all servers run, and is killed and unmounted.
 pub struct Daemons {
     options: DaemonOptions,
     temp: TempDir,
@@ -107,32 +108,70 @@ pub struct Daemons {
     /// Per-datanode ports and directories, because the datanodes share a host.
     datanodes: Vec<Vec<(String, String)>>,
     running: BTreeMap<Daemon, Child>,
+    /// The servers that have been started and not retired.
+    servers: BTreeSet<Daemon>,
 }
 
 impl Daemons {
     /// Writes the site file, without formatting or starting any server.
     pub fn new(options: DaemonOptions) -> Self {
         let temp = cluster_dir("ozone-daemons-");
-        let ports = free_ports(SITE_PORTS.len() + options.datanodes * DATANODE_PORTS.len());
-        let (shared, own) = ports.split_at(SITE_PORTS.len());
-        let site = site_properties(temp.path(), &options, shared);
-        let theirs = options.datanodes_in.as_deref().unwrap_or(temp.path());
-        let datanodes = own
-            .chunks(DATANODE_PORTS.len())
-            .zip(1..)
-            .map(|(ports, n)| datanode_properties(theirs, n, ports))
-            .collect();
+        let site = site_properties(temp.path(), &options, &free_ports(SITE_PORTS.len()));
         fs::create_dir(temp.path().join("mnt")).expect("a mount point");
         fs::create_dir(temp.path().join("logs")).expect("a directory for logs");
-        let cluster = Self {
+        let mut cluster = Self {
             options,
             temp,
             site,
-            datanodes,
+            datanodes: Vec::new(),
             running: BTreeMap::new(),
+            servers: BTreeSet::new(),
         };
+        for _ in 0..cluster.options.datanodes {
+            cluster.add_datanode();
+        }
         cluster.write_site();
         cluster
+    }
+
+    /// Configures a further datanode, and returns its number.
+    pub fn add_datanode(&mut self) -> usize {
+        let parent = self
+            .options
+            .datanodes_in
+            .as_deref()
+            .unwrap_or(self.temp.path());
+        let n = self.datanodes.len() + 1;
+        self.datanodes.push(datanode_properties(
+            parent,
+            n,
+            &free_ports(DATANODE_PORTS.len()),
+        ));
+        n
+    }
+
+    /// Kills a datanode for good. The final fsck must pass without it.
+    pub fn retire_datanode(&mut self, n: usize) {
+        self.kill9(Daemon::Datanode(n));
+        self.servers.remove(&Daemon::Datanode(n));
+    }
+
+    /// Runs fsck, if the test has left all its servers running. The caller knows that an SCM runs.
+    pub(crate) fn final_fsck(&self) -> FsckOutcome {
+        let runs = |daemon| {
+            self.running
+                .get(daemon)
+                .is_some_and(|child| responds(child.id()))
+        };
+        let has_om = self
+            .servers
+            .iter()
+            .any(|daemon| matches!(daemon, Daemon::Om | Daemon::OmNode(_)));
+        if has_om && self.servers.iter().all(runs) && self.options.old_binary.is_none() {
+            FsckOutcome::of(&self.site_file())
+        } else {
+            FsckOutcome::default()
+        }
     }
 
     /// Formats, starts and mounts a cluster.
@@ -320,6 +359,9 @@ impl Daemons {
             .spawn()
             .expect("the binary starts");
         self.running.insert(daemon, child);
+        if !matches!(daemon, Daemon::Mount | Daemon::Recon) {
+            self.servers.insert(daemon);
+        }
     }
 
     /// Runs a process that is expected to fail at startup.
@@ -462,6 +504,10 @@ impl Daemons {
 
 impl Drop for Daemons {
     fn drop(&mut self) {
+        let fsck = self
+            .servers
+            .contains(&Daemon::Scm)
+            .then(|| self.final_fsck());
         if std::thread::panicking() {
             for daemon in self.running.keys() {
                 eprintln!("end of the log of {daemon}:\n{}", self.log_tail(*daemon));
@@ -474,6 +520,7 @@ impl Drop for Daemons {
         // Fails harmlessly if nothing is mounted.
         let _ = umount2(&self.mountpoint(), MntFlags::MNT_DETACH);
         assert_no_panic_in(&self.dir().join("logs"));
+        fsck.unwrap_or_default().assert_clean();
     }
 }
 

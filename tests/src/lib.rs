@@ -14,6 +14,7 @@ pub mod credentials;
 pub mod daemons;
 pub mod doctor;
 pub mod freeze;
+pub mod fsck;
 pub mod http;
 pub mod kdc;
 pub mod memory;

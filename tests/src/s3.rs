@@ -1,5 +1,6 @@
 //! S3 clients: common third-party [`tools`], and a minimal signing client that can also send invalid signatures.
 
+mod gateway;
 mod tools;
 
 use std::io::{Read, Write};
@@ -11,6 +12,7 @@ use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
+pub use self::gateway::Gateway;
 use crate::Cluster;
 
 const TIMEOUT: Duration = Duration::from_secs(60);

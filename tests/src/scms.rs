@@ -245,6 +245,11 @@ impl Scms {
 
 impl Drop for Scms {
     fn drop(&mut self) {
+        let up = self
+            .running
+            .values()
+            .filter(|child| crate::fsck::responds(child.id()));
+        let fsck = (2 * up.count() > ALL.len()).then(|| self.daemons.final_fsck());
         for n in self.running.keys().copied().collect::<Vec<_>>() {
             self.kill9(n);
         }
@@ -256,5 +261,6 @@ impl Drop for Scms {
                 lines[lines.len().saturating_sub(25)..].join("\n")
             );
         }
+        fsck.unwrap_or_default().assert_clean();
     }
 }

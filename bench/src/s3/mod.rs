@@ -79,7 +79,7 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
         datanodes: args.datanodes(),
         replication: Some(args.replication.name()),
         dir: Some(dir.join("cluster")),
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let minio = args.minio.as_deref();
     let minio = minio.map(|binary| Minio::start(binary, &dir.join("minio")));

@@ -64,6 +64,9 @@ pub(crate) struct UpArgs {
     /// Runs no Recon, and so no console. `ozone doctor` still works.
     #[arg(long)]
     no_recon: bool,
+    /// Makes the mount and the S3 gateway call the OM over the network, as they do from another host.
+    #[arg(long)]
+    no_local_calls: bool,
 }
 
 /// Creates the cluster directory if it is missing.
@@ -122,7 +125,13 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<(), String> {
     }
     let config = shared_config(&args, &config, &plan)?;
     let mount_target = check_mount(&args).await?;
-    let mut cluster = start::start(&plan.dir, &config, (&plan.ports, plan.counts)).await?;
+    let mut cluster = start::start(
+        &plan.dir,
+        &config,
+        (&plan.ports, plan.counts),
+        !args.no_local_calls,
+    )
+    .await?;
     let ReadyState {
         warning,
         mounted,

@@ -93,13 +93,17 @@ pub(super) async fn start(
     dir: &Path,
     config: &Config,
     nodes: (&Ports, Counts),
+    local_calls: bool,
 ) -> Result<Cluster, String> {
     check_om_layout(dir, config).await?;
     let mut servers = Servers::default();
     let started = async {
         let config = servers.start(dir, config, nodes).await?;
         write_site_file(dir, &config).await?;
-        Ok((start_gateway(&config, &servers.oms).await?, config))
+        Ok((
+            start_gateway(&config, &servers.oms, local_calls).await?,
+            config,
+        ))
     };
     match started.await {
         Ok(((client, s3), config)) => Ok(Cluster {
@@ -136,7 +140,11 @@ async fn write_site_file(dir: &Path, config: &Config) -> Result<(), String> {
 }
 
 /// Connects the client of this process and starts the S3 gateway on it.
-async fn start_gateway(config: &Config, oms: &[OmServer]) -> Result<(Client, S3Server), String> {
+async fn start_gateway(
+    config: &Config,
+    oms: &[OmServer],
+    local_calls: bool,
+) -> Result<(Client, S3Server), String> {
     let mut client = ClientConfig::from_config(config).map_err(|e| e.to_string())?;
     client.om = oms
         .iter()
@@ -144,6 +152,7 @@ async fn start_gateway(config: &Config, oms: &[OmServer]) -> Result<(Client, S3S
         .collect();
     // With TLS, the client's rights follow from the certificate of its connection.
     if let [only] = oms
+        && local_calls
         && !tls_enabled(config).map_err(|e| e.to_string())?
     {
         client.local_om = Some(LocalOm(only.service()));

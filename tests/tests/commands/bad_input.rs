@@ -38,7 +38,7 @@ fn log_in(dir: &Path) -> PathBuf {
 
 #[test]
 fn a_second_process_on_the_same_directory_is_refused() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let second = cluster.up().output().unwrap();
     let refused = Refused {
         code: second.status.code(),
@@ -56,7 +56,7 @@ fn a_second_process_on_the_same_directory_is_refused() {
 fn an_unknown_key_is_refused_with_a_suggestion() {
     let mut cluster = Cluster::new(ClusterOptions {
         sets: vec!["ozone.om.adress=x".to_owned()],
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let refused = refusal(&mut cluster);
     assert_refused(&refused, &["ozone.om.adress", "ozone.om.address?"]);
@@ -64,7 +64,7 @@ fn an_unknown_key_is_refused_with_a_suggestion() {
 
 #[test]
 fn a_mount_point_with_files_in_it_is_refused() {
-    let mut cluster = Cluster::new(ClusterOptions::default());
+    let mut cluster = Cluster::new(ClusterOptions::single_replica());
     fs::write(cluster.mountpoint().join("precious"), "").unwrap();
     let mountpoint = cluster.mountpoint().display().to_string();
     assert_refused(
@@ -78,14 +78,14 @@ fn a_mount_point_with_files_in_it_is_refused() {
 fn three_replicas_on_one_datanode_are_refused() {
     let mut cluster = Cluster::new(ClusterOptions {
         replication: Some("THREE"),
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     assert_refused(&refusal(&mut cluster), &["THREE", "--datanodes 3"]);
 }
 
 #[test]
 fn a_damaged_block_is_an_error_and_never_wrong_bytes() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let file = cluster.bucket("vol", "bucket").join("f");
     let content = bytes(3, 3 << 20);
     write_durably(&file, &content).unwrap();
@@ -110,7 +110,7 @@ fn reads_fail_over_from_a_corrupt_replica() {
     let mut cluster = Cluster::start(ClusterOptions {
         datanodes: 3,
         replication: Some("THREE"),
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let file = cluster.bucket("vol", "bucket").join("f");
     let content = bytes(3, 3 << 20);
@@ -140,7 +140,7 @@ fn reads_fail_over_from_a_corrupt_replica() {
 
 /// Starts a cluster and adds entries to each server's Raft log.
 fn with_logs() -> (Cluster, PathBuf, Vec<u8>) {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let file = cluster.bucket("vol", "bucket").join("f");
     // Too large to be stored inline.
     let content = bytes(9, 1 << 20);

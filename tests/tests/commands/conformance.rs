@@ -23,7 +23,7 @@ fn listed_rows(page: &str) -> BTreeSet<&str> {
 fn only_the_documented_commands_differ_from_apache_ozone() {
     let cluster = Cluster::start(ClusterOptions {
         sets: vec!["ozone.om.snapshot.diff.job.default.wait.time=1m".to_owned()],
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance");
     let (om, ozone) = (cluster.om_address(), binary());

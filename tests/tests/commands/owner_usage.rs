@@ -42,7 +42,7 @@ fn owners(cluster: &Cluster, line: &str) -> Value {
 
 #[test]
 fn the_usage_of_users_and_groups_follows_writes_owners_and_deletions() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let dir = cluster.bucket("vol", "tree").join("dir");
     let uid = User::from_name("games").unwrap().unwrap().uid.as_raw();
     let gid = Group::from_name("staff").unwrap().unwrap().gid.as_raw();

@@ -8,7 +8,7 @@ use ozone_tests::{Cluster, ClusterOptions};
 
 #[test]
 fn a_quota_is_named_before_and_after_it_is_reached_and_the_named_command_raises_it() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let (doctor, bucket) = (cluster.doctor(), cluster.bucket("vol", "bucket"));
     cluster.sh("bucket setquota --namespace-quota 10 --space-quota 1000B vol/bucket");
     (0..9).for_each(|n| write_durably(&bucket.join(n.to_string()), b"").unwrap());
@@ -30,7 +30,7 @@ fn a_quota_is_named_before_and_after_it_is_reached_and_the_named_command_raises_
 
 #[test]
 fn a_snapshot_that_holds_most_of_the_space_is_deleted_by_the_named_command() {
-    let mut cluster = Cluster::new(ClusterOptions::default());
+    let mut cluster = Cluster::new(ClusterOptions::single_replica());
     cluster.set("ozone.block.deleting.service.interval=1s");
     // The finding must end with the snapshot, and not pass on to the other one until the blocks are reclaimed.
     cluster.set("ozone.snapshot.deleting.service.interval=1h");
@@ -52,7 +52,7 @@ fn a_snapshot_that_holds_most_of_the_space_is_deleted_by_the_named_command() {
 
 #[test]
 fn an_abandoned_multipart_upload_is_named_until_it_is_aborted() {
-    let mut cluster = Cluster::new(ClusterOptions::default());
+    let mut cluster = Cluster::new(ClusterOptions::single_replica());
     cluster.set("ozone.om.open.mpu.expire.threshold=8s");
     cluster.restart();
     let (doctor, s3) = (cluster.doctor(), S3::of(&cluster, "root"));

@@ -34,6 +34,27 @@ use workloads::Workload;
 const TIMEOUT: Duration = Duration::from_secs(180);
 const WORKERS: usize = 6;
 
+/// The number of rounds whose search has reached its bound. They prove nothing, so at most a tenth may be.
+#[derive(Default)]
+struct Undecided(usize);
+
+impl Undecided {
+    /// A short run goes on up to this many rounds, because a few rounds cannot show a share of a tenth.
+    const SAMPLE: usize = 30;
+
+    fn needs_more_than(&self, rounds: usize) -> bool {
+        (rounds + 1..=Self::SAMPLE).contains(&(10 * self.0))
+    }
+
+    fn assert_rare_in(&self, rounds: usize) {
+        assert!(
+            10 * self.0 <= rounds,
+            "{} of {rounds} rounds are undecided",
+            self.0
+        );
+    }
+}
+
 /// The number of calls that failed, by error.
 fn errors(history: &History) -> BTreeMap<&str, usize> {
     let mut errors = BTreeMap::new();
@@ -60,7 +81,11 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
     let mut fixture = Fixture::start(mounts);
     let mut workers = [(); WORKERS].map(|()| Worker::start());
     let (mut rounds, mut recorded, mut explained, mut violations) = (0, 0, 0, 0);
-    while rounds < number("ROUNDS", Workload::ALL.len()) || Instant::now() < end {
+    let mut undecided = Undecided::default();
+    while rounds < number("ROUNDS", Workload::ALL.len())
+        || Instant::now() < end
+        || undecided.needs_more_than(rounds)
+    {
         rounds += 1;
         let plan = planner.plan(&mut rng);
         let now = time::OffsetDateTime::now_utc().time();
@@ -88,7 +113,10 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
                 explained += results;
                 println!("  {calls} calls, {results} results explained, errors {errors:?}");
             }
-            Verdict::Undecided => println!("  {calls} calls, undecided, errors {errors:?}"),
+            Verdict::Undecided => {
+                undecided.0 += 1;
+                println!("  {calls} calls, undecided, errors {errors:?}");
+            }
             Verdict::Violation(counterexample) => {
                 println!(
                     "  VIOLATION (lease fault at {:?}): {counterexample}",
@@ -106,6 +134,7 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
     println!("{rounds} rounds, {recorded} calls, {explained} results explained");
     assert_eq!(violations, 0, "histories that are not linearizable");
     assert!(explained > 0, "no result was checked");
+    undecided.assert_rare_in(rounds);
 }
 
 #[test]

@@ -115,7 +115,7 @@ fn random_writes_have_bounded_write_amplification() {
     let disk = PowerDisk::new();
     let mut cluster = Cluster::start(ClusterOptions {
         dir: Some(disk.path().join("data")),
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let path = cluster.bucket("vol", "random").join("file");
     let len = 128 * MIB;

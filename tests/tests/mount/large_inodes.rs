@@ -20,7 +20,7 @@ for name in names:
 
 #[test]
 fn buffered_changes_of_large_inodes_are_committed_once() {
-    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let mut daemons = Daemons::start(DaemonOptions::default());
     let dir = daemons.bucket("vol", "bucket");
     let writer = Command::new("python3")
         .args(["-c", WRITER])

@@ -27,7 +27,7 @@ fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 #[test]
 fn writes_during_a_long_om_outage_are_committed_afterwards() {
-    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let mut daemons = Daemons::start(DaemonOptions::default());
     let path = daemons.bucket("vol", "bucket").join("f");
     let bytes = content::bytes(1, 3 << 20);
     let source = daemons.dir().join("source");
@@ -69,7 +69,7 @@ fn writes_during_a_long_om_outage_are_committed_afterwards() {
 fn an_open_file_stays_readable_while_the_om_is_down() {
     // Too large to be stored inline, and too small for passthrough.
     const SIZE: usize = 100 << 10;
-    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let mut daemons = Daemons::start(DaemonOptions::default());
     let path = daemons.bucket("vol", "bucket").join("f");
     let bytes = content::bytes(1, SIZE);
     write_durably(&path, &bytes).unwrap();
@@ -96,10 +96,10 @@ fn an_open_file_stays_readable_while_the_om_is_down() {
 
 #[test]
 fn a_mount_waits_for_its_om_while_another_cluster_uses_the_address() {
-    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let mut daemons = Daemons::start(DaemonOptions::default());
     let path = daemons.bucket("vol", "bucket").join("f");
     write_durably(&path, b"before").unwrap();
-    let mut other = Daemons::new(DaemonOptions::single_replica());
+    let mut other = Daemons::new(DaemonOptions::default());
     other.copy_properties_from(&daemons, &["ozone.om.address"]);
     daemons.kill9(Daemon::Om);
     other.start_servers();
@@ -139,7 +139,7 @@ fn soft_mount(daemons: &Daemons, at: &Path) -> Child {
 
 #[test]
 fn a_soft_mount_times_out_during_an_om_outage_and_recovers() {
-    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let mut daemons = Daemons::start(DaemonOptions::default());
     daemons.bucket("vol", "bucket");
     let at = daemons.dir().join("soft");
     let mut mount = soft_mount(&daemons, &at);
@@ -210,7 +210,7 @@ fn a_queued_file_survives_the_expiry_of_the_session_that_uploaded_it() {
 
 /// Replaces a file of `size` bytes across a session expiry, until the mount's log shows the intended race.
 fn replace_until_logged(size: usize, message: &str) {
-    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let mut daemons = Daemons::start(DaemonOptions::default());
     let (bucket, bytes) = (daemons.bucket("vol", "bucket"), content::bytes(1, size));
     let mut dirs = (0..).map(|n| bucket.join(n.to_string()));
     wait_for(2 * TIMEOUT, || {

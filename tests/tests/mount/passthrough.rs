@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts a cluster with one replica, so that the verified replica is also the backing file. Returns it with a bucket.
 pub(crate) fn single_replica() -> (Cluster, PathBuf) {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let bucket = cluster.bucket("vol", "bucket");
     (cluster, bucket)
 }
@@ -328,7 +328,7 @@ fn a_reader_sees_punched_holes_and_extensions() {
 
 #[test]
 fn writing_a_key_does_not_change_a_copy_that_shares_its_block() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let s3 = S3::of(&cluster, "bilbo");
     let bucket = cluster.bucket("s3v", "bucket");
     let bytes = create_verified(&bucket.join("one"), 11);
@@ -390,7 +390,7 @@ fn concurrent_stats_do_not_hide_writes_from_another_mount() {
 fn writes_to_a_shared_block_are_visible_and_corrupt_no_replica() {
     let cluster = Cluster::start(ClusterOptions {
         datanodes: 3,
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let bucket = cluster.bucket("vol", "bucket");
     let second = cluster.mount_again();

@@ -50,7 +50,7 @@ fn fill(path: &Path, piece: usize) -> u64 {
 
 #[test]
 fn the_write_that_exceeds_a_quota_fails_itself_although_most_are_buffered() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let bucket = cluster.bucket("vol", "bucket");
     // The mount still buffers these bytes when the quota is set.
     let mut early = File::create(bucket.join("early")).unwrap();
@@ -84,7 +84,7 @@ fn the_write_that_exceeds_a_quota_fails_itself_although_most_are_buffered() {
 
 #[test]
 fn the_create_that_exceeds_a_quota_fails_itself_in_a_delegated_bucket() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let bucket = cluster.bucket("vol", "bucket");
     cluster.sh("bucket setquota vol/bucket --namespace-quota 2000");
     cluster.await_delegation(&bucket);
@@ -119,7 +119,7 @@ fn the_create_that_exceeds_a_quota_fails_itself_in_a_delegated_bucket() {
 
 #[test]
 fn the_reservation_of_a_stopped_mount_ends_with_its_session() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let bucket = cluster.bucket("vol", "bucket");
     cluster.sh("bucket setquota vol/bucket --space-quota 16MB");
     let other = cluster.mount_again();
@@ -189,7 +189,7 @@ fn a_directory_quota_holds_on_every_interface() {
 
 #[test]
 fn a_volume_quota_bounds_the_quotas_and_the_number_of_its_buckets() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     cluster.sh("volume create vol --space-quota 10GB --namespace-quota 2");
     cluster.sh("bucket create vol/six --space-quota 6GB");
     cluster.sh("bucket link vol/six vol/link");
@@ -259,7 +259,7 @@ fn a_volume_quota_bounds_the_quotas_and_the_number_of_its_buckets() {
 
 #[test]
 fn a_recount_corrects_nothing_after_random_changes_and_a_crash() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let (bucket, mut rng) = (cluster.bucket("vol", "bucket"), rng());
     cluster.sh("bucket setquota vol/bucket --space-quota 1GB --namespace-quota 10000");
     for _ in 0..2 {
@@ -290,7 +290,7 @@ fn object_store(cluster: &Cluster, quota: &str) -> std::path::PathBuf {
 
 #[test]
 fn in_an_object_store_the_write_or_create_that_exceeds_a_quota_fails_itself() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let store = object_store(&cluster, "");
     // The quota arrives during this upload.
     let mut early = File::create(store.join("early")).unwrap();
@@ -330,7 +330,7 @@ fn in_an_object_store_the_write_or_create_that_exceeds_a_quota_fails_itself() {
 
 #[test]
 fn the_bytes_of_an_open_file_in_an_object_store_keep_their_quota_from_other_writers() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let store = object_store(&cluster, "--space-quota 4MB");
     let other = cluster.mount_again();
     let elsewhere = other.path().join("vol/store");
@@ -353,7 +353,7 @@ fn the_bytes_of_an_open_file_in_an_object_store_keep_their_quota_from_other_writ
 
 #[test]
 fn a_stopped_mount_loses_the_quota_of_its_uploads_but_not_a_small_file_that_still_fits() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let store = object_store(&cluster, "--space-quota 1MB");
     let other = cluster.mount_again();
     let [closed, mut continued] = ["closed", "continued"].map(|name| {

@@ -68,7 +68,7 @@ fn is_block(path: &Path) -> bool {
 
 #[test]
 fn a_long_stream_is_written_and_read_by_short_circuit() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let path = cluster.bucket("vol", "bucket").join("f");
     let expected = LENGTH - RPC_PREFIX;
     let write_it = || create_synced(&path, 1);
@@ -100,7 +100,7 @@ fn a_long_stream_is_written_and_read_by_short_circuit() {
 
 #[test]
 fn short_circuit_writes_work_with_any_write_size() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let bucket = cluster.bucket("vol", "bucket");
     for piece in [10 << 10, 100_000, MIB - 48, 3 * MIB + 1] {
         let path = bucket.join(format!("f{piece}"));
@@ -131,7 +131,7 @@ fn fsynced_short_circuit_writes_survive_power_cuts() {
     let disk = PowerDisk::new();
     let mut cluster = Cluster::start(ClusterOptions {
         dir: Some(disk.path().join("data")),
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let bucket = cluster.bucket("vol", "bucket");
     let bytes = content::bytes(2, 2 * LENGTH);
@@ -166,7 +166,7 @@ fn fsynced_short_circuit_writes_survive_power_cuts() {
 
 #[test]
 fn short_circuit_reads_detect_corruption() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let path = cluster.bucket("vol", "bucket").join("f");
     let bytes = create_synced(&path, 3);
     cluster.stop();
@@ -216,7 +216,7 @@ fn enospc_during_a_stream_preserves_fsynced_data() {
     let mut cluster = Cluster::start(ClusterOptions {
         dir: Some(disk.path().join("data")),
         sets: vec!["hdds.datanode.volume.min.free.space=96MB".to_owned()],
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let path = cluster.bucket("vol", "bucket").join("f");
     let bytes = create_synced(&path, 4);

@@ -2,67 +2,15 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ozone_tests::content::bytes;
-use ozone_tests::ports::free_ports;
-use ozone_tests::s3::{Request, S3};
-use ozone_tests::wait::wait_for;
+use ozone_tests::s3::{Gateway, Request, S3};
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
-
-/// A standalone gateway process.
-struct Gateway {
-    child: Child,
-    s3: S3,
-}
-
-impl Gateway {
-    fn start(daemons: &Daemons) -> Self {
-        let endpoint = format!("127.0.0.1:{}", free_ports(1)[0]);
-        let address = format!("ozone.s3g.http-address={endpoint}");
-        let child = daemons
-            .command(&["s3g", "--set", &address])
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
-        let secret = "secret of the tests";
-        daemons.succeed(&["s3", "setsecret", "-u", "bilbo", "-s", secret]);
-        let s3 = S3 {
-            endpoint,
-            id: "bilbo".to_owned(),
-            secret: secret.to_owned(),
-        };
-        let gateway = Self { child, s3 };
-        wait_for(TIMEOUT, || {
-            gateway
-                .listens()
-                .then_some(())
-                .ok_or_else(|| "the gateway is not listening".to_owned())
-        });
-        gateway
-    }
-
-    fn listens(&self) -> bool {
-        TcpStream::connect(&self.s3.endpoint).is_ok()
-    }
-
-    fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.child.id()).unwrap();
-        kill(Pid::from_raw(pid), signal).unwrap();
-    }
-}
-
-impl Drop for Gateway {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
 
 /// A PUT with `Expect: 100-continue`, whose body is sent separately.
 struct Put {
@@ -118,9 +66,9 @@ impl Put {
 
 #[test]
 fn shutdown_completes_fully_received_requests() {
-    let mut daemons = Daemons::new(DaemonOptions::single_replica());
+    let mut daemons = Daemons::new(DaemonOptions::default());
     daemons.start_servers();
-    let mut gateway = Gateway::start(&daemons);
+    let mut gateway = Gateway::start(&daemons, "bilbo");
     let s3 = gateway.s3.clone();
     assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     let mut put = Put::begin(&s3, "/bucket/key", &[], b"hello");
@@ -137,7 +85,7 @@ fn shutdown_completes_fully_received_requests() {
     kill(om, Signal::SIGCONT).unwrap();
     assert_eq!(put.line(), "HTTP/1.1 200 OK");
     assert!(gateway.child.wait().unwrap().success());
-    let next = Gateway::start(&daemons);
+    let next = Gateway::start(&daemons, "bilbo");
     assert_eq!(next.s3.call("GET", "/bucket/key", b"").body, b"hello");
     assert_eq!(next.s3.call("GET", "/bucket/unsent", b"").status, 404);
 }

@@ -24,7 +24,7 @@ fn on_disk(disk: &PowerDisk) -> ClusterOptions {
     ClusterOptions {
         dir: Some(disk.path().join("data")),
         sets: vec![RESERVE.to_owned(), GRACE.to_owned()],
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     }
 }
 

@@ -11,7 +11,7 @@ use ozone_tests::{Cluster, ClusterOptions, Refused};
 
 #[test]
 fn a_missing_om_database_prevents_startup_until_it_is_restored() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let path = cluster.bucket("vol", "bucket").join("f");
     fs::write(&path, "content").unwrap();
     cluster.stop();
@@ -33,7 +33,7 @@ fn a_missing_om_database_prevents_startup_until_it_is_restored() {
 #[test]
 fn http_is_restricted_to_loopback_without_security() {
     for key in ["ozone.om.http-address", "ozone.scm.http-address"] {
-        let mut cluster = Cluster::new(ClusterOptions::default());
+        let mut cluster = Cluster::new(ClusterOptions::single_replica());
         cluster.set(&format!("{key}=0.0.0.0:0"));
         let refused = cluster.try_start().expect_err("a refusal");
         assert_refused(&refused, &[key, "0.0.0.0:0", "ozone.security.enabled"]);

@@ -14,7 +14,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn shutdown_completes_when_the_last_open_file_is_closed() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let path = cluster.bucket("vol", "bucket").join("f");
     fs::write(&path, "content").unwrap();
     let used = File::open(&path).unwrap();
@@ -49,7 +49,7 @@ fn a_cluster_exits_on_disk_failure_and_recovers_with_the_disk() {
     let disk = PowerDisk::new();
     let mut cluster = Cluster::start(ClusterOptions {
         dir: Some(disk.path().join("data")),
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let bucket = cluster.bucket("vol", "bucket");
     let write = |name: &str| write_durably(&bucket.join(name), b"content");

@@ -38,7 +38,7 @@ fn names(dir: &Path) -> Vec<String> {
 
 #[test]
 fn startup_removes_probe_leftovers_and_keeps_user_volumes() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     assert!(names(&cluster.mountpoint()).is_empty());
     let kept = ["ozone-up-probe", "ozone-up-probe-00112233445566ff"];
     for volume in kept {
@@ -65,7 +65,7 @@ fn a_start_that_fails_records_no_ports() {
     let taken = TcpListener::bind(address).unwrap();
     let mut cluster = Cluster::new(ClusterOptions {
         sets: vec![format!("ozone.om.address={}:{}", address.0, address.1)],
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let refused = cluster.try_start().expect_err("a refusal");
     assert_refused(&refused, &["ozone.om.address", "--auto-ports"]);
@@ -81,7 +81,7 @@ fn a_start_that_fails_records_no_ports() {
 fn auto_ports_replaces_recorded_ports_that_are_in_use() {
     let mut cluster = Cluster::start(ClusterOptions {
         datanodes: 3,
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let file = cluster.bucket("vol", "bucket").join("file");
     fs::write(&file, vec![7; 1 << 20]).unwrap();
@@ -110,7 +110,7 @@ fn auto_ports_replaces_recorded_ports_that_are_in_use() {
 fn restarting_with_fewer_datanodes_is_refused() {
     let mut cluster = Cluster::start(ClusterOptions {
         datanodes: 3,
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     cluster.stop();
     let dir = cluster.dir().to_str().unwrap();
@@ -120,7 +120,7 @@ fn restarting_with_fewer_datanodes_is_refused() {
 
 #[test]
 fn a_missing_datanode_directory_is_not_silently_recreated() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let file = cluster.bucket("vol", "bucket").join("f");
     fs::write(&file, vec![7; 1 << 20]).unwrap();
     cluster.stop();
@@ -145,7 +145,7 @@ fn pipeline_log(cluster: &Cluster) -> PathBuf {
 
 #[test]
 fn a_failed_start_names_the_corrupt_pipeline_log() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     for n in 0..5 {
         let file = cluster.bucket("vol", "bucket").join(format!("f{n}"));
         write_durably(&file, &[7; 1 << 20]).unwrap();
@@ -162,7 +162,7 @@ fn a_failed_start_names_the_corrupt_pipeline_log() {
 fn one_corrupt_pipeline_log_of_three_is_reported_and_tolerated() {
     let mut cluster = Cluster::start(ClusterOptions {
         datanodes: 3,
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let file = cluster.bucket("vol", "bucket").join("file");
     write_durably(&file, &[7; 1 << 20]).unwrap();
@@ -233,7 +233,7 @@ fn an_unusable_directory_is_reported_with_its_key() {
 
 #[test]
 fn a_missing_raft_log_prevents_startup_without_data_loss() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     let file = cluster.bucket("vol", "bucket").join("file");
     let written = fs::File::create(&file).unwrap();
     std::io::Write::write_all(&mut &written, &vec![7; 1 << 20]).unwrap();
@@ -265,7 +265,7 @@ fn a_missing_raft_log_prevents_startup_without_data_loss() {
 
 #[test]
 fn a_log_without_its_segments_is_refused_at_once() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     cluster.bucket("vol", "bucket");
     cluster.kill9();
     let is_segment = |path: &Path| {
@@ -299,7 +299,7 @@ fn a_malformed_configuration_file_is_refused() {
 
 #[test]
 fn mounting_a_non_om_address_reports_the_address() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let ports = fs::read_to_string(cluster.dir().join("ports.properties")).unwrap();
     let port = ports
         .lines()
@@ -311,7 +311,7 @@ fn mounting_a_non_om_address_reports_the_address() {
 
 #[test]
 fn make_up_tolerates_the_stale_mount_of_a_killed_cluster() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     cluster.kill9();
     let set = |key: &str, value: &Path| format!("{key}={}", value.display());
     let created = Command::new("make")
@@ -329,7 +329,7 @@ fn make_up_tolerates_the_stale_mount_of_a_killed_cluster() {
 
 #[test]
 fn a_late_startup_failure_shuts_down_cleanly() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     cluster.stop();
     let before = cluster.log().len();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();

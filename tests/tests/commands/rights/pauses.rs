@@ -22,7 +22,7 @@ const READS: [&str; 3] = [
 fn start() -> Daemons {
     let options = DaemonOptions {
         properties: vec![("ozone.acl.enabled", "true")],
-        ..DaemonOptions::single_replica()
+        ..DaemonOptions::default()
     };
     let mut cluster = Daemons::with_oms(options, 3);
     fs::set_permissions(cluster.dir(), Permissions::from_mode(0o755)).unwrap();

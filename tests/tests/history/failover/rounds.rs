@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ozone_tests::content::{number, rng};
+use ozone_tests::fsck::FsckOutcome;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -176,6 +177,7 @@ impl Stage {
             ledger.verify(&mut own).unwrap();
         }
         self.cluster.assert_equal_replicas();
+        FsckOutcome::by(self.cluster.command(&[])).assert_clean();
         println!("{operations} operations of ledger clients verified");
     }
 }
@@ -242,9 +244,10 @@ fn programs_only_pause_while_leaders_fail() {
     let mut stage = Stage::start(minutes == 0, &mut rng);
     let mut workers = [(); WORKERS].map(|()| Worker::start());
     let start = Instant::now();
-    let (mut rounds, mut explained, mut undecided) = (0, 0, 0);
+    let (mut rounds, mut explained, mut undecided) = (0, 0, crate::Undecided::default());
     while rounds < number("ROUNDS", faults.cards().len())
         || start.elapsed().as_secs() < 60 * minutes
+        || undecided.needs_more_than(rounds)
     {
         rounds += 1;
         let (name, began) = (faults.draw(&mut rng), Instant::now());
@@ -286,7 +289,7 @@ fn programs_only_pause_while_leaders_fail() {
         }
         match verdict {
             Verdict::Linearizable(results) => explained += results,
-            Verdict::Undecided => undecided += 1,
+            Verdict::Undecided => undecided.0 += 1,
             Verdict::Violation(counterexample) => panic!("not linearizable: {counterexample}"),
         }
         assert_eq!(errors, BTreeMap::new(), "programs have seen errors");
@@ -295,12 +298,10 @@ fn programs_only_pause_while_leaders_fail() {
         }
     }
     println!(
-        "{rounds} rounds, {explained} results explained, {undecided} rounds undecided\n{}",
-        stage.pauses
+        "{rounds} rounds, {explained} results explained, {} rounds undecided\n{}",
+        undecided.0, stage.pauses
     );
     stage.verify();
-    assert!(
-        explained > 0 && undecided <= rounds / 3,
-        "too few results were checked"
-    );
+    assert!(explained > 0, "no result was checked");
+    undecided.assert_rare_in(rounds);
 }

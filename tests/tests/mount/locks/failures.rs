@@ -63,7 +63,7 @@ fn a_paused_mount_loses_its_locks_and_its_writes_are_fenced() {
 
 #[test]
 fn locks_and_waiters_survive_kill_9_of_the_om() {
-    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let mut daemons = Daemons::start(DaemonOptions::default());
     let om = daemons.property("ozone.om.address");
     let second = SecondMount::start(om, tempfile::tempdir().unwrap(), "rw");
     let pairs = KINDS.map(|kind| {

@@ -185,7 +185,7 @@ const KILL: End<'static> = ("kill -9", &Cluster::kill9);
 
 #[test]
 fn fsynced_data_survives_kill() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
     survive(&mut cluster, start_writers, rounds(8), KILL);
 }
 
@@ -231,7 +231,7 @@ fn survive_power_cuts(options: ClusterOptions, load: Load, rounds: impl Iterator
 
 #[test]
 fn fsynced_data_survives_power_cuts() {
-    survive_power_cuts(ClusterOptions::default(), start_writers, rounds(6));
+    survive_power_cuts(ClusterOptions::single_replica(), start_writers, rounds(6));
 }
 
 /// All replicas lose power, so each must fsync before it counts towards the quorum.

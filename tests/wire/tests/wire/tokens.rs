@@ -25,7 +25,7 @@ const EXPIRY_TIMEOUT: Duration = Duration::from_secs(30);
 fn cluster(expiry: &str) -> Cluster {
     let cluster = Cluster::start(ClusterOptions {
         sets: vec![format!("hdds.block.token.expiry.time={expiry}")],
-        ..ClusterOptions::default()
+        ..ClusterOptions::single_replica()
     });
     let bucket = cluster.bucket("vol", "bucket");
     for (seed, name) in [(1, "one"), (2, "two")] {

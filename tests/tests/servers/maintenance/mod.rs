@@ -1,0 +1,119 @@
+//! The maintenance drill: an operator changes disks and datanodes under load, and goes on as soon as the doctor says
+//! "healthy". At that moment the disks must hold three good copies of all data from before the step.
+//!
+//! docs/maintenance-drill.md has the options.
+
+mod disk;
+mod fleet;
+mod oracle;
+mod steps;
+mod writers;
+
+use std::sync::atomic::AtomicBool;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ozone_tests::content::{number, rng};
+use ozone_tests::s3::Gateway;
+use ozone_tests::wait::{SetOnDrop, wait_for};
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+
+use fleet::Fleet;
+use oracle::Oracle;
+use steps::Step;
+use writers::Writers;
+
+const TIMEOUT: Duration = Duration::from_secs(180);
+/// Writes that must succeed before the first step, and while a disk is full or unmounted.
+const WRITES: u64 = 10;
+
+struct Drill<'a> {
+    fleet: &'a mut Fleet,
+    writers: &'a Writers,
+    oracle: Oracle,
+    rng: StdRng,
+}
+
+impl Drill<'_> {
+    /// Asks the doctor. Panics if it says "healthy" and the disks disagree.
+    fn diagnose(&mut self) -> Result<(), String> {
+        self.writers.assert_no_failure();
+        self.fleet.daemons.assert_running();
+        let output = self.fleet.daemons.ozone(&["doctor"]);
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if !output.status.success() {
+            return Err(said);
+        }
+        let faults = self.fleet.while_paused(|| self.oracle.faults(self.fleet));
+        assert!(
+            faults.is_empty(),
+            "{} ranges lack copies: {:#?}\nThe doctor said: {said}",
+            faults.len(),
+            &faults[..faults.len().min(5)]
+        );
+        Ok(())
+    }
+
+    fn await_healthy(&mut self) {
+        wait_for(TIMEOUT, || self.diagnose());
+    }
+
+    /// Waits for further writes. The doctor need not say "healthy" meanwhile, but must be right if it does.
+    fn await_writes(&mut self) {
+        let wanted = self.writers.count() + WRITES;
+        wait_for(TIMEOUT, || {
+            let said = self.diagnose();
+            (self.writers.count() >= wanted)
+                .then_some(())
+                .ok_or(format!("the writers hang: {said:?}"))
+        });
+    }
+
+    fn run(&mut self) {
+        self.await_writes();
+        self.await_healthy();
+        let mut deck = Vec::new();
+        for n in 1..=number("STEPS", 6) {
+            if deck.is_empty() {
+                deck = Step::selected();
+                deck.shuffle(&mut self.rng);
+            }
+            self.writers.delete_some();
+            self.oracle
+                .expect(&self.fleet.daemons, self.writers.acknowledged());
+            let start = Instant::now();
+            print!("step {n} at {}: ", time::OffsetDateTime::now_utc().time());
+            self.take(deck.pop().unwrap());
+            self.await_healthy();
+            println!(
+                "  healthy after {:.1?}, {} ranges checked",
+                start.elapsed(),
+                self.oracle.ranges().count()
+            );
+        }
+    }
+}
+
+#[test]
+fn maintenance_that_waits_for_healthy_never_leaves_fewer_than_three_copies() {
+    let mut fleet = Fleet::start();
+    let gateway = Gateway::start(&fleet.daemons, "root");
+    let writers = Writers::new(&fleet.daemons, gateway.s3.clone());
+    let stop = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _stop = SetOnDrop(&stop);
+        scope.spawn(|| writers.append_on_mount(&stop));
+        scope.spawn(|| writers.put_by_s3(&stop));
+        Drill {
+            fleet: &mut fleet,
+            writers: &writers,
+            oracle: Oracle::default(),
+            rng: rng(),
+        }
+        .run();
+    });
+    writers.assert_no_failure();
+    writers.verify_all();
+    println!("{} acknowledged writes", writers.count());
+}
