@@ -27,6 +27,7 @@ mod ops;
 mod options;
 mod peer;
 mod pipeline;
+mod probe;
 mod repair;
 mod rows;
 mod scanner;

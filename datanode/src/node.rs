@@ -39,6 +39,8 @@ impl Traffic {
 }
 
 pub(crate) struct Node {
+    /// In ms since the epoch.
+    pub(crate) started_ms: u64,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) uuid: Uuid,
     pub(crate) containers: Arc<ContainerSet>,
@@ -158,6 +160,12 @@ impl Node {
     /// Triggers an immediate heartbeat.
     pub(crate) fn trigger_heartbeat(&self) {
         self.heartbeat_trigger.send_modify(|count| *count += 1);
+    }
+
+    /// Triggers a heartbeat, and returns a number that only heartbeats collected after this call reach.
+    pub(crate) fn heartbeat_ticket(&self) -> u64 {
+        self.trigger_heartbeat();
+        *self.heartbeat_trigger.borrow()
     }
 
     /// Wakes the repair worker to fetch missing data.

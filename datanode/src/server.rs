@@ -11,6 +11,7 @@ use ozone_kv::BlockCache;
 use ozone_proto::address::HTTP_PORT;
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::XceiverClientProtocolServiceServer;
 use ozone_proto::hdds::{DatanodeDetailsProto, Port};
+use ozone_proto::monitor::datanode_monitor_service_server::DatanodeMonitorServiceServer;
 use ozone_proto::scm::datanode_peer_service_server::DatanodePeerServiceServer;
 use ozone_raft::{ChannelConnect, HostConfig, RaftHost};
 use ozone_rpc::channel::Channels;
@@ -34,6 +35,7 @@ use crate::node::Node;
 use crate::options::{CLIENT_KEY, DatanodeOptions, HTTP_KEY, PEER_KEY, Settings};
 use crate::peer::{CLIENT_PORT, PEER_PORT, PeerService, Peers};
 use crate::pipeline::{PipelineStore, Pipelines};
+use crate::probe::ProbeService;
 use crate::repair::{self, Repairer};
 use crate::scanner::Scanner;
 use crate::security;
@@ -129,7 +131,6 @@ impl DatanodeServer {
                 channels: Channels::new(options.net.clone(), transport.client.clone()),
                 transport,
                 interval: settings.heartbeat,
-                started_ms: node.clock.wall_ms(),
                 revision: options.revision,
                 fill_rate_window: settings.fill_rate_window,
                 full_report_interval: settings.full_report,
@@ -255,6 +256,7 @@ async fn build_node(
     let (store, logs) = (Arc::new(store), settings.log_dir.clone());
     let tokens = Arc::new(Tokens::new(options.clock.clone()));
     Ok(Arc::new(Node {
+        started_ms: options.clock.wall_ms(),
         traffic: Arc::default(),
         uuid,
         containers: Arc::default(),
@@ -381,10 +383,14 @@ fn serve(
         .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
     let commands = InterceptedService::new(commands, guard(BLOCK_CALLERS));
     let peers = InterceptedService::new(peers, guard(&[Role::Datanode]));
+    let probes = DatanodeMonitorServiceServer::new(ProbeService(node.clone()));
+    let probes = InterceptedService::new(probes, guard(&[Role::Scm]));
     let raft = node.pipelines.host().service();
     let raft = InterceptedService::new(raft, guard(&[Role::Datanode]));
     (
-        listeners.client.serve(Routes::new(commands)),
+        listeners
+            .client
+            .serve(Routes::new(commands).add_service(probes)),
         listeners.peer.serve(Routes::new(peers).add_service(raft)),
     )
 }

@@ -6,6 +6,7 @@ mod container;
 mod datanode;
 mod drain;
 mod node_json;
+mod ok_to_stop;
 mod pipeline;
 mod safemode;
 mod scm;
@@ -44,7 +45,7 @@ enum AdminCommand {
     #[command(name = "containerbalancer")]
     ContainerBalancer(OnScm<balancer::Command>),
     /// Lists datanodes, and takes them out of service.
-    Datanode(OnScm<datanode::Command>),
+    Datanode(OnScm<DatanodeCommand>),
     /// Lists, creates and closes pipelines.
     Pipeline(OnScm<pipeline::Command>),
     /// Lists the datanodes by health or by location.
@@ -68,6 +69,14 @@ enum AdminCommand {
     Safemode(safemode::SafeModeArgs),
     /// Administers the Storage Container Managers.
     Scm(scm::ScmAdminArgs),
+}
+
+#[derive(Subcommand)]
+enum DatanodeCommand {
+    #[command(flatten)]
+    Manage(datanode::Command),
+    /// Checks that all data stays readable and writable if these datanodes stop now.
+    OkToStop(ok_to_stop::OkToStopArgs),
 }
 
 /// A group of commands that SCM's leader answers.
@@ -140,7 +149,23 @@ pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
         AdminCommand::Cert(cert) => run_cert(cert, config).await,
         AdminCommand::Container(args) => args.run(config, container::run).await,
         AdminCommand::ContainerBalancer(args) => args.run(config, balancer::run).await,
-        AdminCommand::Datanode(args) => args.run(config, datanode::run).await,
+        AdminCommand::Datanode(OnScm {
+            target,
+            json,
+            command,
+        }) => match command {
+            DatanodeCommand::Manage(command) => {
+                let args = OnScm {
+                    target,
+                    json,
+                    command,
+                };
+                args.run(config, datanode::run).await
+            }
+            DatanodeCommand::OkToStop(args) => {
+                return ok_to_stop::run(args, &target, config, json).await;
+            }
+        },
         AdminCommand::Pipeline(args) => args.run(config, pipeline::run).await,
         AdminCommand::PrintTopology { target, args } => {
             datanode::print_topology(args, &target, config).await

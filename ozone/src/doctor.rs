@@ -2,12 +2,11 @@
 
 use std::fmt::Display;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Args;
 use ozone_client::ClientConfig;
 use ozone_common::config::Config;
-use ozone_recon::cluster::{Observation, Probe};
+use ozone_recon::cluster::{Freshness, Observation, Probe};
 use ozone_recon::doctor::{Diagnosis, Finding, Severity};
 
 use crate::daemon::{blocking, text};
@@ -21,12 +20,12 @@ const ADDRESS_KEYS: [[&str; 2]; 2] = [
     ["ozone.om.address", "ozone.om.service.ids"],
     ["ozone.scm.client.address", "ozone.scm.service.ids"],
 ];
-const SCAN_SECONDS: u32 = 60;
 
 /// Arguments of `ozone doctor`.
 #[derive(Args)]
 #[command(
-    after_help = "Exit code: 0 healthy or only notices, 1 warning, 2 critical, 3 the check itself has failed."
+    after_help = "Healthy means that the datanodes have just confirmed all copies of the data, and that all servers follow.\n\
+                  Exit code: 0 healthy or only notices, 1 warning, 2 critical, 3 the check itself has failed."
 )]
 pub(crate) struct DoctorArgs {
     /// Prints JSON.
@@ -42,8 +41,8 @@ pub(crate) async fn probe(config: Config) -> Result<Probe, String> {
 }
 
 /// Fails if the servers refuse the caller.
-pub(crate) async fn observe(probe: &Probe) -> Result<Observation, String> {
-    let seen = probe.observe().await;
+pub(crate) async fn observe(probe: &Probe, freshness: Freshness) -> Result<Observation, String> {
+    let seen = probe.examine(freshness).await;
     match seen.denial() {
         Some(denial) => Err(format!(
             "the servers refuse this caller, which needs the security settings of the cluster and an administrator's certificate: {denial}"
@@ -71,20 +70,6 @@ pub(crate) fn unknown(error: impl Display) -> ExitCode {
     ExitCode::from(UNKNOWN)
 }
 
-/// SCM needs more than one report's time to visit millions of containers.
-async fn observe_all(probe: &Probe) -> Result<Observation, String> {
-    for _ in 0..SCAN_SECONDS {
-        let seen = observe(probe).await?;
-        if seen.scm().is_none_or(|scm| scm.containers.is_some()) {
-            return Ok(seen);
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    Err(format!(
-        "SCM has not checked its containers within {SCAN_SECONDS} s: try again"
-    ))
-}
-
 fn paragraph(finding: &Finding) -> String {
     let Finding {
         rule,
@@ -104,7 +89,7 @@ pub(crate) async fn run(args: &DoctorArgs, config: Config) -> ExitCode {
     let is_configured = |keys: &[&str; 2]| keys.iter().any(|key| config.is_set(key));
     let unset = ADDRESS_KEYS.iter().find(|keys| !is_configured(keys));
     let diagnosed = async {
-        let diagnosis = Diagnosis::of(&observe_all(&probe(config).await?).await?);
+        let diagnosis = Diagnosis::of(&observe(&probe(config).await?, Freshness::New).await?);
         if let (Some([key, _]), Some(Severity::Critical)) = (unset, diagnosis.severity()) {
             eprintln!(
                 "ozone: {key} has its default value. For another cluster, set OZONE_CONF_DIR (for `ozone up`: DIR/conf)."
@@ -114,7 +99,7 @@ pub(crate) async fn run(args: &DoctorArgs, config: Config) -> ExitCode {
         output::either(
             args.json,
             diagnosis.to_json(),
-            format_args!("{}{findings}", diagnosis.summary),
+            format_args!("{}\n{}{findings}", diagnosis.summary, diagnosis.tolerance),
         )?;
         Ok::<_, String>(diagnosis.severity())
     };

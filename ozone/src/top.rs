@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use ozone_common::config::Config;
 use ozone_common::units::{parse_duration, rounded_duration, rounded_size};
-use ozone_recon::cluster::{Meter, Observation, Rates, Task};
+use ozone_recon::cluster::{Freshness, Meter, Observation, Rates, Task};
 use ozone_recon::doctor::Diagnosis;
 
 use crate::doctor::{observe, probe};
@@ -140,7 +140,7 @@ fn frame(seen: &Observation, rates: &Rates) -> String {
 
 pub(crate) async fn run(args: &TopArgs, config: Config) -> Result<(), String> {
     let (probe, mut meter) = (probe(config).await?, Meter::default());
-    meter.update(&observe(&probe).await?);
+    meter.update(&observe(&probe, Freshness::Recent).await?);
     let clear = if std::io::stdout().is_terminal() {
         CLEAR
     } else {
@@ -148,7 +148,7 @@ pub(crate) async fn run(args: &TopArgs, config: Config) -> Result<(), String> {
     };
     for _ in 0..args.iterations.unwrap_or(u64::MAX) {
         tokio::time::sleep(args.delay.max(Duration::from_secs(1))).await;
-        let seen = observe(&probe).await?;
+        let seen = observe(&probe, Freshness::Recent).await?;
         output::line(format_args!(
             "{clear}{}\n",
             frame(&seen, &meter.update(&seen))

@@ -11,13 +11,15 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Meter, Observation, Probe, Rates, Service};
+use crate::cluster::{Freshness, Meter, Observation, Probe, Rates, Service};
 use crate::doctor::{Diagnosis, Severity, rule_names};
 use crate::history::History;
 use crate::mirror::Mirror;
 
 /// With the time of a round, this keeps Recon within a second of the servers.
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// A survey calls every datanode, so it is rare unless the findings are requested.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -127,7 +129,19 @@ impl Recon {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        tokio::join!(oms, scms, mirror, self.sample());
+        let surveys = async {
+            loop {
+                self.survey().await;
+                let has_survey = self.seen().survey().is_some();
+                sleep(if has_survey {
+                    SURVEY_INTERVAL
+                } else {
+                    POLL_INTERVAL
+                })
+                .await;
+            }
+        };
+        tokio::join!(oms, scms, mirror, surveys, self.sample());
     }
 
     pub(crate) async fn observe_oms(&self) {
@@ -138,6 +152,15 @@ impl Recon {
     pub(crate) async fn observe_scms(&self) {
         let scms = self.probe.scms().await;
         self.seen.lock().scms = Arc::new(scms);
+    }
+
+    /// Renews the count of copies, and the reports that the datanodes have sent for it.
+    pub(crate) async fn survey(&self) {
+        let survey = self.probe.survey(&self.seen(), Freshness::Recent).await;
+        if survey.is_ok() {
+            self.observe_scms().await;
+        }
+        self.seen.lock().survey = Some(survey);
     }
 
     /// Brings the copy of the namespace up to date, or records why it cannot.

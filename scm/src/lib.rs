@@ -42,6 +42,7 @@ mod service;
 mod settings;
 mod setup;
 mod state_machine;
+mod survey;
 mod tables;
 mod transport;
 

@@ -49,6 +49,7 @@ pub(crate) struct Host {
 pub(crate) struct Scm {
     pub(crate) identity: Identity,
     pub(crate) host: Host,
+    pub(crate) surveys: crate::survey::Surveys,
     /// Connections to the other SCMs.
     pub(crate) channels: Channels,
     pub(crate) settings: Settings,

@@ -298,6 +298,7 @@ impl ScmServer {
             rng: options.rng.clone(),
             log: Log::new(group),
             nodes: Nodes::new(settings.health_timeouts, first_command, uptime),
+            surveys: crate::survey::Surveys::new(options.net.clone()),
             replicas: Replicas::default(),
             reports: PipelineReports::default(),
             safemode: SafeMode::new(settings.safemode),

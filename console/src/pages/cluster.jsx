@@ -64,14 +64,14 @@ function Disk({ location, failure, stalled, storage: { capacity, free, blocks } 
 }
 
 function Datanode({ node }) {
-  const isSilent = node.silent && node.state === 'HEALTHY';
+  const doubt = node.silent ? 'Silent' : node.probeFailure && 'Unreachable';
   const button = (label, open) => <Button kind="small" aria-label={`${label}: ${node.address}`} onClick={() => open(node)}>{label}</Button>;
   return (
     <article class="card node">
       <div class="card-head">
         <h3>{node.address}</h3>
         <div class="buttons">
-          {isSilent ? <Badge tone="warning">Silent</Badge> : <State of={node.state} />}
+          {doubt && node.state === 'HEALTHY' ? <Badge tone="warning">{doubt}</Badge> : <State of={node.state} />}
           {node.opState !== 'IN_SERVICE' && <State of={node.opState} otherwise="notice" />}
         </div>
       </div>
@@ -108,16 +108,22 @@ const PIPELINES = [
   ['Open containers', (pipeline) => number(pipeline.containers), 'number'],
   ['Age', (pipeline) => duration(pipeline.duration), 'number'],
 ];
+function copies({ actualReplicaCount: actual, expectedReplicaCount: expected }) {
+  if (actual == null) return 'No data';
+  const text = `${actual} of ${expected}`;
+  return actual < expected ? <Badge tone={actual ? 'warning' : 'critical'}>{text}</Badge> : text;
+}
 const CONTAINERS = [
   ['Container', (container) => <strong>#{container.ContainerID}</strong>],
   ['State', (container) => <State of={container.state} />],
+  ['Copies', copies, 'number'],
   ['Blocks of files', (container) => number(container.NumberOfKeys), 'number'],
   ['Size', (container) => size(container.usedBytes), 'number'],
 ];
 const UNHEALTHY = [
   ['Container', (container) => <strong>#{container.containerID}</strong>],
   ['Health', (container) => [container.containerState].flat().map((state) => <State of={state} otherwise="warning" />)],
-  ['Copies', (container) => `${container.actualReplicaCount} of ${container.expectedReplicaCount}`, 'number'],
+  ['Copies', copies, 'number'],
   ['Blocks of files', (container) => number(container.keys), 'number'],
 ];
 

@@ -45,6 +45,7 @@ function State({ findings: { data, error }, totals }) {
       <span class="state-mark"><Icon name={isFine ? 'check' : data || error ? 'alert' : 'pulse'} /></span>
       <div>
         <h1 aria-live={isFine ? 'off' : 'polite'}>{summary}</h1>
+        <p>{(!error && data?.survivesSummary) || '\u00a0'}</p>
         <p class="muted">
           {totals ? `${counted(totals.keys, 'file')} in ${counted(totals.buckets, 'bucket')} of ${counted(totals.volumes, 'volume')}` : '\u00a0'}
         </p>

@@ -63,7 +63,6 @@ pub(crate) struct Heartbeats {
     pub(crate) details: DatanodeDetailsProto,
     pub(crate) transport: ozone_security::tls::Transport,
     pub(crate) interval: Duration,
-    pub(crate) started_ms: u64,
     pub(crate) revision: &'static str,
     pub(crate) fill_rate_window: Duration,
     pub(crate) full_report_interval: Duration,
@@ -239,6 +238,7 @@ impl Endpoint {
     async fn heartbeat(&mut self) -> Result<Duration, Failure> {
         let shared = self.shared.clone();
         let node = &shared.node;
+        let ticket = *node.heartbeat_trigger.borrow();
         let now = node.clock.monotonic();
         // A volume failure affects all containers on the volume, so it triggers a full report.
         let failures = node
@@ -267,7 +267,7 @@ impl Endpoint {
             pipeline_actions: node.pipelines.actions(),
             close_containers,
             known_secret_keys_version: self.keys_version,
-            report: Some(report::datanode(&shared)),
+            report: Some(report::datanode(&shared, ticket)),
             incarnation: self.incarnation,
             sequence: self.next_number(),
         };

@@ -91,7 +91,7 @@ async fn storage(node: Arc<Node>) -> Vec<StorageReport> {
 }
 
 /// Describes the datanode from memory.
-pub(super) fn datanode(heartbeats: &Heartbeats) -> DatanodeReport {
+pub(super) fn datanode(heartbeats: &Heartbeats, heartbeat_ticket: u64) -> DatanodeReport {
     let Heartbeats {
         node,
         transport,
@@ -110,7 +110,8 @@ pub(super) fn datanode(heartbeats: &Heartbeats) -> DatanodeReport {
         read_bytes: node.traffic.read.load(Ordering::Relaxed),
         written_bytes: node.traffic.written.load(Ordering::Relaxed),
         log_bytes: node.traffic.log_bytes.load(Ordering::Relaxed),
-        started_ms: heartbeats.started_ms,
+        started_ms: node.started_ms,
+        heartbeat_ticket,
         revision: heartbeats.revision.to_owned(),
         layout_version: crate::layout::LAYOUT_VERSION,
         stalled: stalled
@@ -125,7 +126,7 @@ pub(super) async fn all_containers(node: &Arc<Node>) -> (u64, Vec<ContainerRepli
     (count, node.containers.report_all())
 }
 
-/// Returns the change counter, and reports of the containers that are open or changed after `seen`.
+/// Returns the change counter, and reports of the containers that accept commits or changed after `seen`.
 pub(super) async fn changed_containers(
     node: &Arc<Node>,
     seen: u64,

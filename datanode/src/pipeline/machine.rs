@@ -199,6 +199,7 @@ impl PipelineStateMachine {
             .collect::<OpResult<_>>()?;
         let local = commit.local_id;
         let was_full = container.is_full();
+        let is_first = container.counters().bcsid == 0;
         let done = container.commit(&Commit {
             local,
             size: commit.size,
@@ -212,7 +213,7 @@ impl PipelineStateMachine {
         if done.incomplete {
             node.trigger_repair();
         }
-        if container.is_full() && !was_full {
+        if is_first || (container.is_full() && !was_full) {
             node.containers.mark_changed(container.id());
         }
         Ok(success(done.length, done.bcsid))

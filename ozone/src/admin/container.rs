@@ -42,6 +42,20 @@ const HEALTH_STATES: [&str; 16] = [
     "QUASI_CLOSED_STUCK_OVER_REPLICATED",
     "QUASI_CLOSED_STUCK_MISSING",
 ];
+/// The problems that SCM reports, the worst first.
+const BY_HARM: [&str; 11] = [
+    "MISSING",
+    "QUASI_CLOSED_STUCK_MISSING",
+    "UNHEALTHY_UNDER_REPLICATED",
+    "UNHEALTHY",
+    "UNHEALTHY_OVER_REPLICATED",
+    "QUASI_CLOSED_STUCK_UNDER_REPLICATED",
+    "UNDER_REPLICATED",
+    "OPEN_UNHEALTHY",
+    "QUASI_CLOSED_STUCK",
+    "QUASI_CLOSED_STUCK_OVER_REPLICATED",
+    "OVER_REPLICATED",
+];
 /// Containers in one request.
 const PAGE_SIZE: u32 = 4096;
 
@@ -331,10 +345,10 @@ async fn report(admin: &Admin) -> Result<(), String> {
             ids.join(", ")
         )
     }));
+    let worst = BY_HARM.into_iter().find(|name| group(name).1.count > 0);
     let json = json!({
         "sampleLimit": report.sample_limit,
-        // Ozone prints the initial value of a field that only its SCM sets.
-        "containerHealthState": "HEALTHY",
+        "containerHealthState": worst.unwrap_or("HEALTHY"),
         "reportTimeStamp": report.time_ms,
         "stats": states.iter().chain(&health).map(|(name, sample)| (*name, sample.count)).collect::<Value>(),
         "samples": problems().map(|(name, sample)| (*name, sample.ids.clone())).collect::<Value>(),

@@ -165,6 +165,7 @@ impl Node {
     fn to_json(&self) -> Value {
         let (volumes, failed) = (self.usage.storage.len(), self.failed_volumes());
         let mut own = json!({
+            "setupTime": self.usage.report.as_ref().map(|report| report.started_ms),
             "opState": self.state(),
             "healthState": self.usage.health,
             "totalVolumeCount": volumes,

@@ -36,7 +36,7 @@ impl NodeJson<'_> {
         })
     }
 
-    /// Returns the form of `datanode list`. Ozone's command line prints 0 for `setupTime` and `cost` too.
+    /// Returns the form of `datanode list`.
     pub(super) fn summary(self) -> Value {
         let (node, state) = (self.0, self.0.persisted_op_state());
         json!({
@@ -44,7 +44,6 @@ impl NodeJson<'_> {
             "hostName": node.host_name,
             "ipAddress": node.ip_address,
             "ports": self.ports().map(port_json).collect::<Value>(),
-            "setupTime": 0,
             "currentVersion": PROTOCOL_VERSION,
             "persistedOpState": state.as_str_name(),
             "persistedOpStateExpiryEpochSec": node.persisted_op_state_expiry(),
@@ -59,7 +58,7 @@ impl NodeJson<'_> {
         })
     }
 
-    /// Returns the form inside other objects, in which Ozone prints every getter of its Java class.
+    /// Returns the form inside other objects.
     pub(super) fn details(self) -> Value {
         let node = self.0;
         let port = |wanted| {
@@ -67,17 +66,11 @@ impl NodeJson<'_> {
                 .find(|(name, _)| *name == wanted)
                 .map(port_json)
         };
-        let text = |text: &str| json!({ "string": text, "bytes": byte_string(text) });
         let getters = json!({
             "id": id_json(node.uuid()),
             "uuidString": node.uuid(),
-            "initialVersion": 0,
             "ratisPort": port(RATIS_PORT),
             "standalonePort": port(CLIENT_PORT),
-            "hostNameAsByteString": text(&node.host_name),
-            "ipAddressAsByteString": text(&node.ip_address),
-            "networkLocationAsByteString": text(RACK),
-            "networkNameAsByteString": text(node.uuid()),
         });
         merged(self.summary(), getters)
     }
@@ -85,11 +78,7 @@ impl NodeJson<'_> {
 
 /// Formats the id of a datanode.
 pub(super) fn id_json(uuid: &str) -> Value {
-    json!({ "uuid": uuid, "byteString": byte_string(uuid) })
-}
-
-fn byte_string(text: &str) -> Value {
-    json!({ "validUtf8": true, "empty": text.is_empty() })
+    json!({ "uuid": uuid })
 }
 
 fn port_json((name, value): (&str, u32)) -> Value {

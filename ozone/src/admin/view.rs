@@ -127,8 +127,7 @@ pub(super) fn pipeline_json(pipeline: &Pipeline) -> Value {
         "type": pipeline.r#type().as_str_name(),
         "pipelineState": pipeline_state(pipeline),
         "nodes": nodes,
-        // Ozone's command line derives this from report times that it never receives.
-        "healthy": false,
+        "healthy": pipeline.healthy(),
         "closestNode": nodes.get(0),
         "firstNode": nodes.get(0),
         "leaderNode": leader.map(details),

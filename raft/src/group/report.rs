@@ -8,11 +8,13 @@ use openraft::async_runtime::WatchReceiver;
 use ozone_common::disk::Disk;
 use ozone_common::sampler::Sampler;
 use ozone_proto::monitor::{DirectoryReport, MemberReport, ReplicaReport};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Group;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A member that needs longer to apply the committed entries lags. It allows for one election.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The directories of a member's database and log.
 pub struct Directories {
@@ -66,9 +68,19 @@ impl Group {
         }
     }
 
+    /// Returns whether this member soon applies all entries that were committed before the call.
+    pub async fn catches_up(&self) -> bool {
+        matches!(
+            timeout(CATCH_UP_TIMEOUT, self.read_barrier()).await,
+            Ok(Ok(()))
+        )
+    }
+
     /// Describes this member and its filesystems. The caller adds the other fields.
     pub async fn report(&self, directories: &Directories) -> ReplicaReport {
-        let directories = directories.report().await;
+        let follows =
+            async { self.is_leader() || (self.is_in_quorum() && self.catches_up().await) };
+        let (directories, follows) = tokio::join!(directories.report(), follows);
         let members = self.members();
         let own = members.iter().find(|member| member.id == self.me.0);
         let stalled = self
@@ -79,6 +91,7 @@ impl Group {
             .unwrap_or_default();
         ReplicaReport {
             name: own.map(|own| own.info.name.clone()).unwrap_or_default(),
+            lagging: !follows,
             in_quorum: self.is_in_quorum(),
             diverged: self.is_diverged(),
             stalled_ms: u64::try_from(stalled.as_millis()).unwrap_or(u64::MAX),

@@ -134,6 +134,7 @@ fn datanode(seen: &Observation, pipelines: &[&Pipeline], node: Datanode<'_>) -> 
         // Extensions.
         "address": node.address(),
         "silent": node.is_silent(),
+        "probeFailure": seen.probe_failure(node),
         "disks": node.0.storage.iter().map(disk).collect::<Vec<_>>(),
     })
 }

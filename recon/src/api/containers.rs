@@ -70,7 +70,16 @@ pub(super) async fn list(call: Call) -> Result<Value> {
     let after: i64 = call.parsed("prevKey", 0)?;
     let page = page(&call, after.saturating_add(1), call.limit()? as u32).await?;
     let counts = key_counts(&call, page.iter().map(|info| info.container_id).collect()).await?;
-    let container = |(info, keys): (&ContainerInfoProto, i64)| json!({ "ContainerID": info.container_id, "NumberOfKeys": keys, "state": info.state().as_str_name(), "usedBytes": info.used_bytes });
+    let container = |(info, keys): (&ContainerInfoProto, i64)| {
+        json!({
+            "ContainerID": info.container_id,
+            "NumberOfKeys": keys,
+            "state": info.state().as_str_name(),
+            "usedBytes": info.used_bytes,
+            "expectedReplicaCount": info.replication_factor() as i64,
+            "actualReplicaCount": info.copies,
+        })
+    };
     let containers: Vec<_> = page.iter().zip(counts).map(container).collect();
     let last = page.last().map_or(after, |info| info.container_id);
     Ok(
@@ -125,7 +134,10 @@ async fn search(call: &Call, health: &[&str]) -> Result<(Vec<Value>, i64)> {
         };
         let (expected, actual) = (
             info.replication_factor() as i64,
-            found.replicas.iter().filter(is_intact).count() as i64,
+            info.copies.map_or_else(
+                || found.replicas.iter().filter(is_intact).count() as i64,
+                i64::from,
+            ),
         );
         json!({
             "containerID": info.container_id,

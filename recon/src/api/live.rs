@@ -18,11 +18,15 @@ const SPANS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The servers that are asked for their spans: at most, and at a time.
 const MAX_SERVERS: usize = 256;
 const CONCURRENT_SERVERS: usize = 64;
+/// Less than the console waits for a reply.
+const SURVEY_WAIT: Duration = Duration::from_secs(10);
 const LISTED_TRACES: usize = 30;
 const LISTED_SPANS: usize = 100;
 
 pub(super) async fn findings(call: Call) -> Result<Value> {
-    let seen = call.seen();
+    let renewed = tokio::time::timeout(SURVEY_WAIT, call.app.recon.survey()).await;
+    let mut seen = call.seen();
+    seen.survey = seen.survey.filter(|_| renewed.is_ok());
     match seen.denial() {
         Some(denial) => Err(ApiError::unavailable(format!(
             "Recon needs root's certificate: {denial}"

@@ -10,12 +10,14 @@ use std::sync::Arc;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::NodeOperationalState;
 use ozone_proto::monitor::{InterfaceCount, LeaderReport, ReplicaReport};
-use ozone_proto::scm::{ContainerSample, DatanodeUsage, ScmReport, StatusResponse, StorageReport};
+use ozone_proto::scm::{
+    ContainerSample, DatanodeUsage, ScmReport, StatusResponse, StorageReport, Survey,
+};
 use ozone_proto::space::Space;
 use serde::Serialize;
 
 pub use self::meter::{InterfaceRate, Meter, Rates};
-pub use self::probe::Probe;
+pub use self::probe::{Freshness, Probe};
 pub use self::tasks::Task;
 
 /// A datanode counts as silent this long after a heartbeat was due.
@@ -74,6 +76,15 @@ pub struct Member {
     pub clock_offset_ms: i64,
 }
 
+impl Member {
+    /// Whether it leads, or has applied all changes that were committed before it was asked.
+    pub fn is_current(&self) -> bool {
+        let follows =
+            |report: &ReplicaReport| report.in_quorum && !report.lagging && !report.diverged;
+        self.leads || self.report.as_ref().is_ok_and(follows)
+    }
+}
+
 impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.name {
@@ -108,6 +119,8 @@ pub struct Scms {
 pub struct Observation {
     pub oms: Arc<Oms>,
     pub scms: Arc<Scms>,
+    /// SCM's count of the copies of all data, or the reason why it has failed. `None` if it was not requested.
+    pub survey: Option<Result<Arc<Survey>, String>>,
 }
 
 /// A datanode as SCM's leader knows it.
@@ -250,6 +263,23 @@ impl Observation {
             .into_iter()
             .flat_map(|status| &status.datanodes)
             .map(Datanode)
+    }
+
+    pub fn survey(&self) -> Option<&Survey> {
+        self.survey.as_ref()?.as_deref().ok()
+    }
+
+    /// The datanodes that should run.
+    pub fn expected_datanodes(&self) -> impl Iterator<Item = Datanode<'_>> {
+        self.datanodes().filter(|node| !node.may_be_off())
+    }
+
+    /// Returns why a datanode has not passed SCM's probe.
+    pub fn probe_failure(&self, node: Datanode<'_>) -> Option<&str> {
+        self.survey()?
+            .unreachable
+            .get(node.uuid())
+            .map(String::as_str)
     }
 
     /// The disks of the datanodes that send heartbeats.

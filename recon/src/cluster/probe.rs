@@ -10,8 +10,8 @@ use ozone_common::clock::Clock;
 use ozone_common::config::{Config, ServiceNode, om_nodes, scm_nodes};
 use ozone_proto::monitor::om_monitor_service_client::OmMonitorServiceClient;
 use ozone_proto::monitor::{InspectRequest, MemberReport, OmReport, ReplicaReport};
-use ozone_proto::scm::ScmReport;
 use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
+use ozone_proto::scm::{ScmReport, Survey, SurveyRequest};
 use ozone_rpc::MAX_MESSAGE;
 use ozone_rpc::channel::Channels;
 use ozone_rpc::failover::{Classify, Verdict};
@@ -29,6 +29,18 @@ use crate::ReconError;
 const TIMEOUT: Duration = Duration::from_millis(2500);
 /// How long a server that was silent may delay the answer of the leader.
 const GRACE: Duration = Duration::from_millis(300);
+
+/// Enough for SCM to visit tens of millions of containers.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How old a survey may be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Freshness {
+    /// It begins after the request.
+    New,
+    /// For callers that poll: SCM reuses a survey for a time that grows with the cluster.
+    Recent,
+}
 
 /// The node id and the address of a server.
 type Node = (String, String);
@@ -126,6 +138,40 @@ impl Probe {
         Observation {
             oms: Arc::new(oms),
             scms: Arc::new(scms),
+            survey: None,
+        }
+    }
+
+    /// Like [`observe`](Self::observe), with the survey that a diagnosis needs.
+    pub async fn examine(&self, freshness: Freshness) -> Observation {
+        let mut seen = self.observe().await;
+        let survey = self.survey(&seen, freshness).await;
+        if survey.is_ok() {
+            // The survey has renewed the reports of all disks.
+            seen.scms = Arc::new(self.scms().await);
+        }
+        seen.survey = Some(survey);
+        seen
+    }
+
+    /// Asks the SCM that leads in `seen` to probe all datanodes and count the copies of all data.
+    pub(crate) async fn survey(
+        &self,
+        seen: &Observation,
+        freshness: Freshness,
+    ) -> Result<Arc<Survey>, String> {
+        let mut scm = self.scm_leader(seen).map_err(|_| "no SCM was the leader")?;
+        let request = SurveyRequest {
+            allow_recent: freshness == Freshness::Recent,
+            stopping: Vec::new(),
+        };
+        match timeout(SURVEY_TIMEOUT, scm.run_survey(request)).await {
+            Ok(Ok(response)) => Ok(Arc::new(response.into_inner())),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                Err("SCM runs an older release".to_owned())
+            }
+            Ok(Err(status)) => Err(describe(&status)),
+            Err(_) => Err(format!("SCM has not finished within {SURVEY_TIMEOUT:?}")),
         }
     }
 

@@ -3,10 +3,12 @@
 //! A rule also needs a test in `tests/tests/doctor/` that injects its fault, and a line in docs/monitoring.md.
 
 mod rules;
+mod tolerance;
 
 use serde::Serialize;
 use serde_json::{Value, json};
 
+pub use self::tolerance::Tolerance;
 use crate::cluster::Observation;
 
 /// How soon an operator must act.
@@ -125,6 +127,9 @@ pub struct Diagnosis {
     pub findings: Vec<Finding>,
     /// One sentence on the state of the cluster.
     pub summary: String,
+    pub tolerance: Tolerance,
+    /// All data committed before this time, in ms since the epoch, was counted.
+    surveyed_ms: Option<u64>,
 }
 
 impl Diagnosis {
@@ -145,7 +150,12 @@ impl Diagnosis {
             (Some(worst), 2..) => format!("{urgent} problems need attention. {}", worst.problem),
             _ => healthy(seen),
         };
-        Self { findings, summary }
+        Self {
+            findings,
+            summary,
+            tolerance: Tolerance::of(seen),
+            surveyed_ms: seen.survey().map(|survey| survey.began_ms),
+        }
     }
 
     /// `None` without findings.
@@ -155,12 +165,19 @@ impl Diagnosis {
 
     /// The form of `ozone doctor --json` and of `/api/v1/findings`.
     pub fn to_json(&self) -> Value {
-        json!({ "state": self.severity().map_or("healthy", Severity::as_str), "summary": self.summary, "findings": self.findings })
+        json!({
+            "state": self.severity().map_or("healthy", Severity::as_str),
+            "summary": self.summary,
+            "survives": self.tolerance,
+            "survivesSummary": self.tolerance.to_string(),
+            "surveyedAt": self.surveyed_ms,
+            "findings": self.findings,
+        })
     }
 }
 
 fn healthy(seen: &Observation) -> String {
-    let running = seen.datanodes().filter(|node| !node.is_silent()).count() as u64;
+    let running = seen.expected_datanodes().count() as u64;
     let free = ozone_common::units::rounded_size(seen.storage().free);
     format!(
         "The cluster is healthy, with {} and {free} free.",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_common::ids::{DatanodeId, PipelineId};
 use ozone_proto::hdds::{self, ReplicationType};
@@ -13,7 +14,7 @@ use crate::error::ScmError;
 use crate::node::NodeView;
 use crate::ops::{ClosePipeline, Command, DeactivatePipeline, OpenPipeline};
 use crate::pipeline::create::Limits;
-use crate::pipeline::{PipelineState, Replication};
+use crate::pipeline::{Pipeline, PipelineState, Replication};
 use crate::replication::drain::{SAMPLE_SIZE, add_to_sample};
 use crate::replication::{ReplicationView, detailed_health_of, health_of};
 use crate::rows::{uuid_bytes, uuid_from};
@@ -21,6 +22,8 @@ use crate::scm::Scm;
 
 /// Maximum length of a container's owner, in bytes.
 const MAX_OWNER: usize = 255;
+/// A heartbeat is overdue this long after it was due.
+const HEARTBEAT_GRACE: Duration = Duration::from_millis(1500);
 
 fn replication(factor: i32) -> Result<Replication, ScmError> {
     Replication::from_proto(ReplicationType::Ratis.into(), factor).ok_or_else(|| {
@@ -62,7 +65,11 @@ impl Scm {
             replicas,
             nodes,
         };
-        info.health_state = Some(detailed_health_of(&view).to_owned());
+        let watermark = self.surveys.watermark(&view);
+        info.health_state = Some(detailed_health_of(&view, watermark).to_owned());
+        info.copies = view
+            .has_data()
+            .then(|| view.complete(watermark).count() as u32);
         info
     }
 
@@ -98,16 +105,16 @@ impl Scm {
                 ..Default::default()
             }),
         };
+        let view = ReplicationView {
+            container,
+            replicas,
+            nodes,
+        };
         wire::GetContainerResponse {
             container: Some(self.container_to_wire(container, nodes)),
-            pipeline: pipeline.map(|pipeline| self.pipeline_to_wire(&pipeline)),
+            pipeline: pipeline.map(|pipeline| self.describe_pipeline(&pipeline)),
             replicas: replicas.iter().map(describe).collect(),
-            health: health_of(&ReplicationView {
-                container,
-                replicas,
-                nodes,
-            })
-            .to_owned(),
+            health: health_of(&view, self.surveys.watermark(&view)).to_owned(),
         }
     }
 
@@ -115,7 +122,7 @@ impl Scm {
     /// container that is not closed is never counted as healthy.
     pub(crate) async fn container_report(
         &self,
-        classify: fn(&ReplicationView<'_>) -> &'static str,
+        classify: fn(&ReplicationView<'_>, u64) -> &'static str,
     ) -> wire::ContainerReport {
         let (mut groups, nodes) = (BTreeMap::new(), &self.node_views());
         self.for_each_container(|container| {
@@ -125,16 +132,13 @@ impl Scm {
                 replicas,
                 nodes,
             };
-            let health = classify(&view);
+            let health = classify(&view, self.surveys.watermark(&view));
             let is_closed = matches!(
                 container.state,
                 LifeCycleState::Closed | LifeCycleState::QuasiClosed
             );
-            // The others still have all copies, but some on datanodes that are being drained.
-            let is_short = health == "UNDER_REPLICATED" && view.has_lost_copies();
             for name in std::iter::once(container.state.as_str_name())
                 .chain((is_closed || health != "HEALTHY").then_some(health))
-                .chain(is_short.then_some("LOST_COPIES"))
             {
                 add_to_sample(groups.entry(name).or_default(), container.id);
             }
@@ -173,6 +177,25 @@ impl Scm {
         self.describe_container(id_to_wire(id))
     }
 
+    /// Encodes a pipeline with its health.
+    pub(super) fn describe_pipeline(&self, pipeline: &Pipeline) -> hdds::Pipeline {
+        let (leader, now) = (self.reports.leader(pipeline), self.clock.monotonic());
+        let follows = |member: &DatanodeId| {
+            let is_heard = self.nodes.last_report(*member).is_some_and(|(report, at)| {
+                now <= at + Duration::from_millis(report.heartbeat_interval_ms) + HEARTBEAT_GRACE
+            });
+            let report = self.reports.report(pipeline.id, *member);
+            is_heard && report.is_some_and(|report| report.leader == leader)
+        };
+        let works = pipeline.is_alive()
+            && leader.is_some()
+            && self.reports.close_request(pipeline).is_none();
+        hdds::Pipeline {
+            healthy: Some(works && pipeline.members.iter().all(follows)),
+            ..self.pipeline_to_wire(pipeline)
+        }
+    }
+
     /// Creates a pipeline that the coordinator has not: within the limits, it creates all but the optional single ones.
     pub(crate) async fn create_pipeline(&self, factor: i32) -> Result<hdds::Pipeline, ScmError> {
         let replication = replication(factor)?;
@@ -197,7 +220,7 @@ impl Scm {
         self.log.propose(Command::AddPipeline(add)).await?;
         self.request_pass();
         let pipeline = id.and_then(|id| self.store.model().pipeline(id).cloned());
-        Ok(self.pipeline_to_wire(&*pipeline.ok_or_else(refusal)?))
+        Ok(self.describe_pipeline(&*pipeline.ok_or_else(refusal)?))
     }
 
     pub(crate) async fn set_pipeline_state(

@@ -48,7 +48,7 @@ impl Scm {
     }
 
     /// Finds the datanode of each name. An address that a dead datanode also had means the live one.
-    pub(super) fn resolve_datanodes(&self, names: &[String]) -> Result<Vec<DatanodeId>, ScmError> {
+    pub(crate) fn resolve_datanodes(&self, names: &[String]) -> Result<Vec<DatanodeId>, ScmError> {
         let all = self.nodes.status();
         let names: BTreeSet<_> = names.iter().collect();
         let resolve = |name: &String| {

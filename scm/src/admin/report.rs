@@ -84,7 +84,10 @@ impl Scm {
             safe_mode_reason: self.safe_mode_reason().unwrap_or_default(),
             cluster_id: self.identity.cluster_id.clone(),
             datanodes: datanodes.collect(),
-            pipelines: pipelines.iter().map(|p| self.pipeline_to_wire(p)).collect(),
+            pipelines: pipelines
+                .iter()
+                .map(|p| self.describe_pipeline(p))
+                .collect(),
             pending_deleted_blocks: pending,
             open_containers: 0,
             closed_containers: 0,
@@ -161,11 +164,12 @@ impl Scm {
                     return response;
                 }
                 let replicas = &self.replicas.of(container);
-                let health = health_of(&ReplicationView {
+                let view = ReplicationView {
                     container,
                     replicas,
                     nodes,
-                });
+                };
+                let health = health_of(&view, self.surveys.watermark(&view));
                 if request.health.is_empty() || request.health.iter().any(|wanted| wanted == health)
                 {
                     response.containers.push(self.describe(container, nodes));

@@ -27,7 +27,7 @@ pub(crate) struct Container {
     /// Bytes of block data.
     pub(crate) used_bytes: u64,
     pub(crate) blocks: u64,
-    /// Highest block commit sequence id reported at a state change; 0 while open.
+    /// Highest block commit sequence id reported at a state change; while open, the first one reported.
     pub(crate) sequence_id: u64,
     /// Time of the last state change, in ms since the epoch.
     pub(crate) changed_ms: u64,
@@ -46,6 +46,16 @@ impl Container {
         self.members.is_empty() || known.into_iter().any(|holder| *holder == node)
     }
 
+    /// Whether its pipeline may still add commits.
+    pub(crate) fn accepts_commits(&self) -> bool {
+        matches!(self.state, LifeCycleState::Open | LifeCycleState::Closing)
+    }
+
+    /// Whether it accepts commits, and none is on record.
+    pub(crate) fn awaits_first_commit(&self) -> bool {
+        self.accepts_commits() && self.sequence_id == 0
+    }
+
     /// Converts to Apache Ozone's message.
     pub(crate) fn to_proto(&self) -> hdds::ContainerInfoProto {
         hdds::ContainerInfoProto {
@@ -56,7 +66,9 @@ impl Container {
             number_of_keys: self.blocks,
             state_enter_time: i64::try_from(self.changed_ms).ok(),
             owner: self.owner.clone(),
-            sequence_id: i64::try_from(self.sequence_id).ok(),
+            sequence_id: i64::try_from(self.sequence_id)
+                .ok()
+                .filter(|_| self.state != LifeCycleState::Open),
             replication_factor: Some(self.replication.factor() as i32),
             replication_type: ReplicationType::Ratis as i32,
             ..Default::default()

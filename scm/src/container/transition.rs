@@ -154,7 +154,9 @@ impl ContainerView<'_> {
             return vec![Self::to(LifeCycleState::QuasiClosed, closed)];
         }
         let cleared = matches!(self.pipeline, PipelineStatus::Closed { cleared: true, .. });
-        let was_written = self.container.blocks > 0 || self.lost.iter().any(|it| it.blocks > 0);
+        let was_written = self.container.sequence_id > 0
+            || self.container.blocks > 0
+            || self.lost.iter().any(|it| it.blocks > 0);
         if self.replicas.is_empty() && cleared && !was_written {
             return vec![Self::to(LifeCycleState::Deleting, [].iter())];
         }

@@ -11,7 +11,7 @@ use crate::container::transition::{Action, ContainerView, PipelineStatus, decide
 use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::error::ScmError;
 use crate::node::{CommandKey, NodeCommand};
-use crate::ops::{Command, MoveContainer};
+use crate::ops::{Command, MoveContainer, RecordCommit};
 use crate::pipeline::transition::MemberStatus;
 
 const CLOSE_RESEND_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,6 +25,11 @@ impl Coordinator {
             if changed.is_empty() {
                 return Ok(());
             }
+            let first_commits = changed
+                .iter()
+                .filter_map(|id| self.first_commit(*id))
+                .collect();
+            self.propose_all(first_commits).await?;
             let mut moves = Vec::new();
             for id in changed {
                 moves.extend(self.reconcile_container(id, now));
@@ -46,6 +51,18 @@ impl Coordinator {
             let state = model.container(id).map(|container| container.state);
             matches!(state, Some(LifeCycleState::Open | LifeCycleState::Closing))
         });
+    }
+
+    /// Returns the command that records a container's first reported commit, if that is due.
+    fn first_commit(&self, id: ContainerId) -> Option<Command> {
+        let found = self.scm.store.model().container(id).cloned();
+        let container = found.filter(|it| it.awaits_first_commit())?;
+        let replicas = self.scm.replicas.of(&container);
+        let commits = replicas.iter().map(|replica| replica.sequence_id);
+        Some(Command::RecordCommit(RecordCommit {
+            container: id.get(),
+            sequence_id: commits.filter(|id| *id > 0).min()?,
+        }))
     }
 
     /// Queues the datanode commands for a container and returns the state change to propose, if any.

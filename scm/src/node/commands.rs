@@ -104,6 +104,15 @@ impl CommandQueue {
         found.map(|(key, _)| *key)
     }
 
+    /// Returns the keys of the commands that are queued, or were sent and may still take effect.
+    pub(crate) fn pending(&self, now: Duration) -> impl Iterator<Item = CommandKey> {
+        let sent = self
+            .sent
+            .iter()
+            .filter(move |(_, sent)| sent.resend_at > now);
+        sent.map(|(key, _)| key).chain(&self.queued_keys).copied()
+    }
+
     /// Allows a sent command to be repeated from time `at`.
     pub(crate) fn allow_repeat(&mut self, key: CommandKey, at: Duration) {
         if let Some(sent) = self.sent.get_mut(&key) {

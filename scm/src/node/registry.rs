@@ -308,6 +308,20 @@ impl Nodes {
         self.state.read().nodes.get(&id)?.queue.command_key(command)
     }
 
+    /// Returns the keys of a datanode's commands that may still take effect.
+    pub(crate) fn pending_commands(&self, id: DatanodeId, now: Duration) -> Vec<CommandKey> {
+        let state = self.state.read();
+        let node = state.nodes.get(&id);
+        node.map_or_else(Vec::new, |node| node.queue.pending(now).collect())
+    }
+
+    /// Returns the report in a datanode's last heartbeat, and its monotonic time.
+    pub(crate) fn last_report(&self, id: DatanodeId) -> Option<(DatanodeReport, Duration)> {
+        let state = self.state.read();
+        let node = state.nodes.get(&id)?;
+        Some((node.report.as_ref()?.0.clone()?, node.last_heartbeat))
+    }
+
     /// Returns the number of queued commands for a datanode.
     pub(crate) fn queued(&self, id: DatanodeId) -> usize {
         self.state

@@ -13,6 +13,7 @@ pub(crate) mod condemn_replica;
 pub(crate) mod container_state;
 pub(crate) mod deactivate_pipeline;
 pub(crate) mod open_pipeline;
+pub(crate) mod record_commit;
 pub(crate) mod remove_deleted_blocks;
 pub(crate) mod remove_pipeline;
 pub(crate) mod rotate_secret_key;
@@ -34,6 +35,7 @@ pub(crate) use condemn_replica::CondemnReplica;
 pub(crate) use container_state::MoveContainer;
 pub(crate) use deactivate_pipeline::DeactivatePipeline;
 pub(crate) use open_pipeline::OpenPipeline;
+pub(crate) use record_commit::RecordCommit;
 pub(crate) use remove_deleted_blocks::RemoveDeletedBlocks;
 pub(crate) use remove_pipeline::RemovePipeline;
 pub(crate) use rotate_secret_key::RotateSecretKey;
@@ -46,7 +48,7 @@ pub(crate) use store_certificate::StoreCertificate;
 use crate::model::{Change, QueueError, View};
 
 /// Newest version of commands that this software applies. A newer entry stops the state machine.
-pub(crate) const COMMAND_VERSION: u32 = 4;
+pub(crate) const COMMAND_VERSION: u32 = 5;
 /// The version that every release can apply.
 pub(crate) const FIRST_VERSION: u32 = 2;
 
@@ -68,7 +70,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 25"
     )]
     pub(crate) command: Option<Command>,
 }
@@ -114,6 +116,8 @@ pub(crate) enum Command {
     SetBalancer(SetBalancer),
     #[prost(message, tag = "20")]
     CondemnReplica(CondemnReplica),
+    #[prost(message, tag = "25")]
+    RecordCommit(RecordCommit),
 }
 
 impl Command {
@@ -139,6 +143,7 @@ impl Command {
             Self::SetReplicationManager(op) => op,
             Self::SetBalancer(op) => op,
             Self::CondemnReplica(op) => op,
+            Self::RecordCommit(op) => op,
         }
     }
 
@@ -151,6 +156,7 @@ impl Command {
             | Self::SetReplicationManager(_)
             | Self::SetBalancer(_)
             | Self::CondemnReplica(_) => 4,
+            Self::RecordCommit(_) => 5,
             _ => FIRST_VERSION,
         }
     }

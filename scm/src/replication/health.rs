@@ -9,16 +9,58 @@ use ozone_proto::scm::ReplicaState;
 
 use super::{ReplicationView, is_damaged};
 use crate::container::LifeCycleState;
+use crate::container::replicas::Replica;
 
-/// Returns the name of the container's worst problem, or `HEALTHY`.
-pub(crate) fn health_of(view: &ReplicationView<'_>) -> &'static str {
+impl ReplicationView<'_> {
+    /// Returns the sequence id of the newest known commit.
+    pub(crate) fn newest_commit(&self) -> u64 {
+        if self.container.state == LifeCycleState::Closed {
+            return self.highest_sequence_id();
+        }
+        let reported = self.replicas.iter().map(|replica| replica.sequence_id);
+        reported.fold(self.container.sequence_id, u64::max)
+    }
+
+    /// Whether the container has committed blocks, or had some in replicas that are lost.
+    pub(crate) fn has_data(&self) -> bool {
+        let has_blocks = self.container.blocks > 0 || self.replicas.iter().any(|it| it.blocks > 0);
+        match self.container.state {
+            LifeCycleState::Deleting | LifeCycleState::Deleted => false,
+            LifeCycleState::Closed => has_blocks,
+            _ => {
+                let newest = self.newest_commit();
+                has_blocks || (newest > 0 && self.complete(newest).next().is_none())
+            }
+        }
+    }
+
+    /// Returns the replicas that have the bytes of all commits up to `watermark`.
+    pub(crate) fn complete(&self, watermark: u64) -> impl Iterator<Item = &Replica> {
+        self.replicas
+            .iter()
+            .filter(move |replica| !is_damaged(replica) && replica.complete_through() >= watermark)
+    }
+}
+
+/// Returns the name of the container's worst problem, or `HEALTHY`. `watermark`: see
+/// [`crate::survey::Surveys::watermark`].
+pub(crate) fn health_of(view: &ReplicationView<'_>, watermark: u64) -> &'static str {
     let ReplicationView {
         container,
         replicas,
         ..
     } = view;
-    let is_empty = container.blocks == 0 && replicas.iter().all(|replica| replica.empty);
+    let has_data = view.has_data();
+    let is_short = || {
+        let staying = view
+            .complete(watermark)
+            .filter(|it| view.in_service(it.node));
+        has_data
+            && view.complete(watermark).count() < container.replication.replicas()
+            && !view.suffices(staying.count())
+    };
     match container.state {
+        _ if has_data && replicas.is_empty() => "MISSING",
         LifeCycleState::Open
             if replicas
                 .iter()
@@ -26,30 +68,32 @@ pub(crate) fn health_of(view: &ReplicationView<'_>) -> &'static str {
         {
             "OPEN_UNHEALTHY"
         }
-        LifeCycleState::Closed | LifeCycleState::QuasiClosed => match container.state {
-            _ if is_empty => "EMPTY",
-            _ if replicas.is_empty() => "MISSING",
-            _ if replicas.iter().all(is_damaged) => "UNHEALTHY",
-            LifeCycleState::QuasiClosed if view.is_stuck() => "QUASI_CLOSED_STUCK",
-            LifeCycleState::QuasiClosed => "HEALTHY",
-            _ if view.is_under_replicated() => "UNDER_REPLICATED",
-            _ if view.safe().count() > container.replication.replicas() => "OVER_REPLICATED",
-            _ => "HEALTHY",
-        },
+        LifeCycleState::Closed | LifeCycleState::QuasiClosed
+            if !has_data && replicas.iter().all(|replica| replica.empty) =>
+        {
+            "EMPTY"
+        }
+        _ if has_data && replicas.iter().all(is_damaged) => "UNHEALTHY",
+        LifeCycleState::QuasiClosed if view.is_stuck() => "QUASI_CLOSED_STUCK",
+        LifeCycleState::Closed if view.is_under_replicated() => "UNDER_REPLICATED",
+        LifeCycleState::Closed if view.safe().count() > container.replication.replicas() => {
+            "OVER_REPLICATED"
+        }
         LifeCycleState::Closing
             if replicas.is_empty() && !container.members.iter().any(|id| view.usable(*id)) =>
         {
             "MISSING"
         }
+        _ if is_short() => "UNDER_REPLICATED",
         _ => "HEALTHY",
     }
 }
 
 /// Like [`health_of`], but with Ozone's combined states, which also tell whether the number of replicas is right.
-pub(crate) fn detailed_health_of(view: &ReplicationView<'_>) -> &'static str {
+pub(crate) fn detailed_health_of(view: &ReplicationView<'_>, watermark: u64) -> &'static str {
     let wanted = view.container.replication.replicas();
     let staying = || view.replicas.iter().filter(|it| view.in_service(it.node));
-    match health_of(view) {
+    match health_of(view, watermark) {
         "MISSING" if view.container.state == LifeCycleState::QuasiClosed => {
             "QUASI_CLOSED_STUCK_MISSING"
         }

@@ -115,10 +115,6 @@ impl ReplicationView<'_> {
             || (in_service >= MAINTENANCE_MINIMUM && in_service + in_maintenance() >= wanted)
     }
 
-    pub(crate) fn has_lost_copies(&self) -> bool {
-        self.lasting().count() < self.container.replication.replicas()
-    }
-
     fn is_under_replicated(&self) -> bool {
         !self.suffices(self.lasting().filter(|r| self.in_service(r.node)).count())
     }

@@ -413,11 +413,12 @@ fn the_detailed_health_tells_whether_the_number_of_replicas_is_right() {
             ..replica(id, 7)
         };
         let (replicas, nodes) = (&(1..=count).map(in_state).collect::<Vec<_>>(), &nodes);
-        detailed_health_of(&ReplicationView {
+        let view = ReplicationView {
             container,
             replicas,
             nodes,
-        })
+        };
+        detailed_health_of(&view, 7)
     };
     for (count, suffix) in [(2, "_UNDER_REPLICATED"), (3, ""), (4, "_OVER_REPLICATED")] {
         let damaged = health(

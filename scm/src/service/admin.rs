@@ -43,6 +43,14 @@ impl ScmAdminService for AdminService {
         self.reply(Ok(self.0.report().await))
     }
 
+    async fn run_survey(
+        &self,
+        request: Request<wire::SurveyRequest>,
+    ) -> Result<Response<wire::Survey>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.survey(request.get_ref()).await)
+    }
+
     async fn describe_containers(
         &self,
         request: Request<wire::DescribeContainersRequest>,

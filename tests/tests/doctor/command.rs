@@ -15,10 +15,13 @@ use ozone_tests::wait::{SetOnDrop, wait_for};
 use crate::fixture::{TIMEOUT, up_on};
 
 /// The rules that report a delay, which a starved machine does have.
-const DELAYS: [&str; 7] = [
+const DELAYS: [&str; 10] = [
     "no_leader",
     "log_stalled",
     "datanode_silent",
+    "datanode_unreachable",
+    "pipeline_lagging",
+    "copies_unconfirmed",
     "no_pipeline",
     "disk_stalled",
     "mount_silent",
@@ -100,7 +103,12 @@ fn a_healthy_cluster_under_load_has_no_finding() {
             assert!(!workers.iter().any(|worker| worker.is_finished()));
             wait_for(TIMEOUT, || {
                 let findings = doctor.findings();
-                let is_excused = |rule: &str| measured == 0 && DELAYS.contains(&rule);
+                // A datanode that is delayed lacks the newest commits.
+                let is_delayed = findings.iter().any(|it| DELAYS.contains(&&*it.rule));
+                let is_excused = |rule: &str| {
+                    measured == 0
+                        && (DELAYS.contains(&rule) || (is_delayed && rule == "under_replicated"))
+                };
                 assert!(
                     findings.iter().all(|it| is_excused(&it.rule)),
                     "{findings:#?}"

@@ -9,6 +9,7 @@ mod command;
 mod containers;
 mod datanodes;
 mod disks;
+mod evidence;
 mod fixture;
 mod services;
 mod space;

@@ -193,7 +193,16 @@ fn a_missing_container_names_its_files() {
         api.get("containers/mismatch")["containerDiscrepancyInfo"],
         json!([])
     );
+    api.until("containers", |reply| {
+        let mut all = reply["data"]["containers"].as_array().into_iter().flatten();
+        all.any(|it| it["actualReplicaCount"] == 1 && it["expectedReplicaCount"] == 1)
+    });
+    api.until("findings", |reply| reply["survives"]["datanodes"] == 0);
     daemons.kill9(Daemon::Datanode(1));
+    let diagnosis = api.until("findings", |reply| {
+        reply["findings"].to_string().contains("containers_missing")
+    });
+    assert_eq!(diagnosis["state"], "critical");
     let has_keys = |container: &&Value| container["keys"] == 1;
     let find = |reply: &Value| {
         reply["containers"]

@@ -6,7 +6,8 @@ use crate::doctor::Finding;
 use crate::doctor::Severity::Critical;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let finding = seen.containers("UNHEALTHY").map(|sample| {
+    let damaged = seen.survey().and_then(|survey| survey.damaged.as_ref());
+    let finding = damaged.map(|sample| {
         Finding::new(Critical, format!("there is no intact copy of {}", containers(sample)))
             .cause("their datanodes have found blocks with wrong checksums or missing files, or have lost the disk")
             .effect("reading a block that no copy has intact fails with EIO. Recon lists the files at /api/v1/containers/ID/keys")

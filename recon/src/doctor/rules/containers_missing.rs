@@ -8,7 +8,8 @@ use crate::doctor::Severity::Critical;
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     // In safe mode, the datanodes may not have reported yet.
     let missing = seen
-        .containers("MISSING")
+        .survey()
+        .and_then(|survey| survey.missing.as_ref())
         .filter(|_| seen.status().is_some_and(|status| !status.safe_mode));
     let finding = missing.map(|sample| {
         Finding::new(Critical, format!("there is no copy of {}", containers(sample)))

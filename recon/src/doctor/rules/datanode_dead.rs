@@ -8,9 +8,7 @@ use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let dead = seen
-        .datanodes()
-        .filter(|node| node.is_dead() && !node.may_be_off());
+    let dead = seen.expected_datanodes().filter(|node| node.is_dead());
     dead.map(|node| {
         Finding::new(Warning, format!("{node} is dead"))
             .cause(format!("it has sent no heartbeat for {}, which is more than ozone.scm.dead.node.interval", time(node.0.silent_ms)))

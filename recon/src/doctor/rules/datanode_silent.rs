@@ -8,8 +8,8 @@ use crate::doctor::Severity::Warning;
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let dead_after = seen.scm().map_or(0, |scm| scm.dead_interval_ms);
     let silent = seen
-        .datanodes()
-        .filter(|node| node.is_silent() && !node.is_dead() && !node.may_be_off());
+        .expected_datanodes()
+        .filter(|node| node.is_silent() && !node.is_dead());
     silent
         .map(|node| {
             let left = time(dead_after.saturating_sub(node.0.silent_ms));

@@ -4,8 +4,11 @@ mod certificate_expiry;
 mod clock_skew;
 mod containers_damaged;
 mod containers_missing;
+mod containers_unknown;
+mod copies_unconfirmed;
 mod datanode_dead;
 mod datanode_silent;
+mod datanode_unreachable;
 mod disk_failed;
 mod disk_filling;
 mod disk_full;
@@ -16,12 +19,14 @@ mod lease_wait;
 mod lock_wait;
 mod log_stalled;
 mod member_down;
+mod member_lagging;
 mod metadata_disk_full;
 mod mount_silent;
 mod no_leader;
 mod no_pipeline;
 mod old_mount;
 mod old_server;
+mod pipeline_lagging;
 mod quota;
 mod replica_diverged;
 mod replication_stopped;
@@ -49,12 +54,14 @@ macro_rules! rules {
 pub(super) const ALL: &[Rule] = rules![
     no_leader,
     member_down,
+    member_lagging,
     log_stalled,
     replica_diverged,
     metadata_disk_full,
     clock_skew,
     certificate_expiry,
     datanode_silent,
+    datanode_unreachable,
     datanode_dead,
     disk_failed,
     disk_stalled,
@@ -63,9 +70,12 @@ pub(super) const ALL: &[Rule] = rules![
     disk_filling,
     safe_mode,
     no_pipeline,
+    pipeline_lagging,
     containers_missing,
     containers_damaged,
+    containers_unknown,
     under_replicated,
+    copies_unconfirmed,
     replication_stopped,
     drain_blocked,
     old_server,
@@ -170,14 +180,14 @@ fn containers(sample: &ContainerSample) -> String {
 fn lost_copies(seen: &Observation) -> String {
     let dead = seen
         .datanodes()
-        .filter(|node| node.is_silent())
-        .map(|node| format!("{node} is silent"));
+        .filter(|node| seen.probe_failure(*node).is_some())
+        .map(|node| format!("{node} does not answer"));
     let failed = seen.disks().filter(|(_, disk)| disk.failed);
     let failed =
         failed.map(|(node, disk)| format!("the disk {} of {node} has failed", disk.location));
     let causes: Vec<_> = dead.chain(failed).take(LISTED_IDS).collect();
     match causes.is_empty() {
-        true => "copies were found damaged, or a datanode has returned without them".to_owned(),
+        true => "copies are damaged or lag behind, or a datanode has lost them".to_owned(),
         false => causes.join("; "),
     }
 }

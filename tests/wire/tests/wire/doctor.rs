@@ -31,6 +31,8 @@ fn a_mount_with_an_older_protocol_is_named_until_it_is_upgraded() {
     );
     keep_alive(ozone_proto::CLIENT_VERSION);
     doctor.clears("old_mount");
+    // SCM's probe must pass the TLS checks of this cluster.
+    doctor.clears("datanode_unreachable");
 }
 
 #[test]

@@ -1,0 +1,17 @@
+//! Datanodes have containers that SCM has no record of.
+
+use super::containers;
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Critical;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let unknown = seen.survey().and_then(|survey| survey.unknown.as_ref());
+    let finding = unknown.map(|sample| {
+        Finding::new(Critical, format!("datanodes have {} that SCM does not know", containers(sample)))
+            .cause("SCM has lost changes, as after a restore from an old copy of its directories")
+            .effect("their files are unreadable, and SCM issues their ids again. Stop the writes, and put back SCM's newest state")
+            .command("ozone admin safemode enter")
+    });
+    finding.into_iter().collect()
+}

@@ -1,0 +1,34 @@
+//! There is no current evidence that all data has its copies.
+
+use super::{containers, lost_copies};
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Warning;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let (subject, cause) = match &seen.survey {
+        // Without a leading SCM, another rule has a finding.
+        _ if seen.scm().is_none() => return Vec::new(),
+        Some(Ok(survey)) => match &survey.unconfirmed {
+            Some(sample) => (containers(sample), lost_copies(seen)),
+            None => return Vec::new(),
+        },
+        Some(Err(failure)) => (
+            "the data".to_owned(),
+            format!("the count has failed: {failure}"),
+        ),
+        None => (
+            "the data".to_owned(),
+            "SCM is still counting them".to_owned(),
+        ),
+    };
+    vec![
+        Finding::new(
+            Warning,
+            format!("not all copies of {subject} are confirmed"),
+        )
+        .cause(cause)
+        .effect("the data may survive fewer failures than it should. Stop no further datanode")
+        .command("ozone admin datanode list"),
+    ]
+}

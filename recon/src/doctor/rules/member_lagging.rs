@@ -1,0 +1,25 @@
+//! An OM or SCM answers, but does not follow the leader.
+
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Warning;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let lagging = seen.replicas().filter(|(member, report)| {
+        !member.is_current() && !report.diverged && seen.leader(member.service).is_some()
+    });
+    lagging
+        .map(|(member, report)| {
+            let cause = if report.in_quorum {
+                "it has not applied the latest changes: it is catching up, or its disk or network is slow"
+            } else {
+                "it does not hear from the leader: its Raft port is blocked, or it has just started"
+            };
+            let unit = member.service.word();
+            Finding::new(Warning, format!("{member} does not follow the leader"))
+                .cause(cause)
+                .effect("the service survives one failure less")
+                .command(format!("journalctl -u ozone-{unit} -n 50   # on the host of {member}"))
+        })
+        .collect()
+}

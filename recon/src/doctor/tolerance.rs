@@ -1,0 +1,69 @@
+//! How many more failures the cluster survives.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::rules::counted;
+use crate::cluster::{Observation, Service};
+
+/// Numbers of servers that may fail, whichever they are. `None` if that is unknown.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Tolerance {
+    /// Without loss of data. Writes stop earlier, when no pipeline has a quorum.
+    datanodes: Option<u64>,
+    /// Without loss of the quorum.
+    oms: Option<u64>,
+    scms: Option<u64>,
+}
+
+impl Tolerance {
+    pub(super) fn of(seen: &Observation) -> Self {
+        Self {
+            datanodes: spare_copies(seen),
+            oms: spare_voters(seen, Service::Om),
+            scms: spare_voters(seen, Service::Scm),
+        }
+    }
+}
+
+/// A cluster without data is judged by the copies that new data would get.
+fn spare_copies(seen: &Observation) -> Option<u64> {
+    let of_new_data = || {
+        let reachable = seen
+            .expected_datanodes()
+            .filter(|node| seen.probe_failure(*node).is_none());
+        Some(seen.om()?.default_replication.min(reachable.count() as u32))
+    };
+    let survey = seen.survey().filter(|survey| survey.unknown.is_none())?;
+    let copies = survey.fewest_copies.or_else(of_new_data)?;
+    Some(copies.saturating_sub(1).into())
+}
+
+fn spare_voters(seen: &Observation, service: Service) -> Option<u64> {
+    let members = &seen.leader(service)?.report.as_ref().ok()?.members;
+    let voters = members
+        .iter()
+        .filter(|it| ["LEADER", "FOLLOWER"].contains(&&*it.role));
+    let current = voters.clone().filter(|voter| {
+        seen.members()
+            .any(|it| it.service == service && it.name == voter.name && it.is_current())
+    });
+    Some(current.count().saturating_sub(voters.count() / 2 + 1) as u64)
+}
+
+impl fmt::Display for Tolerance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let more = |count: Option<u64>, noun: &str| match count {
+            Some(count) => counted(count, &format!("more {noun}")),
+            None => format!("an unknown number of {noun}s"),
+        };
+        write!(
+            f,
+            "The data survives the failure of {}, and the service that of {} and {}.",
+            more(self.datanodes, "datanode"),
+            more(self.oms, "OM"),
+            more(self.scms, "SCM")
+        )
+    }
+}

@@ -1,0 +1,294 @@
+//! Derives a survey from probes and reports, without I/O.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
+use ozone_proto::scm::{LaggingMember, Survey};
+
+use super::probe::{Confirmation, Probed};
+use crate::pipeline::Pipeline;
+use crate::replication::ReplicationView;
+use crate::replication::drain::add_to_sample;
+
+/// The last probe of each datanode.
+#[derive(Default)]
+pub(super) struct Evidence(HashMap<DatanodeId, Probed>);
+
+impl Evidence {
+    pub(super) fn extend(&mut self, probes: Vec<(DatanodeId, Probed)>) {
+        self.0.extend(probes);
+    }
+
+    fn confirmation(&self, node: DatanodeId) -> Option<&Confirmation> {
+        self.0.get(&node)?.as_ref().ok()
+    }
+
+    fn is_unreachable(&self, node: DatanodeId) -> bool {
+        self.0.get(&node).is_some_and(Result::is_err)
+    }
+
+    fn follows(&self, node: DatanodeId, pipeline: PipelineId) -> bool {
+        self.confirmation(node)
+            .is_some_and(|it| !it.lagging.contains(&pipeline))
+    }
+
+    /// Returns the datanodes that have confirmed a complete replica, and will keep it.
+    fn copies(&self, view: &ReplicationView<'_>, watermark: u64) -> Vec<DatanodeId> {
+        let keeps = |node: &DatanodeId| {
+            !view.container.condemned.contains(node)
+                && self
+                    .confirmation(*node)
+                    .is_some_and(|it| !it.deleting.contains(&view.container.id))
+        };
+        view.complete(watermark)
+            .map(|it| it.node)
+            .filter(keeps)
+            .collect()
+    }
+
+    /// Returns the members of a container with too few copies whose next report may reach the watermark.
+    pub(super) fn may_catch_up(
+        &self,
+        view: &ReplicationView<'_>,
+        watermark: u64,
+    ) -> Vec<DatanodeId> {
+        let (container, copies) = (view.container, self.copies(view, watermark));
+        if copies.len() >= container.replication.replicas() {
+            return Vec::new();
+        }
+        let is_behind = |node: &DatanodeId| {
+            let has_replica = view.replicas.iter().any(|it| it.node == *node);
+            !copies.contains(node)
+                && self.follows(*node, container.pipeline)
+                && (has_replica || container.accepts_commits())
+        };
+        container
+            .members
+            .iter()
+            .copied()
+            .filter(is_behind)
+            .collect()
+    }
+}
+
+/// The survey so far.
+pub(super) struct Count {
+    survey: Survey,
+    stopping: HashSet<DatanodeId>,
+    /// The containers that SCM does not know, and those of them on `stopping` datanodes.
+    unknown: BTreeSet<ContainerId>,
+    unknown_stopping: BTreeSet<ContainerId>,
+}
+
+impl Count {
+    pub(super) fn new(began_ms: u64, stopping: Vec<DatanodeId>) -> Self {
+        Self {
+            survey: Survey {
+                began_ms,
+                ..Survey::default()
+            },
+            stopping: stopping.into_iter().collect(),
+            unknown: BTreeSet::new(),
+            unknown_stopping: BTreeSet::new(),
+        }
+    }
+
+    fn staying(&self, nodes: &[DatanodeId]) -> usize {
+        nodes
+            .iter()
+            .filter(|node| !self.stopping.contains(node))
+            .count()
+    }
+
+    /// Counts a container that has data.
+    pub(super) fn add_container(
+        &mut self,
+        view: &ReplicationView<'_>,
+        watermark: u64,
+        evidence: &Evidence,
+    ) {
+        let (container, copies) = (view.container, evidence.copies(view, watermark));
+        // A datanode that has not reported may have any replica that it was once given.
+        let may_hold = |node: &DatanodeId| {
+            view.replicas.iter().any(|it| it.node == *node)
+                || (evidence.is_unreachable(*node) && container.may_be_on(*node))
+        };
+        if self.staying(&copies) < container.replication.quorum()
+            && self.stopping.iter().any(may_hold)
+        {
+            add_to_sample(
+                self.survey.blocking_containers.get_or_insert_default(),
+                container.id,
+            );
+        }
+        let survey = &mut self.survey;
+        survey.fewest_copies = Some(
+            survey
+                .fewest_copies
+                .unwrap_or(u32::MAX)
+                .min(copies.len() as u32),
+        );
+        let wanted = container.replication.replicas();
+        if copies.len() >= wanted {
+            return;
+        }
+        let unconfirmed = view
+            .complete(0)
+            .filter(|it| evidence.is_unreachable(it.node))
+            .count();
+        let sample = if copies.len() + unconfirmed >= wanted {
+            &mut survey.unconfirmed
+        } else if view.replicas.is_empty() {
+            &mut survey.missing
+        } else if unconfirmed == 0 && view.complete(watermark).next().is_none() {
+            &mut survey.damaged
+        } else {
+            &mut survey.under_replicated
+        };
+        add_to_sample(sample.get_or_insert_default(), container.id);
+    }
+
+    pub(super) fn add_unknown(&mut self, node: DatanodeId, containers: BTreeSet<ContainerId>) {
+        if self.stopping.contains(&node) {
+            self.unknown_stopping.extend(&containers);
+        }
+        self.unknown.extend(containers);
+    }
+
+    /// Counts an open pipeline. One with a single member blocks a stop only through its containers.
+    pub(super) fn add_pipeline(&mut self, pipeline: &Pipeline, evidence: &Evidence) {
+        let members = &pipeline.members;
+        let (following, lagging): (Vec<DatanodeId>, Vec<DatanodeId>) = members
+            .iter()
+            .partition(|node| evidence.follows(**node, pipeline.id));
+        self.survey
+            .lagging
+            .extend(lagging.iter().map(|node| LaggingMember {
+                pipeline_id: pipeline.id.to_string(),
+                datanode_uuid: node.to_string(),
+            }));
+        let is_affected = members.len() > 1 && self.staying(members) < members.len();
+        if is_affected && self.staying(&following) < pipeline.replication.quorum() {
+            self.survey.blocking_pipelines.push(pipeline.id.to_string());
+        }
+    }
+
+    pub(super) fn finish(self, evidence: &Evidence) -> Survey {
+        let mut survey = self.survey;
+        for id in self.unknown {
+            add_to_sample(survey.unknown.get_or_insert_default(), id);
+        }
+        for id in self.unknown_stopping {
+            add_to_sample(survey.blocking_containers.get_or_insert_default(), id);
+        }
+        for (node, outcome) in &evidence.0 {
+            if let Err(error) = outcome {
+                survey
+                    .unreachable
+                    .insert(node.to_string(), error.to_string());
+            }
+        }
+        survey
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_proto::scm::{ContainerReplica, ReplicaState};
+
+    use super::super::probe::ProbeError;
+    use super::*;
+    use crate::container::replicas::Replicas;
+    use crate::container::{Container, LifeCycleState};
+    use crate::ops::testing::{node_id, pipeline_id};
+    use crate::pipeline::Replication;
+
+    const WATERMARK: u64 = 7;
+
+    fn replica(bcsid: u64, first_incomplete_bcsid: u64) -> ContainerReplica {
+        ContainerReplica {
+            container_id: 1,
+            state: ReplicaState::ReplicaOpen.into(),
+            block_count: 1,
+            bcsid,
+            incomplete_blocks: first_incomplete_bcsid.min(1),
+            first_incomplete_bcsid,
+            ..ContainerReplica::default()
+        }
+    }
+
+    /// Surveys an open container of which datanodes 1 and 2 have good replicas, for a stop of datanode 1.
+    fn survey(third: &[ContainerReplica], outcome: Probed) -> Survey {
+        let container = &Container {
+            id: ContainerId(1),
+            state: LifeCycleState::Open,
+            pipeline: pipeline_id(9),
+            replication: Replication::Three,
+            owner: String::new(),
+            used_bytes: 0,
+            blocks: 0,
+            sequence_id: 1,
+            changed_ms: 0,
+            members: (1..=3).map(node_id).collect(),
+            copies: Vec::new(),
+            condemned: Vec::new(),
+        };
+        let (reports, mut evidence) = (Replicas::default(), Evidence::default());
+        let mut add = |n: u128, report: &[ContainerReplica], outcome| {
+            let node = node_id(n);
+            reports.apply_report(node, report, true);
+            evidence.extend(vec![(node, outcome)]);
+        };
+        add(1, &[replica(WATERMARK, 0)], passed());
+        add(2, &[replica(WATERMARK + 5, 0)], passed());
+        add(3, third, outcome);
+        let view = ReplicationView {
+            container,
+            replicas: &reports.of(container),
+            nodes: &[],
+        };
+        let mut count = Count::new(0, vec![node_id(1)]);
+        count.add_container(&view, WATERMARK, &evidence);
+        count.finish(&evidence)
+    }
+
+    fn passed() -> Probed {
+        Ok(Confirmation::default())
+    }
+
+    #[test]
+    fn commits_after_the_watermark_do_not_matter() {
+        let sound = Survey {
+            fewest_copies: Some(3),
+            ..Survey::default()
+        };
+        assert_eq!(survey(&[replica(9, WATERMARK + 1)], passed()), sound);
+    }
+
+    #[test]
+    fn an_absent_lagging_incomplete_damaged_or_deleted_replica_is_no_copy() {
+        let mut damaged = replica(9, 0);
+        damaged.set_state(ReplicaState::ReplicaUnhealthy);
+        let deleting = Confirmation {
+            deleting: [ContainerId(1)].into(),
+            ..Confirmation::default()
+        };
+        for found in [
+            survey(&[], passed()),
+            survey(&[replica(WATERMARK - 1, 0)], passed()),
+            survey(&[replica(9, WATERMARK)], passed()),
+            survey(&[damaged], passed()),
+            survey(&[replica(9, 0)], Ok(deleting)),
+        ] {
+            assert_eq!(found.fewest_copies, Some(2));
+            assert!(found.under_replicated.is_some() && found.blocking_containers.is_some());
+        }
+    }
+
+    #[test]
+    fn the_last_report_of_an_unreachable_datanode_confirms_nothing() {
+        let found = survey(&[replica(9, 0)], Err(ProbeError::Timeout));
+        assert_eq!((found.fewest_copies, found.unreachable.len()), (Some(2), 1));
+        assert!(found.unconfirmed.is_some() && found.blocking_containers.is_some());
+    }
+}

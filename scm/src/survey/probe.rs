@@ -1,0 +1,142 @@
+//! Probes datanodes at their data ports, and waits for the heartbeats that follow.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
+use ozone_proto::address::CLIENT_PORT;
+use ozone_proto::monitor::datanode_monitor_service_client::DatanodeMonitorServiceClient;
+use ozone_proto::monitor::{ProbeRequest, ProbeResponse};
+use ozone_rpc::channel::Channels;
+use ozone_rpc::trust::describe;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use crate::node::{CommandKey, Health};
+use crate::pipeline::Pipeline;
+use crate::scm::Scm;
+
+const CONCURRENT_PROBES: usize = 256;
+/// For the reply, and again for the heartbeat.
+const TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Why SCM has no current report of a datanode.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProbeError {
+    #[error("it sends no heartbeats")]
+    Silent,
+    #[error("the call from SCM to its data port fails: {0}")]
+    Failed(String),
+    #[error("it does not answer SCM at its data port: it is paused or cut off, or a disk hangs")]
+    Timeout,
+    #[error("it runs an older release, which answers no probe")]
+    Old,
+    #[error("it answers at its data port, but its report does not reach SCM")]
+    Unreported,
+}
+
+/// A passed probe.
+#[derive(Debug, Default)]
+pub(super) struct Confirmation {
+    /// The pipelines that the datanode does not follow.
+    pub(super) lagging: Vec<PipelineId>,
+    /// The replicas whose deletion SCM has commanded, possibly because of a replica that is lost by now.
+    pub(super) deleting: HashSet<ContainerId>,
+}
+
+pub(super) type Probed = Result<Confirmation, ProbeError>;
+
+impl Scm {
+    /// Probes `nodes`, each with those of the `pipelines` that it is a member of.
+    pub(super) async fn probe_all(
+        &self,
+        nodes: BTreeSet<DatanodeId>,
+        pipelines: &[Arc<Pipeline>],
+    ) -> Vec<(DatanodeId, Probed)> {
+        let mut by_member: HashMap<DatanodeId, Vec<String>> = HashMap::new();
+        for pipeline in pipelines {
+            for member in &pipeline.members {
+                by_member
+                    .entry(*member)
+                    .or_default()
+                    .push(pipeline.id.to_string());
+            }
+        }
+        let probes = stream::iter(nodes).map(|node| {
+            let own = by_member.remove(&node).unwrap_or_default();
+            async move { (node, self.probe(node, own).await) }
+        });
+        let mut all: Vec<_> = probes.buffer_unordered(CONCURRENT_PROBES).collect().await;
+        // Only now are all further deletions based on current reports.
+        for (node, outcome) in &mut all {
+            let Ok(confirmation) = outcome else { continue };
+            for key in self.nodes.pending_commands(*node, self.clock.monotonic()) {
+                if let CommandKey::DeleteContainer(id) = key {
+                    confirmation.deleting.insert(id);
+                }
+            }
+        }
+        all
+    }
+
+    async fn probe(&self, node: DatanodeId, pipelines: Vec<String>) -> Probed {
+        let details = self.nodes.details(node);
+        let address = details
+            .and_then(|it| it.address(CLIENT_PORT))
+            .unwrap_or_default();
+        if self
+            .nodes
+            .view(node)
+            .is_none_or(|view| view.health != Health::Healthy)
+        {
+            return Err(ProbeError::Silent);
+        }
+        // A new connection, because an open one hides a certificate that has expired since.
+        let channels = Channels::new(self.surveys.net.clone(), self.host.transport.client.clone());
+        let channel = channels
+            .get(&address)
+            .map_err(|error| ProbeError::Failed(error.to_string()))?;
+        let mut client = DatanodeMonitorServiceClient::new(channel);
+        let request = ProbeRequest {
+            datanode_uuid: node.to_string(),
+            pipelines,
+        };
+        let response = match timeout(TIMEOUT, client.probe(request)).await {
+            Ok(Ok(response)) => response.into_inner(),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => return Err(ProbeError::Old),
+            Ok(Err(status)) => return Err(ProbeError::Failed(describe(&status))),
+            Err(_) => return Err(ProbeError::Timeout),
+        };
+        let reported = async {
+            while !self.has_reported(node, &response) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(TIMEOUT, reported)
+            .await
+            .map_err(|_| ProbeError::Unreported)?;
+        Ok(Confirmation {
+            lagging: response
+                .lagging_pipelines
+                .iter()
+                .filter_map(|id| id.parse().ok())
+                .collect(),
+            ..Confirmation::default()
+        })
+    }
+
+    /// Whether SCM has applied a heartbeat that the datanode collected after the probe.
+    fn has_reported(&self, node: DatanodeId, probe: &ProbeResponse) -> bool {
+        let Some(sequence) = self.nodes.report_sequence(node) else {
+            return false;
+        };
+        let _applied = sequence.lock();
+        self.nodes.last_report(node).is_some_and(|(report, _)| {
+            report.started_ms == probe.started_ms
+                && report.heartbeat_ticket >= probe.heartbeat_ticket
+        })
+    }
+}
