@@ -169,6 +169,15 @@ pub trait Disk: Send + Sync + Debug + 'static {
     /// Creates a directory and its ancestors. Succeeds if it exists.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
+    /// Creates a directory whose parent must exist. Succeeds if it exists.
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        if self.exists(path)? {
+            return Ok(());
+        }
+        self.metadata(path.parent().unwrap_or(path))?;
+        self.create_dir_all(path)
+    }
+
     /// Returns the entries of a directory, sorted by name.
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>>;
 

@@ -74,7 +74,7 @@ table! {
     DATANODE_TOKEN_REJECTIONS = Counter("datanode_token_rejections_total", "requests", []):
         "Requests rejected for a missing, expired or invalid token.";
     DATANODE_VOLUME_FAILURES = Counter("datanode_volume_failures_total", "volumes", []):
-        "Volumes taken out of service after an I/O error.";
+        "Volumes taken out of service after an I/O error or the loss of their disk.";
     FS_BATCH_CHANGES = Summary("fs_batch_changes", "changes", []):
         "Queued changes in one batch, which costs the OM one write of its log.";
     FS_CACHED_INODES = Gauge("fs_cached_inodes", "inodes", []):

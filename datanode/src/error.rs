@@ -85,6 +85,25 @@ pub enum StartError {
         /// The value of this datanode.
         expected: String,
     },
+    /// A data directory has lost its filesystem.
+    #[error(
+        "{} was on a disk at {}, which is not mounted: mount that disk or a new one, or create the file {} to store data without it",
+        dir.display(), mount_point.display(), dir.join(crate::layout::ACCEPT_FILE).display()
+    )]
+    NotMounted {
+        dir: std::path::PathBuf,
+        mount_point: std::path::PathBuf,
+    },
+    /// Two data directories hold the same disk, or copies of one.
+    #[error(
+        "{}: disk {storage_id} is already open at {}: list each disk once in hdds.datanode.dir, and empty a copy",
+        dir.display(), other.display()
+    )]
+    DuplicateVolume {
+        dir: std::path::PathBuf,
+        storage_id: String,
+        other: std::path::PathBuf,
+    },
     /// A file is malformed or missing.
     #[error("{}: {reason}", path.display())]
     BadFile {

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::layout::{CHUNKS, HDDS};
 use crate::node::Node;
-use crate::volume::Volume;
+use crate::volume::Slot;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a walk, in multiples of its duration.
@@ -51,7 +51,7 @@ fn measure(disk: &dyn Disk, tops: &[PathBuf], stop: &CancellationToken) -> Footp
 
 /// The part of a datanode that one worker measures, so that a disk that hangs delays no other.
 pub(crate) enum Part {
-    Volume(Arc<Volume>),
+    Volume(Arc<Slot>),
     /// The directories of the pipelines' logs, of their database, and of the certificates.
     Logs(Arc<dyn Disk>, Vec<PathBuf>),
 }
@@ -65,14 +65,17 @@ pub(crate) struct FootprintMeter {
 impl Worker for FootprintMeter {
     fn name(&self) -> String {
         match &self.part {
-            Part::Volume(volume) => format!("footprint-{}", volume.storage_id()),
+            Part::Volume(slot) => format!("footprint of {}", slot.dir().display()),
             Part::Logs(..) => "footprint-logs".to_owned(),
         }
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
         let (disk, tops) = match &self.part {
-            Part::Volume(volume) => (volume.disk().clone(), vec![volume.dir().join(HDDS)]),
+            Part::Volume(slot) => match slot.volume() {
+                Some(volume) => (volume.disk().clone(), vec![volume.dir().join(HDDS)]),
+                None => return Ok(Next::After(MIN_INTERVAL)),
+            },
             Part::Logs(disk, dirs) => (disk.clone(), dirs.clone()),
         };
         let stop = gate.clone();
@@ -90,7 +93,11 @@ impl Worker for FootprintMeter {
         };
         let (footprint, took) = walked?;
         match &self.part {
-            Part::Volume(volume) => volume.set_footprint(footprint),
+            Part::Volume(slot) => {
+                if let Some(volume) = slot.volume() {
+                    volume.set_footprint(footprint);
+                }
+            }
             Part::Logs(..) => self
                 .node
                 .traffic

@@ -12,7 +12,7 @@ use crate::layout::VolumeVersion;
 
 const FILE_NAME: &str = "datanode.id";
 
-/// Reads the UUID from `<dir>/datanode.id`. Creates the file on the first start, when no data directory has an owner.
+/// Reads the UUID from `<dir>/datanode.id`. Without that file, it takes the UUID of the data directories or a new one.
 /// Blocking.
 pub(crate) fn load_or_create(
     disk: &dyn Disk,
@@ -24,8 +24,7 @@ pub(crate) fn load_or_create(
     let bytes = match disk.read(&path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            check_unowned(disk, &path, data_dirs)?;
-            let uuid = rng.uuid();
+            let uuid = recover(disk, &path, data_dirs)?.unwrap_or_else(|| rng.uuid());
             write(disk, dir, uuid, None)?;
             return Ok(uuid);
         }
@@ -36,7 +35,7 @@ pub(crate) fn load_or_create(
     let bad = || {
         StartError::BadFile {
         path: path.clone(),
-        reason: "no line 'uuid: <UUID>': restore the file, or remove it together with all data of this datanode".to_owned(),
+        reason: "no line 'uuid: <UUID>': restore the file, or remove it to take the UUID from the data directories".to_owned(),
     }
     };
     value
@@ -44,24 +43,31 @@ pub(crate) fn load_or_create(
         .ok_or_else(bad)
 }
 
-/// Fails if a data directory has an owner: a new UUID would lock the datanode out of its own data.
-fn check_unowned(disk: &dyn Disk, id_file: &Path, data_dirs: &[PathBuf]) -> Result<(), StartError> {
+/// Returns the owner of the data directories, if they have one. Fails if they have several.
+fn recover(
+    disk: &dyn Disk,
+    id_file: &Path,
+    data_dirs: &[PathBuf],
+) -> Result<Option<Uuid>, StartError> {
     // Unreadable directories are reported later, when the volumes are opened.
-    let owned = data_dirs
-        .iter()
-        .find_map(|dir| Some((dir, VolumeVersion::read(disk, dir).ok()??)));
-    let Some((dir, version)) = owned else {
-        return Ok(());
+    let mut owned = data_dirs.iter().filter_map(|dir| {
+        let version = VolumeVersion::read(disk, dir).ok()??;
+        Some((dir.display(), Uuid::parse_str(&version.datanode_uuid).ok()?))
+    });
+    let Some((dir, uuid)) = owned.next() else {
+        return Ok(None);
     };
-    let uuid = version.datanode_uuid;
-    Err(StartError::BadFile {
-        path: id_file.to_path_buf(),
-        reason: format!(
-            "the file is missing, and the data in {} belongs to datanode {uuid}: restore the file, \
-             or create it with the line 'uuid: {uuid}'",
-            dir.display()
-        ),
-    })
+    if let Some((other_dir, other)) = owned.find(|(_, other)| *other != uuid) {
+        return Err(StartError::BadFile {
+            path: id_file.to_path_buf(),
+            reason: format!(
+                "the file is missing, {dir} belongs to datanode {uuid}, and {other_dir} to {other}: \
+                 restore the file, or remove the disk of the other datanode"
+            ),
+        });
+    }
+    tracing::warn!(file = %id_file.display(), %uuid, "recovered the missing identity from the data directories");
+    Ok(Some(uuid))
 }
 
 /// Stores the serial number of the datanode's certificate next to its UUID. Blocking.
@@ -112,27 +118,31 @@ mod tests {
     }
 
     #[test]
-    fn the_error_for_a_missing_identity_names_the_uuid_of_the_volumes() {
+    fn a_missing_identity_is_recovered_only_from_volumes_that_agree() {
         let dir = tempfile::tempdir().unwrap();
-        let (home, data) = (dir.path().join("id"), dir.path().join("data"));
-        let version = VolumeVersion {
-            storage_id: "DS-1".into(),
-            cluster_id: "CID-1".into(),
-            datanode_uuid: Uuid::from_u128(7).to_string(),
-            c_time: 1,
-            layout_version: 1,
-        };
-        version.write(&RealDisk, &data).unwrap();
-        let dirs = [dir.path().join("new"), data];
+        let (home, owners) = (dir.path().join("id"), [7, 8].map(Uuid::from_u128));
+        let dirs = ["new", "a", "b"].map(|name| dir.path().join(name));
+        for (data, owner) in dirs[1..].iter().zip(owners) {
+            let version = VolumeVersion {
+                storage_id: "DS-1".into(),
+                cluster_id: "CID-1".into(),
+                datanode_uuid: owner.to_string(),
+                c_time: 1,
+                layout_version: 1,
+            };
+            version.write(&RealDisk, data).unwrap();
+        }
         let text = load_or_create(&RealDisk, &home, &dirs, &OsRng)
             .unwrap_err()
             .to_string();
-        let line = format!("'uuid: {}'", Uuid::from_u128(7));
         assert!(
-            text.contains("datanode.id") && text.contains(&line),
+            owners.iter().all(|id| text.contains(&id.to_string())),
             "{text}"
         );
         assert!(!home.join(FILE_NAME).exists(), "no new identity is created");
-        assert!(load_or_create(&RealDisk, &home, &dirs[..1], &OsRng).is_ok());
+        assert_eq!(
+            load_or_create(&RealDisk, &home, &dirs[..2], &OsRng).unwrap(),
+            owners[0]
+        );
     }
 }

@@ -4,27 +4,24 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use ozone_common::disk::Disk;
-use ozone_kv::BlockCache;
+use ozone_common::clock::Clock;
 use parking_lot::Mutex;
 
-use crate::container::load_volume;
 use crate::error::{OpError, StartError};
-use crate::layout::VolumeVersion;
 use crate::node::{Node, run_blocking};
-use crate::stall::StallLimit;
-use crate::volume::{Owner, Volume, VolumeSet, VolumeSettings, probe};
+use crate::pipeline::attach_volume_at_start;
+use crate::volume::{Owner, VolumeOpener, VolumeSet};
 
-pub(crate) type JoinCallback = Box<dyn Fn(&Arc<Node>) + Send + Sync>;
+const MOUNT_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(crate) type JoinCallback = Box<dyn Fn(&Arc<Node>, &Owner) + Send + Sync>;
 
 pub(crate) struct JoinSettings {
-    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) opener: Arc<VolumeOpener>,
     pub(crate) dirs: Vec<PathBuf>,
-    pub(crate) min_free: u64,
-    pub(crate) stall: StallLimit,
     pub(crate) tolerated: u64,
-    pub(crate) cache: BlockCache,
     /// Called once the volumes are open.
     pub(crate) on_joined: JoinCallback,
 }
@@ -50,30 +47,84 @@ impl Join {
         self.cluster.lock().clone()
     }
 
-    /// Probes the data directories and returns their owner, or `None` if none is formatted. Blocking.
-    pub(crate) fn probe_dirs(&self, datanode: &str) -> Result<Option<Owner>, StartError> {
-        let mut owner = None;
-        let mut broken = Vec::new();
-        for dir in &self.settings.dirs {
-            if let Err(error) = probe(&*self.settings.disk, dir) {
-                tracing::error!(%error, "data directory cannot be used");
-                broken.push(error.to_string());
-                continue;
-            }
-            let Some(version) = VolumeVersion::read(&*self.settings.disk, dir)? else {
-                continue;
+    /// Probes the data directories and returns their owner, or `None` if none is formatted. Waits while too many disks
+    /// are not mounted: after a power cut, the pipelines' logs hold commits that must be replayed into them.
+    pub(crate) async fn await_dirs(
+        self: &Arc<Self>,
+        datanode: uuid::Uuid,
+        clock: &dyn Clock,
+    ) -> Result<Option<Owner>, StartError> {
+        let mut logged = String::new();
+        loop {
+            let join = self.clone();
+            let probed = run_blocking(move || Ok(join.probe_dirs(datanode.to_string()))).await;
+            let (owner, errors) = probed.map_err(|error| database(&error))?;
+            let lasting = errors
+                .iter()
+                .filter(|error| !matches!(error, StartError::NotMounted { .. }));
+            self.check_tolerated(&lasting.map(ToString::to_string).collect::<Vec<_>>())?;
+            let Err(error) =
+                self.check_tolerated(&errors.iter().map(ToString::to_string).collect::<Vec<_>>())
+            else {
+                return Ok((!owner.cluster_id.is_empty()).then_some(owner));
             };
-            let known: Option<&Owner> = owner.as_ref();
-            let cluster_id = known.map_or("", |owner| owner.cluster_id.as_str());
-            version.check(dir, cluster_id, datanode)?;
-            owner = Some(Owner {
-                cluster_id: version.cluster_id,
-                datanode: datanode.to_owned(),
-                c_time: version.c_time,
-            });
+            if logged != error.to_string() {
+                tracing::error!(%error, "waiting for data disks");
+                logged = error.to_string();
+            }
+            clock.sleep(MOUNT_POLL_INTERVAL).await;
         }
-        self.check_tolerated(&broken)?;
-        Ok(owner)
+    }
+
+    /// Blocking.
+    fn probe_dirs(&self, datanode: String) -> (Owner, Vec<StartError>) {
+        let mut owner = Owner {
+            cluster_id: String::new(),
+            datanode,
+            c_time: 0,
+        };
+        let mut errors = Vec::new();
+        for dir in &self.settings.dirs {
+            match self
+                .settings
+                .opener
+                .admit(dir, &owner)
+                .map(|found| found.version)
+            {
+                Ok(Some(version)) => {
+                    (owner.cluster_id, owner.c_time) = (version.cluster_id, version.c_time)
+                }
+                Ok(None) => {}
+                Err(error) => errors.push(error),
+            }
+        }
+        (owner, errors)
+    }
+
+    /// Opens the volumes and loads their containers. Blocking.
+    fn open_volumes(&self, node: &Node, owner: &Owner) -> Result<VolumeSet, StartError> {
+        let JoinSettings { opener, dirs, .. } = &self.settings;
+        let volumes = VolumeSet::new(dirs);
+        let mut slots = volumes.slots().to_vec();
+        // A disk at its usual place takes precedence over a copy.
+        slots.sort_by_cached_key(|slot| {
+            !opener
+                .inspect(slot.dir())
+                .is_ok_and(|found| found.is_expected)
+        });
+        for slot in slots {
+            let attached = match opener.open(slot.dir(), owner) {
+                Ok(loaded) => {
+                    attach_volume_at_start(node, &slot, loaded).map_err(|error| error.message)
+                }
+                Err(error) => Err(error.to_string()),
+            };
+            if let Err(reason) = attached {
+                slot.set_failure(reason);
+            }
+        }
+        opener.retire_others(dirs)?;
+        Ok(volumes)
     }
 
     fn check_tolerated(&self, broken: &[String]) -> Result<(), StartError> {
@@ -94,7 +145,7 @@ impl Join {
 
     /// Joins the cluster. Idempotent; fails if the datanode belongs to another cluster.
     pub(crate) async fn join(
-        &self,
+        self: &Arc<Self>,
         node: &Arc<Node>,
         cluster_id: &str,
         c_time: u64,
@@ -120,23 +171,8 @@ impl Join {
             datanode: node.uuid.to_string(),
             c_time,
         };
-        let opening: Vec<_> = self
-            .settings
-            .dirs
-            .iter()
-            .map(|dir| (dir.clone(), node.rng.uuid()))
-            .collect();
-        let (disk, settings) = (
-            self.settings.disk.clone(),
-            (
-                self.settings.min_free,
-                self.settings.cache.clone(),
-                self.settings.stall.clone(),
-            ),
-        );
-        let (containers, owned) = (node.containers.clone(), owner.clone());
-        let opened =
-            run_blocking(move || Ok(open_volumes(&disk, opening, &owned, &settings, &containers)));
+        let (join, shared, owned) = (self.clone(), node.clone(), owner.clone());
+        let opened = run_blocking(move || Ok(join.open_volumes(&shared, &owned)));
         let volumes = opened.await.map_err(|error| database(&error))??;
         let broken: Vec<_> = volumes
             .failures()
@@ -146,11 +182,11 @@ impl Join {
         self.check_tolerated(&broken)?;
         let is_first = node.volumes.set(volumes).is_ok();
         debug_assert!(is_first, "only the first join opens the volumes");
-        *self.cluster.lock() = Some(owner);
+        *self.cluster.lock() = Some(owner.clone());
         crate::pipeline::reopen_all(node)
             .await
             .map_err(|error| database(&error))?;
-        (self.settings.on_joined)(node);
+        (self.settings.on_joined)(node, &owner);
         node.trigger_repair();
         Ok(())
     }
@@ -161,41 +197,4 @@ fn database(error: &OpError) -> StartError {
         path: PathBuf::new(),
         reason: error.to_string(),
     }
-}
-
-/// Opens the volumes and loads their containers. Foreign data is an error; a broken directory is skipped. Blocking.
-fn open_volumes(
-    disk: &Arc<dyn Disk>,
-    dirs: Vec<(PathBuf, uuid::Uuid)>,
-    owner: &Owner,
-    settings: &(u64, BlockCache, StallLimit),
-    containers: &crate::container::ContainerSet,
-) -> Result<VolumeSet, StartError> {
-    let (mut working, mut broken) = (Vec::new(), Vec::new());
-    for (dir, new_storage_id) in dirs {
-        let settings = VolumeSettings {
-            min_free: settings.0,
-            cache: settings.1.clone(),
-            stall: settings.2.clone(),
-            new_storage_id,
-        };
-        match probe(&**disk, &dir).and_then(|()| Volume::open(disk, &dir, owner, &settings)) {
-            Ok(volume) => working.push(volume),
-            Err(error @ StartError::Foreign { .. }) => return Err(error),
-            Err(error) => {
-                tracing::error!(%error, "data volume cannot be opened");
-                broken.push((dir, error.to_string()));
-            }
-        }
-    }
-    let volumes = VolumeSet::new(working, broken);
-    for volume in volumes.iter() {
-        match load_volume(volume) {
-            Ok(loaded) => loaded
-                .into_iter()
-                .for_each(|container| containers.adopt(container)),
-            Err(error) => volume.fail(&error.to_string()),
-        }
-    }
-    Ok(volumes)
 }

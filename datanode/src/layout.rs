@@ -20,6 +20,8 @@ use crate::error::StartError;
 pub const LAYOUT_VERSION: u32 = 1;
 /// The top-level directory inside a data directory.
 pub const HDDS: &str = "hdds";
+/// A file with which the operator accepts a data directory that has failed or has lost its filesystem. It acts once.
+pub(crate) const ACCEPT_FILE: &str = "accept-volume";
 /// The directory of a container that holds its block files.
 pub(crate) const CHUNKS: &str = "chunks";
 
@@ -107,7 +109,7 @@ pub struct VolumeVersion {
 }
 
 impl VolumeVersion {
-    fn path(dir: &Path) -> PathBuf {
+    pub(crate) fn path(dir: &Path) -> PathBuf {
         dir.join(HDDS).join("VERSION")
     }
 

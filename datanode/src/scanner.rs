@@ -1,8 +1,9 @@
-//! The data scanner (scrubber): periodically verifies all closed containers at a limited rate.
+//! The data scanner (scrubber): periodically verifies the committed data of all containers at a limited rate.
 //!
 //! Damaged chunks are no longer served, and the replica is reported as unhealthy until they have been fetched from
 //! another replica.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,52 +16,87 @@ use crate::container::{Container, State};
 use crate::error::OpResult;
 use crate::io::Lane;
 use crate::node::{Node, on_container};
-use crate::volume::Volume;
+use crate::options::ScanSettings;
+use crate::volume::Slot;
 
 /// Blocks per database scan.
 const PAGE_SIZE: usize = 256;
 /// Maximum delay between checks for containers that are due.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The scanner of one volume.
+/// The scanner of one data directory.
 pub(crate) struct Scanner {
-    pub(crate) node: Arc<Node>,
-    pub(crate) volume: Arc<Volume>,
+    slot: Arc<Slot>,
+    node: Arc<Node>,
     /// Rate limit in bytes per second.
-    pub(crate) rate: u64,
+    rate: u64,
     /// Time between scans of a container.
-    pub(crate) interval: Duration,
+    interval: Duration,
+    /// The last scan of each open container. It is not in the descriptor, so that a full scan follows the close.
+    open_scans_ms: HashMap<i64, u64>,
 }
 
 #[async_trait]
 impl Worker for Scanner {
     fn name(&self) -> String {
-        format!("scanner of {}", self.volume.dir().display())
+        format!("scanner of {}", self.slot.dir().display())
     }
 
     async fn work(&mut self, shutdown: &CancellationToken) -> Result<Next, WorkError> {
-        for container in self.node.containers.list() {
-            if shutdown.is_cancelled() || self.volume.failure().is_some() {
-                return Ok(Next::Done);
+        let next = Next::After(IDLE_INTERVAL.min(self.interval));
+        let Some(volume) = self.slot.volume() else {
+            return Ok(next);
+        };
+        let set = &self.node.containers;
+        self.open_scans_ms
+            .retain(|id, _| set.find(*id).is_some_and(|container| is_open(&container)));
+        for container in set.list_on(&volume) {
+            if shutdown.is_cancelled() || !self.is_due(&container) {
+                continue;
             }
-            if self.is_due(&container) {
-                self.scan(&container, shutdown).await?;
+            if is_open(&container) {
+                self.open_scans_ms
+                    .insert(container.id(), self.node.clock.wall_ms());
+            }
+            match volume.unless_failed(self.scan(&container, shutdown)).await {
+                None => break,
+                Some(Ok(())) => {}
+                Some(Err(error)) => {
+                    tracing::warn!(container = container.id(), %error, "cannot scan a container")
+                }
             }
         }
-        Ok(Next::After(IDLE_INTERVAL.min(self.interval)))
+        Ok(next)
     }
 }
 
+fn is_open(container: &Container) -> bool {
+    matches!(container.state(), State::Open | State::Closing)
+}
+
 impl Scanner {
+    pub(crate) fn new(node: Arc<Node>, slot: Arc<Slot>, settings: ScanSettings) -> Self {
+        Self {
+            slot,
+            node,
+            rate: settings.rate,
+            interval: settings.interval,
+            open_scans_ms: HashMap::new(),
+        }
+    }
+
     fn is_due(&self, container: &Container) -> bool {
-        let here = container.volume().storage_id() == self.volume.storage_id();
-        let closed = matches!(container.state(), State::Closed | State::QuasiClosed);
+        let scanned = match container.state() {
+            State::Open | State::Closing => self.open_scans_ms.get(&container.id()).copied(),
+            State::Closed | State::QuasiClosed => container.descriptor().data_scan_ms,
+            State::Unhealthy | State::Deleted => return false,
+        };
         let interval = u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX);
-        let scanned = container.descriptor().data_scan_ms.unwrap_or(0);
-        here && closed && self.node.clock.wall_ms() >= scanned.saturating_add(interval)
+        self.node.clock.wall_ms() >= scanned.unwrap_or(0).saturating_add(interval)
     }
 
     async fn scan(&self, container: &Arc<Container>, shutdown: &CancellationToken) -> OpResult<()> {
+        let was_open = is_open(container);
         let mut start = 0;
         let mut good = true;
         loop {
@@ -70,7 +106,11 @@ impl Scanner {
                 break;
             };
             for (local, _) in page {
-                good &= self.scan_block(container, local, shutdown).await?;
+                if !self.scan_block(container, local, shutdown).await? {
+                    good = false;
+                    self.node.containers.mark_changed(container.id());
+                    self.node.trigger_repair();
+                }
                 if shutdown.is_cancelled() {
                     return Ok(());
                 }
@@ -80,12 +120,9 @@ impl Scanner {
             };
             start = next;
         }
-        if good {
+        if good && !was_open {
             let now = self.node.clock.wall_ms();
             on_container(container, Lane::Sync, move |c| c.set_scanned(now)).await?;
-        } else {
-            self.node.containers.mark_changed(container.id());
-            self.node.trigger_repair();
         }
         Ok(())
     }

@@ -41,9 +41,9 @@ use crate::scanner::Scanner;
 use crate::security;
 use crate::service::ClientService;
 use crate::short_circuit;
-use crate::stall::StallLimit;
 use crate::sweep::Sweeper;
 use crate::tokens::Tokens;
+use crate::volume::{Owner, VolumeMonitor, VolumeOpener, VolumeSet};
 
 /// How long shutdown waits for running requests.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
@@ -95,21 +95,26 @@ impl DatanodeServer {
     pub fn start(options: DatanodeOptions) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let reading = options.clone();
-            let settings = blocking(move || Settings::read(&reading)).await?;
+            let (settings, cache, opener) = blocking(move || {
+                let settings = Settings::read(&reading)?;
+                let cache = BlockCache::new(settings.cache_bytes);
+                let opener = VolumeOpener::new(&reading, &settings, cache.clone())?;
+                Ok((settings, cache, Arc::new(opener)))
+            })
+            .await?;
             let uuid = own_uuid(&options, &settings).await?;
+            let workers = Arc::new(Workers::new(options.clock.clone()));
+            let join = Arc::new(build_join(&settings, opener, &workers));
+            let owner = join.await_dirs(uuid, &*options.clock).await?;
             let (transport, keeper) = security::enrol(&options, &settings, uuid).await?;
             let listeners = Listeners {
                 client: listen(&options, &transport, (CLIENT_KEY, settings.client_address)).await?,
                 peer: listen(&options, &transport, (PEER_KEY, settings.peer_address)).await?,
             };
-            let workers = Arc::new(Workers::new(options.clock.clone()));
             workers.spawn(keeper);
-            let cache = BlockCache::new(settings.cache_bytes);
             let node =
                 build_node(&options, &settings, &cache, &workers, (uuid, &transport)).await?;
-            let join = Arc::new(build_join(&options, &settings, cache, &workers));
-            let (prober, uuid) = (join.clone(), node.uuid.to_string());
-            if let Some(owner) = blocking(move || prober.probe_dirs(&uuid)).await? {
+            if let Some(owner) = owner {
                 join.join(&node, &owner.cluster_id, owner.c_time).await?;
             }
             start_workers(&options, &settings, &node, &workers);
@@ -284,43 +289,29 @@ async fn build_node(
     }))
 }
 
-fn build_join(
-    options: &DatanodeOptions,
-    settings: &Settings,
-    cache: BlockCache,
-    workers: &Arc<Workers>,
-) -> Join {
-    let (scan, workers) = (settings.scan, workers.clone());
-    let on_joined = move |node: &Arc<Node>| {
-        for volume in node
-            .volumes
-            .get()
-            .into_iter()
-            .flat_map(|volumes| volumes.iter())
-        {
+fn build_join(settings: &Settings, opener: Arc<VolumeOpener>, workers: &Arc<Workers>) -> Join {
+    let (scan, workers, shared) = (settings.scan, workers.clone(), opener.clone());
+    let on_joined = move |node: &Arc<Node>, owner: &Owner| {
+        for slot in node.volumes.get().into_iter().flat_map(VolumeSet::slots) {
+            workers.spawn(VolumeMonitor::new(
+                node.clone(),
+                slot.clone(),
+                shared.clone(),
+                owner.clone(),
+            ));
             workers.spawn(FootprintMeter {
                 node: node.clone(),
-                part: Part::Volume(volume.clone()),
+                part: Part::Volume(slot.clone()),
             });
-            let Some(scan) = scan else { continue };
-            workers.spawn(Scanner {
-                node: node.clone(),
-                volume: volume.clone(),
-                rate: scan.rate,
-                interval: scan.interval,
-            });
+            if let Some(scan) = scan {
+                workers.spawn(Scanner::new(node.clone(), slot.clone(), scan));
+            }
         }
     };
     Join::new(JoinSettings {
-        disk: options.disk.clone(),
+        opener,
         dirs: settings.data_dirs.clone(),
-        min_free: settings.min_free,
         tolerated: settings.tolerated,
-        stall: StallLimit {
-            clock: options.clock.clone(),
-            after: options.stall_after,
-        },
-        cache,
         on_joined: Box::new(on_joined),
     })
 }

@@ -1,4 +1,11 @@
-//! The data volumes of a datanode: health, free space and container placement.
+//! The data volumes of a datanode: identity, health and free space (docs/adr/0018-disk-identities.md).
+
+mod fence;
+mod monitor;
+mod mount;
+mod opener;
+mod records;
+mod set;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -10,13 +17,23 @@ use ozone_kv::BlockCache;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::StorageReport;
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
+use self::fence::{DISPLACED, FencedDisk};
+pub(crate) use self::monitor::{VolumeMonitor, check_volumes};
+pub(crate) use self::opener::{Loaded, VolumeOpener};
+use self::records::Adoption;
+pub(crate) use self::set::{Slot, VolumeSet};
 use crate::error::{OpError, OpResult, StartError};
 use crate::footprint::Footprint;
 use crate::io::{IoLanes, Lane};
-use crate::layout::{LAYOUT_VERSION, VolumeLayout, VolumeVersion};
+use crate::layout::{HDDS, LAYOUT_VERSION, VolumeLayout, VolumeVersion};
 use crate::rows::BlockDb;
 use crate::stall::{StallLimit, Watchdog};
+
+/// `ENOMEM`, `ENFILE` and `EMFILE`, which say nothing about a disk.
+const EXHAUSTION_ERRORS: [i32; 3] = [12, 23, 24];
 
 /// The cluster and datanode that own the volumes.
 #[derive(Debug, Clone)]
@@ -30,10 +47,12 @@ pub struct Owner {
 
 /// One data directory, formatted and open.
 pub struct Volume {
-    dir: PathBuf,
     storage_id: String,
+    adoption: Adoption,
     layout: VolumeLayout,
+    /// The same object as `fence`.
     disk: Arc<dyn Disk>,
+    fence: Arc<FencedDisk>,
     db: BlockDb,
     io: IoLanes,
     creations: Watchdog,
@@ -41,7 +60,12 @@ pub struct Volume {
     /// Identifies the underlying filesystem across all hosts.
     filesystem: String,
     failure: Mutex<Option<String>>,
+    failed: CancellationToken,
     footprint: Mutex<Footprint>,
+    /// The container id at which the next check continues. Locked during a check.
+    check_cursor: Arc<tokio::sync::Mutex<i64>>,
+    /// Also the claim on the storage id, so it must be dropped after `db`.
+    dir: Arc<PathBuf>,
 }
 
 impl fmt::Debug for Volume {
@@ -51,7 +75,7 @@ impl fmt::Debug for Volume {
 }
 
 /// Creates a data directory if needed and checks that it is writable. Blocking.
-pub(crate) fn probe(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
+fn probe(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
     create_dir_durably(disk, dir).map_err(StartError::io("create data directory", dir))?;
     let path = dir.join(".probe");
     let written = disk
@@ -64,27 +88,28 @@ pub(crate) fn probe(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
     ))
 }
 
+/// Blocking.
+fn has_containers(disk: &dyn Disk, layout: &VolumeLayout) -> Result<bool, StartError> {
+    match disk.list(&layout.current()) {
+        Ok(groups) => Ok(!groups.is_empty()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(StartError::io("list", &layout.current())(error)),
+    }
+}
+
 /// Rejects a volume that has containers but no database, because their contents are unknown. Blocking.
 fn check_database(disk: &dyn Disk, layout: &VolumeLayout) -> Result<(), StartError> {
-    let (db, current) = (layout.db(), layout.current());
-    let exists = |path: &Path| {
-        let result = disk.exists(path);
-        result.map_err(StartError::io("stat", path))
-    };
-    if exists(&db)? || !exists(&current)? {
+    let db = layout.db();
+    if disk.exists(&db).map_err(StartError::io("stat", &db))? || !has_containers(disk, layout)? {
         return Ok(());
     }
-    let groups = disk.list(&current);
-    match groups.map_err(StartError::io("list", &current))?.is_empty() {
-        true => Ok(()),
-        false => Err(StartError::Database {
-            reason: format!(
-                "the database is missing, but {} has containers: restore the database",
-                current.display()
-            ),
-            path: db,
-        }),
-    }
+    Err(StartError::Database {
+        reason: format!(
+            "the database is missing, but {} has containers: restore the database, or empty the disk",
+            layout.current().display()
+        ),
+        path: db,
+    })
 }
 
 /// Returns a globally unique id of the filesystem of `dir`, or an empty string if unknown. Blocking.
@@ -98,29 +123,42 @@ fn filesystem_of(disk: &dyn Disk, dir: &Path) -> String {
 }
 
 impl Volume {
-    /// Opens a data directory, formatting it if it is new. Blocking.
-    pub fn open(
-        disk: &Arc<dyn Disk>,
+    /// Gives a directory without a `VERSION` file a new identity. Blocking.
+    fn format(
+        disk: &dyn Disk,
         dir: &Path,
         owner: &Owner,
+        id: Uuid,
+    ) -> Result<VolumeVersion, StartError> {
+        let version = VolumeVersion {
+            storage_id: format!("DS-{id}"),
+            cluster_id: owner.cluster_id.clone(),
+            datanode_uuid: owner.datanode.clone(),
+            c_time: owner.c_time,
+            layout_version: LAYOUT_VERSION,
+        };
+        if has_containers(
+            disk,
+            &VolumeLayout::new(dir, &owner.cluster_id, &version.storage_id),
+        )? {
+            return Err(StartError::BadFile {
+                path: VolumeVersion::path(dir),
+                reason: "the file is missing, but the disk has containers: restore the file, or empty the disk".to_owned(),
+            });
+        }
+        version.write(disk, dir)?;
+        Ok(version)
+    }
+
+    /// Opens a formatted data directory. Blocking.
+    fn open(
+        disk: &Arc<dyn Disk>,
+        dir: Arc<PathBuf>,
+        version: VolumeVersion,
+        adoption: Adoption,
         settings: &VolumeSettings,
     ) -> Result<Self, StartError> {
-        let version = match VolumeVersion::read(&**disk, dir)? {
-            Some(version) => version,
-            None => {
-                let version = VolumeVersion {
-                    storage_id: format!("DS-{}", settings.new_storage_id),
-                    cluster_id: owner.cluster_id.clone(),
-                    datanode_uuid: owner.datanode.clone(),
-                    c_time: owner.c_time,
-                    layout_version: LAYOUT_VERSION,
-                };
-                version.write(&**disk, dir)?;
-                version
-            }
-        };
-        version.check(dir, &owner.cluster_id, &owner.datanode)?;
-        let layout = VolumeLayout::new(dir, &version.cluster_id, &version.storage_id);
+        let layout = VolumeLayout::new(&dir, &version.cluster_id, &version.storage_id);
         let tmp = layout.tmp();
         disk.remove_dir_all(&tmp)
             .map_err(StartError::io("empty", &tmp))?;
@@ -133,18 +171,24 @@ impl Volume {
                 path: layout.db(),
                 reason: error.to_string(),
             })?;
+        let fence = FencedDisk::new(disk.clone(), dir.join(HDDS), layout.db());
+        let fence = Arc::new(fence.map_err(StartError::io("stat", &layout.db()))?);
         Ok(Self {
-            dir: dir.to_path_buf(),
+            adoption,
             storage_id: version.storage_id,
             layout,
-            disk: disk.clone(),
+            disk: fence.clone(),
+            fence,
             db,
             io: IoLanes::new(&settings.stall),
             creations: Watchdog::new(&settings.stall),
             min_free: settings.min_free,
-            filesystem: filesystem_of(&**disk, dir),
+            filesystem: filesystem_of(&**disk, &dir),
             failure: Mutex::new(None),
+            failed: CancellationToken::new(),
             footprint: Mutex::default(),
+            check_cursor: Arc::default(),
+            dir,
         })
     }
 
@@ -184,22 +228,31 @@ impl Volume {
         self.creations.is_stalled() || lanes.any(|lane| self.io.is_stalled(lane))
     }
 
-    /// Takes the volume out of service until the datanode restarts: after a failed fsync, the on-disk state is unknown.
+    /// Takes the volume out of service for good: after a failed fsync, the on-disk state is unknown.
     pub fn fail(&self, reason: &str) {
         let mut failure = self.failure.lock();
         if failure.is_none() {
             tracing::error!(volume = %self.dir.display(), reason, "data volume failed");
             metrics::counter!(metric::DATANODE_VOLUME_FAILURES).increment(1);
             *failure = Some(reason.to_owned());
+            self.failed.cancel();
         }
     }
 
     /// Returns the reason if the volume has failed. A database write failure also fails the volume.
     pub fn failure(&self) -> Option<String> {
+        if self.fence.is_displaced() {
+            self.fail(DISPLACED);
+        }
         if let Some(reason) = self.db.write_failure() {
             self.fail(reason);
         }
         self.failure.lock().clone()
+    }
+
+    /// Returns `None` if the volume fails first. A caller that waits with a container in hand keeps its disk busy.
+    pub(crate) async fn unless_failed<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
+        self.failed.run_until_cancelled(wait).await
     }
 
     /// Returns an error if the volume has failed.
@@ -238,12 +291,17 @@ impl Volume {
         *self.footprint.lock() = footprint;
     }
 
-    /// Tells why the `VERSION` file cannot be read. This finds a dead disk that no fsync has reached. Blocking.
-    fn read_error(&self) -> Option<String> {
+    /// Fails the volume if its disk has left or cannot be read. This finds a dead disk that no fsync has reached.
+    /// Blocking.
+    fn check_presence(&self) {
         match VolumeVersion::read(&*self.disk, &self.dir) {
-            Ok(Some(_)) => None,
-            Ok(None) => Some("its VERSION file is gone".to_owned()),
-            Err(error) => Some(error.to_string()),
+            Ok(Some(version)) if version.storage_id == self.storage_id => {}
+            Ok(_) | Err(StartError::BadFile { .. }) => self.fence.mark_displaced(),
+            Err(StartError::Io { source, .. })
+                if source
+                    .raw_os_error()
+                    .is_some_and(|code| EXHAUSTION_ERRORS.contains(&code)) => {}
+            Err(error) => self.fail(&error.to_string()),
         }
     }
 
@@ -267,84 +325,25 @@ impl Volume {
             },
             failed: failure.is_some(),
             filesystem: self.filesystem.clone(),
-            failure: failure.or_else(|| self.read_error()).unwrap_or_default(),
+            failure: failure.unwrap_or_default(),
             reserved,
             metadata,
             slack,
             daily_growth: 0,
+            adopted_ms: self.adoption.at_ms,
+            replaces: self.adoption.replaces.clone(),
         }
     }
 }
 
 /// Settings for opening a volume.
 #[derive(Debug, Clone)]
-pub struct VolumeSettings {
+struct VolumeSettings {
     /// Reserved free space per volume, in bytes.
-    pub min_free: u64,
-    pub stall: StallLimit,
+    min_free: u64,
+    stall: StallLimit,
     /// Shared by all databases.
-    pub cache: BlockCache,
-    /// The storage id to assign if the volume is unformatted.
-    pub new_storage_id: uuid::Uuid,
-}
-
-/// All volumes that could be opened.
-#[derive(Debug, Default)]
-pub struct VolumeSet {
-    volumes: Vec<Arc<Volume>>,
-    broken: Vec<(PathBuf, String)>,
-}
-
-impl VolumeSet {
-    /// `broken` lists the directories that could not be opened, with their errors.
-    pub fn new(volumes: Vec<Volume>, broken: Vec<(PathBuf, String)>) -> Self {
-        Self {
-            volumes: volumes.into_iter().map(Arc::new).collect(),
-            broken,
-        }
-    }
-
-    /// Iterates over the opened volumes, including volumes that have since failed.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<Volume>> {
-        self.volumes.iter()
-    }
-
-    /// Picks the healthy volume with the most free space, which must be at least `bytes`. A stalled volume is the last
-    /// resort.
-    pub fn choose(&self, bytes: u64) -> OpResult<Arc<Volume>> {
-        let healthy = self.volumes.iter().filter(|v| v.failure().is_none());
-        let (stalled, working): (Vec<_>, Vec<_>) = healthy.partition(|v| v.is_stalled());
-        let best = working.into_iter().max_by_key(|v| v.free_space());
-        let best = best.or(stalled.first().copied());
-        let best = best.ok_or_else(|| {
-            OpError::new(
-                Code::IoException,
-                "every data volume of this datanode failed",
-            )
-        })?;
-        best.check_free_space(bytes)?;
-        Ok(best.clone())
-    }
-
-    /// Returns the failed data directories with their errors.
-    pub fn failures(&self) -> Vec<(PathBuf, String)> {
-        let failed = self
-            .volumes
-            .iter()
-            .filter_map(|v| Some((v.dir.clone(), v.failure()?)));
-        self.broken.iter().cloned().chain(failed).collect()
-    }
-
-    /// Returns storage reports for the directories that could not be opened.
-    pub fn broken_reports(&self) -> Vec<StorageReport> {
-        let report = |(dir, failure): &(PathBuf, String)| StorageReport {
-            failure: failure.clone(),
-            location: dir.display().to_string(),
-            failed: true,
-            ..StorageReport::default()
-        };
-        self.broken.iter().map(report).collect()
-    }
+    cache: BlockCache,
 }
 
 #[cfg(test)]
@@ -368,9 +367,40 @@ pub(crate) mod tests {
                 after: std::time::Duration::ZERO,
             },
             cache: BlockCache::new(1 << 20),
-            new_storage_id: uuid::Uuid::from_u128(7),
         };
-        Volume::open(&disk, dir, &owner, &settings)
+        let version = match VolumeVersion::read(&*disk, dir)? {
+            Some(version) => version,
+            None => Volume::format(&*disk, dir, &owner, Uuid::from_u128(7))?,
+        };
+        Volume::open(
+            &disk,
+            Arc::new(dir.to_owned()),
+            version,
+            Adoption::default(),
+            &settings,
+        )
+    }
+
+    pub(crate) fn set_of(volumes: Vec<Volume>) -> VolumeSet {
+        let dirs: Vec<_> = volumes.iter().map(|it| it.dir().to_owned()).collect();
+        let set = VolumeSet::new(&dirs);
+        for (slot, volume) in set.slots().iter().zip(volumes) {
+            slot.set_volume(Arc::new(volume));
+        }
+        set
+    }
+
+    #[test]
+    fn nothing_is_written_to_the_place_of_a_disk_that_has_left() {
+        let dir = tempfile::tempdir().unwrap();
+        let volume = open_on(Arc::new(RealDisk), dir.path()).unwrap();
+        std::fs::remove_dir_all(dir.path().join(HDDS)).unwrap();
+        volume
+            .disk()
+            .create_dir_all(&volume.layout().container(1))
+            .unwrap_err();
+        assert!(!dir.path().join(HDDS).exists());
+        assert_eq!(volume.failure().unwrap(), DISPLACED);
     }
 
     #[test]
@@ -390,7 +420,7 @@ pub(crate) mod tests {
         let [a, b] = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let disk = Arc::new(RealDisk);
         let volumes = [&a, &b].map(|dir| open_on(disk.clone(), dir.path()).unwrap());
-        let set = VolumeSet::new(volumes.into(), vec![]);
+        let set = set_of(volumes.into());
         let first = set.choose(1).unwrap();
         first.fail("fsync: EIO");
         assert_ne!(set.choose(1).unwrap().dir(), first.dir());
@@ -407,14 +437,17 @@ pub(crate) mod tests {
         let volumes = dirs
             .iter()
             .map(|dir| open_on(Arc::new(RealDisk), dir.path()).unwrap());
-        let set = VolumeSet::new(volumes.collect(), vec![]);
+        let set = set_of(volumes.collect());
         let while_stalled = |volume: &Volume| volume.creations().watch(|| set.choose(1)).unwrap();
         for volume in set.iter() {
-            assert_ne!(while_stalled(volume).dir(), volume.dir());
+            assert_ne!(while_stalled(&volume).dir(), volume.dir());
             assert!(!volume.is_stalled());
         }
-        set.volumes[0].fail("gone");
-        assert_eq!(while_stalled(&set.volumes[1]).dir(), dirs[1].path());
+        set.iter().next().unwrap().fail("gone");
+        assert_eq!(
+            while_stalled(&set.iter().nth(1).unwrap()).dir(),
+            dirs[1].path()
+        );
     }
 
     #[test]

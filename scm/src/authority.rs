@@ -15,6 +15,7 @@ use ozone_security::credentials::{CredentialError, Credentials, Owner, to_pem};
 use ozone_security::identity::{Role, Subject};
 use ozone_security::settings::{local_hostname, tls_enabled};
 
+pub(crate) use self::signing::request_der;
 use crate::error::StartError;
 use crate::layout::Identity;
 

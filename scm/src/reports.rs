@@ -12,7 +12,8 @@ use ozone_proto::scm::{
 use crate::container::id_from_wire;
 use crate::deleted_blocks;
 use crate::error::ScmError;
-use crate::node::admission::admit;
+use crate::node::admission::{AdmissionError, admit};
+use crate::node::identity::Claim;
 use crate::node::report_order::ReportOrder;
 use crate::node::{CommandKey, Registration};
 use crate::pipeline::reports::CloseRequest;
@@ -33,9 +34,29 @@ impl Scm {
         self: &Arc<Self>,
         request: RegisterRequest,
     ) -> Result<RegisterResponse, ScmError> {
-        let refused = admit(&self.identity, &request).err();
+        let mut refused = admit(&self.identity, &request).err();
         let details = request.datanode.clone().unwrap_or_default();
         let id = datanode_id(&details);
+        if let (None, Some(id)) = (&refused, id) {
+            let node = id.to_string();
+            match self.nodes.claim(
+                id,
+                &request,
+                self.settings.heartbeat,
+                self.clock.monotonic(),
+            ) {
+                Claim::Granted => {}
+                Claim::Duplicate(address) => {
+                    refused = Some(AdmissionError::Duplicate { node, address })
+                }
+                // The datanode retries after an error.
+                Claim::Undecided(address) => {
+                    return Err(ScmError::Refused(format!(
+                        "datanode {node} has just run at {address}: it may register here once its heartbeats there have ended"
+                    )));
+                }
+            }
+        }
         let (accepted, refusal) = match (&refused, id) {
             (None, Some(id)) => {
                 self.accept_registration(id, request).await;
@@ -83,6 +104,7 @@ impl Scm {
         tracing::info!(datanode = %id, containers = request.containers.len(), "datanode registered");
         let registration = Registration {
             details,
+            incarnation: request.incarnation,
             layout_version: request.layout_version,
             storage: request.storage,
         };

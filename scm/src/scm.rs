@@ -24,7 +24,7 @@ use crate::deleted_blocks::Deletions;
 use crate::layout::Identity;
 use crate::lock::Mutex;
 use crate::log::Log;
-use crate::node::{NodeView, Nodes};
+use crate::node::{NodeView, Nodes, OperationalState};
 use crate::pipeline::reports::PipelineReports;
 use crate::pipeline::{Pipeline, wire as pipeline_wire};
 use crate::replication::{self, Move};
@@ -173,7 +173,10 @@ impl Scm {
     pub(crate) fn node_views(&self) -> Vec<NodeView> {
         let mut views = self.nodes.views();
         let model = self.store.model();
-        for view in &mut views {
+        for view in views
+            .iter_mut()
+            .filter(|view| view.state == OperationalState::InService)
+        {
             view.state = model
                 .datanode(view.id)
                 .map_or(view.state, |node| node.state());

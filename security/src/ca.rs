@@ -18,7 +18,7 @@ use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use time::OffsetDateTime;
 
 use crate::credentials::{CredentialError, Credentials, block_pem};
-use crate::identity::Subject;
+use crate::identity::{Role, Subject};
 
 /// Serial number of the root certificate.
 pub const ROOT_SERIAL: u64 = 1;
@@ -111,7 +111,10 @@ impl CertificateAuthority {
     ) -> Result<IssuedChain, CredentialError> {
         let request = parse_request(request)?;
         let mut params = leaf_params(grant)?;
-        params.subject_alt_names = request.params.subject_alt_names.clone();
+        // Any user can request the certificate of a token, which must not pass for a server's.
+        if grant.subject.role != Role::Token {
+            params.subject_alt_names = request.params.subject_alt_names.clone();
+        }
         let certificate = self.sign(&params, &request.public_key)?;
         Ok(self.issued(certificate))
     }
@@ -203,7 +206,9 @@ fn generate_key() -> Result<KeyPair, CredentialError> {
         .map_err(|e| CredentialError::crypto("generate key", e))
 }
 
-fn parse_request(der: &[u8]) -> Result<CertificateSigningRequestParams, CredentialError> {
+pub(crate) fn parse_request(
+    der: &[u8],
+) -> Result<CertificateSigningRequestParams, CredentialError> {
     // Also verifies the signature, which proves that the requester has the private key.
     CertificateSigningRequestParams::from_der(&der.into())
         .map_err(|e| CredentialError::crypto("read signing request", e))
@@ -271,7 +276,6 @@ pub(crate) mod tests {
     use super::*;
     use crate::chain::{serial, verify_chain};
     use crate::credentials::{Owner, from_pem, to_pem};
-    use crate::identity::Role;
 
     pub(crate) const NOW: u64 = 1_790_000_000_000;
     const YEAR: Duration = Duration::from_secs(365 * 86_400);

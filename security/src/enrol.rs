@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::ca::TrustLevel;
 use crate::chain::serial;
 use crate::credentials::{CredentialError, Credentials, Owner};
+use crate::hosts::{canonical, certified_hosts};
 use crate::identity::Subject;
 use crate::live::LiveCredentials;
 use crate::settings::{JOIN_FILE, SecuritySettings};
@@ -100,11 +101,45 @@ impl Enrolment {
         Ok((transport, RenewalWorker { enrolment, live }))
     }
 
-    /// Returns the stored credentials if they are usable, or else requests new ones.
+    /// Returns the stored credentials if they are usable and name this server's hosts, or else requests new ones.
     pub async fn obtain(self: &Arc<Self>) -> Result<Credentials, EnrolError> {
-        match self.on_disk().await? {
-            Some(found) => Ok(found),
-            None => self.renew(None).await,
+        let Some(found) = self.on_disk().await? else {
+            return self.renew(None, &self.wanted).await;
+        };
+        if !self.has_moved(&found)? {
+            return Ok(found);
+        }
+        match self.renew_moved(&LiveCredentials::new(found)?).await {
+            Ok(renewed) => Ok(renewed),
+            Err(error) => {
+                // Callers may use only the names that have stayed. The renewal worker tries again.
+                tracing::error!(%error, hosts = ?self.wanted.hosts, "the certificate lacks a host of this server");
+                self.on_disk().await?.ok_or(error)
+            }
+        }
+    }
+
+    /// Whether the server has a host that its certificate lacks.
+    fn has_moved(&self, current: &Credentials) -> Result<bool, EnrolError> {
+        let held = certified_hosts(current.certificate())?;
+        Ok(self.settings.tls
+            && self
+                .wanted
+                .hosts
+                .iter()
+                .any(|host| !held.contains(&canonical(host))))
+    }
+
+    /// Obtains a certificate for new hosts. Those that SCM cannot verify need the join bundle.
+    async fn renew_moved(
+        self: &Arc<Self>,
+        current: &Arc<LiveCredentials>,
+    ) -> Result<Credentials, EnrolError> {
+        match self.renew(Some(current), &self.wanted).await {
+            Err(refusal @ EnrolError::Sign(SignError::Refused(_))) => {
+                self.renew(None, &self.wanted).await.or(Err(refusal))
+            }
+            renewed => renewed,
         }
     }
 
@@ -143,6 +178,7 @@ impl Enrolment {
     async fn renew(
         self: &Arc<Self>,
         current: Option<&Arc<LiveCredentials>>,
+        wanted: &CertificateSpec,
     ) -> Result<Credentials, EnrolError> {
         let proof = match (self.settings.tls, current) {
             (false, _) => None,
@@ -153,7 +189,7 @@ impl Enrolment {
             Some(live) => ClientIdentity::Tls(client_config(live)?),
             None => ClientIdentity::Plaintext,
         };
-        let issued = self.signer.sign(&self.wanted, identity).await?;
+        let issued = self.signer.sign(wanted, identity).await?;
         if let Some(proof) = proof.map(|proof| proof.credentials())
             && issued.root() != proof.root()
         {
@@ -201,13 +237,29 @@ async fn blocking<T: Send + 'static>(
     done.unwrap_or(Err(EnrolError::ShuttingDown))
 }
 
-/// The worker that renews a server's certificate before it expires, or obtains a missing one.
+/// The worker that renews a server's certificate before it expires or when it lacks a host, or obtains a missing one.
 pub struct RenewalWorker {
     enrolment: Arc<Enrolment>,
     live: Option<Arc<LiveCredentials>>,
 }
 
 impl RenewalWorker {
+    async fn renew(&self, is_due: bool) -> Result<Credentials, EnrolError> {
+        let mut wanted = self.enrolment.wanted.clone();
+        if let Some(live) = &self.live
+            && self.enrolment.has_moved(&live.credentials())?
+        {
+            let renewed = self.enrolment.renew_moved(live).await;
+            if renewed.is_ok() || !is_due {
+                return renewed;
+            }
+            // A refused host must not let the certificate expire.
+            let held = certified_hosts(live.credentials().certificate())?;
+            wanted.hosts = held.into_iter().collect();
+        }
+        self.enrolment.renew(self.live.as_ref(), &wanted).await
+    }
+
     async fn current(&self) -> Result<Option<Arc<Credentials>>, EnrolError> {
         match &self.live {
             Some(live) => Ok(Some(live.credentials())),
@@ -223,19 +275,21 @@ impl Worker for RenewalWorker {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let mut is_due = true;
         if let Some(current) = self.current().await? {
             let Enrolment {
                 settings, signer, ..
             } = &*self.enrolment;
             let due = renewal_due(&current, settings.renew_grace, signer.clock.wall_ms())?;
-            if !due.is_zero() {
+            is_due = due.is_zero();
+            if !is_due && !self.enrolment.has_moved(&current)? {
                 return Ok(Next::After(due));
             }
         }
         let renewed = tokio::select! {
             // Shutdown must not wait for a slow or unreachable SCM.
             () = gate.cancelled() => return Ok(Next::Done),
-            renewed = self.enrolment.renew(self.live.as_ref()) => renewed?,
+            renewed = self.renew(is_due) => renewed?,
         };
         if let Some(live) = &self.live {
             live.replace(renewed)?;

@@ -16,6 +16,7 @@ pub mod credentials;
 pub mod enrol;
 mod envelope;
 pub mod guard;
+pub mod hosts;
 pub mod identity;
 pub mod kerberos;
 pub mod live;

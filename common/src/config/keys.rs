@@ -231,7 +231,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.pipeline.report.interval", "60s", Kind::Duration, "How often a datanode reports its pipelines.").unused(),
     KeySpec::new("hdds.datanode.volume.min.free.space", "1GB", Kind::Size, "Space that stays free on each data disk."),
     KeySpec::new("hdds.datanode.fill.rate.window", "6h", Kind::Duration, "Time over which a datanode measures how fast its disks fill.").above_zero(),
-    KeySpec::new("hdds.datanode.failed.data.volumes.tolerated", "0", Kind::Int, "Number of failed disks that a datanode tolerates."),
+    KeySpec::new("hdds.datanode.failed.data.volumes.tolerated", "0", Kind::Int, "Number of failed or unmounted disks with which a datanode still starts, and passes its health check."),
     KeySpec::new("hdds.datanode.metadata.rocksdb.cache.size", "64MB", Kind::Size, "Block cache shared by the databases of a datanode."),
     KeySpec::new("hdds.datanode.replication.streams.limit", "10", Kind::Int, "Maximum number of concurrent container transfers.").above_zero(),
     KeySpec::new("hdds.container.scrub.enabled", "true", Kind::Bool, "Whether data at rest is verified in the background."),

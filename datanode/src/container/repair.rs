@@ -108,25 +108,53 @@ impl Container {
 }
 
 impl Container {
-    /// Verifies a stored chunk and returns false if it is damaged. A damaged chunk is marked as missing, so it is not
-    /// served until it has been fetched again.
-    pub fn check_chunk(&self, local: i64, chunk: &Chunk) -> OpResult<bool> {
-        let reason = match self.open_for_read(local)? {
-            Some(file) => match self.verify_stored(file.file(), chunk) {
-                Ok(()) => {
-                    // Skips the chunks of blocks that are too short to be shared.
-                    if chunk.end() >= MIN_SHARED_LEN {
-                        self.record_verified(local, chunk.offset..chunk.end());
-                    }
-                    return Ok(true);
-                }
-                Err(reason) => reason,
+    /// Returns why a chunk cannot be read from the block's path. A cached descriptor would hide a deleted file.
+    fn find_damage(&self, local: i64, chunk: &Chunk) -> OpResult<Option<String>> {
+        let file = self.layout.open_block(local);
+        Ok(
+            match file.map_err(|error| self.io_failed("open block in", &error))? {
+                Some(file) => self.verify_stored(&*file, chunk).err(),
+                None => Some("the block file is missing".to_owned()),
             },
-            None => "the block file is missing".to_owned(),
+        )
+    }
+
+    /// Closes the descriptors of a damaged block that may belong to a deleted file, so that the repair uses its path.
+    fn close_stale_files(&self, local: i64, chunk: &Chunk) {
+        self.shared_files.close_file(local);
+        let Some(open) = self.open.lock().get(&local).cloned() else {
+            return;
         };
+        if matches!(self.layout.stored_len(local), Ok(None))
+            || self.verify_stored(&**open.file(), chunk).is_ok()
+        {
+            self.open.lock().remove(&local);
+        }
+    }
+
+    /// Verifies a stored chunk and returns false if it is damaged. A damaged chunk is marked as missing, so it is not
+    /// served until it has been fetched again. A chunk that this replica has yet to fetch is not damaged.
+    pub fn check_chunk(&self, local: i64, chunk: &Chunk) -> OpResult<bool> {
+        if self.find_damage(local, chunk)?.is_none() {
+            // Skips the chunks of blocks that are too short to be shared.
+            if chunk.end() >= MIN_SHARED_LEN {
+                self.record_verified(local, chunk.offset..chunk.end());
+            }
+            return Ok(true);
+        }
+        // A deletion, a commit or a repair may have changed the chunk meanwhile.
         let _rows_guard = self.rows_lock.lock();
-        if self.state() == State::Deleted || self.db().block(self.id, local)?.is_none() {
-            return Ok(true); // Deleted concurrently.
+        let current = self.db().chunk(self.id, local, chunk.offset)?;
+        let Some(chunk) = &current.filter(|_| self.state() != State::Deleted) else {
+            return Ok(true);
+        };
+        let Some(reason) = self.find_damage(local, chunk)? else {
+            return Ok(true);
+        };
+        self.close_stale_files(local, chunk);
+        let missing_from = self.missing.lock().get(&local).copied();
+        if missing_from.is_some_and(|from| from <= chunk.offset) {
+            return Ok(!self.damage.lock().contains_key(&local));
         }
         tracing::error!(block = %format!("{}/{local}", self.id), reason, "stored data is damaged");
         self.damage.lock().insert(local, reason);

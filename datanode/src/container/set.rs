@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use dashmap::DashMap;
-use dashmap::mapref::entry::Entry;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::ContainerReplica;
 use parking_lot::Mutex;
@@ -122,22 +121,78 @@ impl ContainerSet {
     }
 
     /// Adds a loaded or imported container. Of two replicas with the same id, a closed replica wins, then the higher
-    /// commit sequence id.
+    /// commit sequence id. The other is erased if the winner has all its data. Blocking.
     pub fn adopt(&self, container: Container) {
-        let rank = |c: &Container| (c.state() == State::Closed, c.counters().bcsid);
-        let id = container.id;
-        match self.all.entry(id) {
-            Entry::Occupied(existing) if rank(existing.get()) >= rank(&container) => {
-                tracing::warn!(container = id, dir = %container.dir.display(), "ignoring a duplicate replica");
+        let is_whole =
+            |c: &Container| c.check_readable().is_ok() && c.incomplete_blocks().is_empty();
+        let rank = |c: &Container| {
+            let (counters, is_closed) = (c.counters(), c.state() == State::Closed);
+            (
+                c.check_readable().is_ok(),
+                is_closed,
+                counters.bcsid,
+                is_whole(c),
+                counters.delete_tx,
+            )
+        };
+        let (id, new) = (container.id, Arc::new(container));
+        self.id_locks.run(id, || {
+            let (winner, loser) = match self.find(id) {
+                Some(old) if rank(&old) >= rank(&new) => (old, Some(new)),
+                old => (new, old),
+            };
+            self.all.insert(id, winner.clone());
+            if let Some(loser) = loser.filter(|loser| loser.dir != winner.dir && loser.volume.failure().is_none()) {
+                let is_redundant = is_whole(&winner) && winner.counters().bcsid >= loser.counters().bcsid;
+                let erased = is_redundant && loser.destroy(true).is_ok();
+                tracing::warn!(container = id, dir = %loser.dir.display(), erased, "found a duplicate replica");
             }
-            Entry::Occupied(mut existing) => {
-                existing.insert(Arc::new(container));
-            }
-            Entry::Vacant(slot) => {
-                slot.insert(Arc::new(container));
+        });
+        self.mark_changed(id);
+    }
+
+    /// Returns the containers on a volume, sorted by id.
+    pub(crate) fn list_on(&self, volume: &Arc<Volume>) -> Vec<Arc<Container>> {
+        let here = self
+            .all
+            .iter()
+            .filter(|entry| Arc::ptr_eq(&entry.volume, volume));
+        let mut here: Vec<_> = here.map(|entry| entry.value().clone()).collect();
+        here.sort_unstable_by_key(|container| container.id);
+        here
+    }
+
+    /// Reports the containers of a failed volume as lost, and closes their files. Blocking.
+    pub(crate) fn remove_all_on(&self, volume: &Arc<Volume>) {
+        for container in self.list_on(volume) {
+            self.remove_lost(&container);
+        }
+    }
+
+    /// Looks for the directories of `count` containers from the id `start` on, and reports those without one as lost.
+    /// Returns the id at which to continue. Blocking.
+    pub(crate) fn remove_vanished(&self, volume: &Arc<Volume>, start: i64, count: usize) -> i64 {
+        let mut rest = self
+            .list_on(volume)
+            .into_iter()
+            .filter(|container| container.id >= start);
+        for container in rest.by_ref().take(count) {
+            if matches!(volume.disk().exists(&container.dir), Ok(false))
+                && container.state() != State::Deleted
+            {
+                tracing::error!(dir = %container.dir.display(), "the directory of a container is gone");
+                // Its paths and rows may soon belong to a new replica.
+                container.descriptor.lock().state = State::Deleted;
+                self.remove_lost(&container);
             }
         }
-        self.mark_changed(id);
+        rest.next().map_or(0, |container| container.id)
+    }
+
+    fn remove_lost(&self, container: &Arc<Container>) {
+        self.all
+            .remove_if(&container.id, |_, known| Arc::ptr_eq(known, container));
+        self.mark_changed(container.id);
     }
 
     /// Removes a container from this datanode. Blocking.

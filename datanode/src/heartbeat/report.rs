@@ -83,8 +83,7 @@ async fn storage(node: Arc<Node>) -> Vec<StorageReport> {
         let Some(volumes) = node.volumes.get() else {
             return Ok(Vec::new());
         };
-        let working = volumes.iter().map(|v| v.report(node.containers.used_on(v)));
-        Ok(working.chain(volumes.broken_reports()).collect())
+        Ok(volumes.reports(|volume| node.containers.used_on(volume)))
     });
     // Fails only at shutdown, when no report is needed.
     reports.await.unwrap_or_default()

@@ -54,7 +54,9 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
     };
     for index in 0..last {
         let part = reader.response(index, false).await?;
-        if !call.send_part(part).await {
+        let volume = reader.container.volume();
+        if volume.unless_failed(call.send_part(part)).await != Some(true) {
+            volume.check_healthy()?;
             return Err(OpError::new(Code::IoException, "the client disconnected"));
         }
     }

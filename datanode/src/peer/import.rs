@@ -31,6 +31,10 @@ pub(super) async fn import_container(
     let containers = node.containers.clone();
     let importing = run_blocking(move || containers.begin_import(id)).await?;
     let volume = node.volumes()?.choose(1)?;
+    if node.containers.find(id).is_some() {
+        let text = format!("container {id} has returned to this datanode with its disk");
+        return Err(OpError::new(Code::ContainerExists, text));
+    }
     let begun = volume.clone();
     let received = async {
         let incoming = run_blocking(move || ContainerImport::begin(begun, &header)).await?;
@@ -48,8 +52,13 @@ pub(super) async fn import_container(
         }
     };
     let counters = container.counters();
-    node.containers.adopt(container);
-    drop(importing);
+    let containers = node.containers.clone();
+    run_blocking(move || {
+        containers.adopt(container);
+        drop(importing);
+        Ok(())
+    })
+    .await?;
     tracing::info!(
         container = id,
         blocks = counters.blocks,

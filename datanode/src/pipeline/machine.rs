@@ -271,7 +271,10 @@ fn close_container(node: &Node, id: i64, state: State) -> OpResult<CommitReply> 
         return Ok(success(0, 0));
     };
     container.volume().check_healthy()?;
-    container.close(state)?;
+    // A quasi-closed replica has refused commits since, so it may differ from the others.
+    if container.state() != State::QuasiClosed {
+        container.close(state)?;
+    }
     node.containers.mark_changed(id);
     Ok(success(0, container.counters().bcsid))
 }

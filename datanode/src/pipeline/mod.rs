@@ -8,6 +8,7 @@ mod leader_transfer;
 mod leave;
 mod log_format;
 mod machine;
+mod recovery;
 mod replay;
 mod store;
 
@@ -26,6 +27,7 @@ use uuid::Uuid;
 
 pub(crate) use commit::{Proposal, close_in_log, commit_block};
 pub(crate) use leave::leave;
+pub(crate) use recovery::{attach_volume, attach_volume_at_start};
 pub(crate) use store::PipelineStore;
 
 use self::machine::PipelineStateMachine;
@@ -382,18 +384,24 @@ pub(crate) async fn reopen_all(node: &Arc<Node>) -> OpResult<()> {
         if node.pipelines.open.contains_key(&id) {
             continue;
         }
-        if let Err(error) = open(node, &info).await {
-            tracing::error!(pipeline = %id, %error, "pipeline cannot be reopened");
-            let failed = FailedPipeline {
-                reason: error.message,
-                addresses: info.member_addresses(),
-                single_member: info.members.len() == 1,
-            };
-            node.pipelines.failed.insert(id, failed);
-        }
+        reopen(node, id, &info).await;
     }
     node.pipelines.host.mark_all_groups_open();
     Ok(())
+}
+
+/// Opens a pipeline, or records why that is impossible.
+async fn reopen(node: &Arc<Node>, id: Uuid, info: &hdds::Pipeline) {
+    if let Err(error) = open(node, info).await {
+        tracing::error!(pipeline = %id, %error, "pipeline cannot be reopened");
+        let failed = FailedPipeline {
+            reason: error.message,
+            addresses: info.member_addresses(),
+            single_member: info.members.len() == 1,
+        };
+        node.pipelines.failed.insert(id, failed);
+        node.pipelines.open.remove(&id);
+    }
 }
 
 async fn open(node: &Arc<Node>, info: &hdds::Pipeline) -> OpResult<()> {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use ozone_kv::{Batch, BlockCache, Db, DbOptions, KvError, Raw, Table};
 use ozone_proto::hdds::{Pipeline, PipelineState};
+use uuid::Uuid;
 
 use crate::error::{OpError, OpResult, StartError};
 
@@ -78,6 +79,22 @@ impl PipelineStore {
             CONTAINERS.delete(&mut batch, &key);
         }
         self.write(&batch)
+    }
+
+    /// Records the unknown pipelines among `ids` as closed, and returns them. Blocking.
+    pub(crate) fn close_unknown(&self, ids: Vec<Uuid>) -> OpResult<Vec<Uuid>> {
+        let (mut batch, mut closed, mut unknown) = (Batch::new(), Pipeline::default(), Vec::new());
+        closed.set_state(PipelineState::PipelineClosed);
+        for id in ids {
+            if self.pipeline(&id.to_string())?.is_none() {
+                PIPELINES.put(&mut batch, &id.to_string(), &closed);
+                unknown.push(id);
+            }
+        }
+        if !unknown.is_empty() {
+            self.write(&batch)?;
+        }
+        Ok(unknown)
     }
 
     /// Whether this datanode has created the container for the open pipeline `id`.

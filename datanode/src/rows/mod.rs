@@ -35,10 +35,11 @@ const DELETED: Table<Vec<u8>, U64Row> = Table::new("deleted_blocks");
 const PAGE_SIZE: usize = 4096;
 /// A dummy row, written only to force an fsync.
 const SYNC_KEY: &[u8] = b"#SYNC";
+const FLUSH_PREFIX: &[u8] = b"#FLUSH|";
 
 /// Returns the key of a pipeline's latest flush sequence number. The row belongs to no container.
 fn flush_key(pipeline: Uuid) -> Vec<u8> {
-    [b"#FLUSH|", &pipeline.as_bytes()[..]].concat()
+    [FLUSH_PREFIX, &pipeline.as_bytes()[..]].concat()
 }
 
 fn prefix(container: i64) -> Vec<u8> {
@@ -162,6 +163,19 @@ impl BlockDb {
         Ok(row
             .map_err(|error| self.failed(&error))?
             .map_or(0, |row| row.0))
+    }
+
+    /// Records that the datanode is a member of a pipeline, as each flush does. Blocking.
+    pub fn record_pipeline(&self, pipeline: Uuid) -> OpResult<()> {
+        self.record_flush(pipeline, self.flush_sequence(pipeline)?)
+    }
+
+    /// Returns the pipelines of which the datanode has been a member while it had this volume.
+    pub fn pipelines(&self) -> OpResult<Vec<Uuid>> {
+        let rows = METADATA.scan(&self.db, FLUSH_PREFIX, b"", usize::MAX);
+        let rows = rows.map_err(|error| self.failed(&error))?;
+        let id = |key: &[u8]| Uuid::from_slice(key.strip_prefix(FLUSH_PREFIX)?).ok();
+        Ok(rows.iter().filter_map(|(key, _)| id(key)).collect())
     }
 
     /// Whether the block has a tombstone.

@@ -228,11 +228,27 @@ async fn a_failed_fsync_fails_the_commit_and_the_volume() {
         .unwrap_err();
     assert_eq!(refused.0, Code::IoException, "{}", refused.1);
     assert_eq!(fixture.datanode.volume_failures().len(), 1);
-    fixture
-        .scm
-        .replica(fixture.datanode.uuid(), 1, |r| {
-            r.state() == ReplicaState::ReplicaUnhealthy
-        })
-        .await;
-    assert!(fixture.scm.storage(fixture.datanode.uuid())[0].failed);
+    let uuid = fixture.datanode.uuid();
+    common::until("the report of the loss", async || {
+        let replica = fixture.scm.last_report(uuid, 1);
+        let is_lost = replica.is_none_or(|it| it.state() == ReplicaState::ReplicaDeleted);
+        (is_lost
+            && fixture
+                .scm
+                .storage(uuid)
+                .first()?
+                .failure
+                .contains("accept-volume"))
+        .then_some(())
+    })
+    .await;
+    fixture.scm.heartbeats(10).await;
+    assert!(fixture.scm.storage(uuid)[0].failed);
+
+    std::fs::write(fixture.dir.path().join("data/accept-volume"), "").unwrap();
+    common::until("a commit in the same container", async || {
+        client.write(BLOCK, 0, &bytes).await.ok()?;
+        client.put(BLOCK, vec![chunk_info(0, &bytes)]).await.ok()
+    })
+    .await;
 }

@@ -198,3 +198,22 @@ async fn damage_that_the_scanner_finds_is_repaired_from_another_member() {
         .await;
     assert!(fixture.read(fixture.leader, block.block).await == block.written);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scanner_finds_a_damaged_or_deleted_block_of_an_open_container() {
+    let fixture = Fixture::new(SCANNING).await;
+    let rest = fixture.details(&fixture.others(fixture.leader));
+    let mut leader = fixture.client(fixture.leader).await;
+    let faults: [fn(&Path); 2] = [damage, |file| std::fs::remove_file(file).unwrap()];
+    for (fault, local) in faults.into_iter().zip(1..) {
+        let mut block = BlockWriter::new(1, local);
+        block.chunk(&mut leader, &rest, &data(100_000, 1)).await;
+        fixture.commit(&block).await;
+        let file = fixture.file(fixture.leader, local).unwrap();
+        fault(&file);
+        until("the repair", async || {
+            (std::fs::read(&file).ok()? == block.written).then_some(())
+        })
+        .await;
+    }
+}

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ozone_common::disk::{Disk, FaultyDisk, RealDisk};
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::scm::ReplicaState;
 use uuid::Uuid;
 
 use crate::common::client::BlockWriter;
@@ -146,6 +147,60 @@ async fn a_restored_disk_catches_up_on_missed_commits() {
     for block in &blocks {
         assert!(fixture.read(follower, block.block).await == block.written);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_returns_to_a_running_datanode_hides_no_missed_commit() {
+    let (mut fixture, follower) = with_follower(Arc::new(RealDisk)).await;
+    let others = fixture.others(follower);
+    let first = store(&fixture, &fixture.members, (1, 1)).await;
+    fixture.read(follower, first.block).await;
+    let container = fixture.datanodes[&follower].containers().find(1).unwrap();
+    let (away, bcsid) = (
+        container.volume().dir().to_owned(),
+        container.counters().bcsid,
+    );
+    drop(container);
+    let (aside, target) = (away.with_extension("aside"), away.with_extension("target"));
+    restart(&mut fixture, follower, || {
+        std::fs::rename(&away, &aside).unwrap();
+        std::os::unix::fs::symlink(&target, &away).unwrap();
+    })
+    .await;
+    store(&fixture, &others, (1, 2)).await;
+    std::fs::rename(&aside, &target).unwrap();
+    fixture.read(follower, first.block).await;
+    store(&fixture, &others, (1, 3)).await;
+    let after = store(&fixture, &others, (2, 1)).await;
+    fixture.read(follower, after.block).await;
+    let report = fixture.datanodes[&follower]
+        .containers()
+        .find(1)
+        .unwrap()
+        .report();
+    assert_eq!(
+        (report.state(), report.bcsid),
+        (ReplicaState::ReplicaQuasiClosed, bcsid)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_has_lost_its_metadata_serves_its_data_but_never_votes_again() {
+    let (mut fixture, follower) = with_follower(Arc::new(RealDisk)).await;
+    let block = store(&fixture, &fixture.members, (1, 1)).await;
+    fixture.read(follower, block.block).await;
+    let meta = fixture.dirs[&follower].path().join("meta");
+    restart(&mut fixture, follower, || {
+        std::fs::remove_dir_all(&meta).unwrap()
+    })
+    .await;
+    assert_eq!(
+        fixture.scm.action(follower).await.pipeline_id,
+        fixture.pipeline
+    );
+    assert!(fixture.read(follower, block.block).await == block.written);
+    fixture.scm.heartbeats(30).await;
+    assert!(!meta.join("datanode/ratis").join(&fixture.pipeline).exists());
 }
 
 /// Shuts a datanode down gracefully, runs `meanwhile` and restarts the datanode.

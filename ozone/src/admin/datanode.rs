@@ -162,6 +162,12 @@ impl Node {
         failed.map(|disk| disk.location.as_str()).collect()
     }
 
+    /// The disks that the datanode has adopted empty after its first start.
+    fn adopted_volumes(&self) -> Vec<&str> {
+        let adopted = self.usage.storage.iter().filter(|disk| disk.adopted_ms > 0);
+        adopted.map(|disk| disk.location.as_str()).collect()
+    }
+
     fn to_json(&self) -> Value {
         let (volumes, failed) = (self.usage.storage.len(), self.failed_volumes());
         let mut own = json!({
@@ -173,6 +179,10 @@ impl Node {
         });
         if !failed.is_empty() {
             own["failedVolumes"] = failed.into();
+        }
+        let adopted = self.adopted_volumes();
+        if !adopted.is_empty() {
+            own["adoptedVolumes"] = adopted.into();
         }
         merged(NodeJson(&self.details).summary(), own)
     }
@@ -200,6 +210,10 @@ impl Node {
         ];
         lines.extend(
             (!failed.is_empty()).then(|| format!("Failed volumes:\n  {}", failed.join("\n  "))),
+        );
+        let adopted = self.adopted_volumes();
+        lines.extend(
+            (!adopted.is_empty()).then(|| format!("Adopted volumes:\n  {}", adopted.join("\n  "))),
         );
         lines.push("Related pipelines:".to_owned());
         lines.extend(self.pipelines.iter().map(|pipeline| {

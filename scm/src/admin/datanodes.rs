@@ -8,6 +8,7 @@ use ozone_proto::scm::{DrainProgressResponse, SetOperationalStateRequest};
 
 use crate::container::LifeCycleState;
 use crate::error::ScmError;
+use crate::node::identity::is_replaced;
 use crate::node::{Absence, Health, NodeView, OperationalState, is_maintenance};
 use crate::ops::{Command, SetOperationalState};
 use crate::replication::MAINTENANCE_MINIMUM;
@@ -36,6 +37,9 @@ impl Scm {
         id: DatanodeId,
         mut details: DatanodeDetailsProto,
     ) -> DatanodeDetailsProto {
+        if is_replaced(&details) {
+            return details;
+        }
         let absence = self
             .store
             .model()

@@ -26,7 +26,7 @@ const MAX_LOGIN: Duration = Duration::from_secs(24 * 3600);
 const ROOT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Decodes a PEM certificate signing request to DER.
-fn request_der(pem_text: &str) -> Result<Vec<u8>, ScmError> {
+pub(crate) fn request_der(pem_text: &str) -> Result<Vec<u8>, ScmError> {
     let parsed = pem::parse(pem_text);
     let parsed = parsed.map_err(|e| ScmError::BadRequest(format!("signing request: {e}")))?;
     match parsed.tag() {

@@ -12,6 +12,12 @@ pub(crate) enum AdmissionError {
     /// The request has no valid datanode UUID.
     #[error("the registration has no valid datanode uuid: got {found:?}")]
     NoIdentity { found: String },
+    /// Another process runs with the same UUID.
+    #[error(
+        "datanode {node} is already running at {address}, and this one has a copy of its metadata or one of its disks: \
+         start it with empty metadata and data directories"
+    )]
+    Duplicate { node: String, address: String },
     /// The datanode belongs to another cluster.
     #[error(
         "datanode {node} belongs to cluster {theirs}, but this SCM serves cluster {ours}: correct the datanode's SCM addresses, or empty this SCM's directories and bootstrap it"

@@ -5,6 +5,7 @@ mod absence;
 pub(crate) mod admission;
 pub(crate) mod commands;
 pub(crate) mod health;
+pub(crate) mod identity;
 pub(crate) mod registry;
 pub(crate) mod report_order;
 pub(crate) mod uptime;

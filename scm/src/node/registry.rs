@@ -6,13 +6,15 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use ozone_common::ids::DatanodeId;
+use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::monitor::DatanodeReport;
-use ozone_proto::scm::{Command, StorageReport};
+use ozone_proto::scm::{Command, RegisterRequest, StorageReport};
 use ozone_proto::space::{Room, Space};
 
 use super::commands::CommandQueue;
 use super::health::HealthTimeouts;
+use super::identity::{Claim, Process, is_replaced, mark_replaced};
 use super::report_order::ReportSequence;
 use super::uptime::Uptime;
 use super::{CommandKey, Health, NodeCommand, OperationalState};
@@ -30,7 +32,7 @@ pub(crate) struct NodeView {
     pub(crate) registered: bool,
     /// Free space in bytes.
     pub(crate) remaining: u64,
-    /// Replicated, so the registry does not know it: see [`crate::scm::Scm::node_views`].
+    /// Replicated, so the registry knows it only for a replaced datanode: see [`crate::scm::Scm::node_views`].
     pub(crate) state: OperationalState,
 }
 
@@ -56,6 +58,7 @@ impl NodeView {
 #[derive(Debug, Clone)]
 pub(crate) struct Registration {
     pub(crate) details: DatanodeDetailsProto,
+    pub(crate) incarnation: u64,
     pub(crate) layout_version: u32,
     pub(crate) storage: Vec<StorageReport>,
 }
@@ -80,6 +83,9 @@ struct Node {
     last_heartbeat: Duration,
     /// Monotonic time of the registration, if there was one since SCM started.
     registered: Option<Duration>,
+    process: Option<Process>,
+    /// The last process that has claimed this UUID from another address.
+    contender: Option<Process>,
     health: Health,
     layout_version: u32,
     storage: Vec<StorageReport>,
@@ -106,9 +112,37 @@ pub(crate) struct Nodes {
 struct RegistryState {
     nodes: HashMap<DatanodeId, Node>,
     uptime: Uptime,
+    /// Whether two datanodes may have come to share an address.
+    addresses_changed: bool,
 }
 
 impl RegistryState {
+    /// Marks the datanodes that have been silent since another one started at their address.
+    fn find_replaced(&mut self) {
+        let mut newest = HashMap::new();
+        for (id, node) in &self.nodes {
+            if let (Some(address), Some(process)) =
+                (node.details.address(CLIENT_PORT), node.process)
+            {
+                let entry = newest.entry(address).or_insert((process.since, *id));
+                *entry = (process.since, *id).max(*entry);
+            }
+        }
+        for (id, node) in &mut self.nodes {
+            if let Some((since, successor)) = node
+                .details
+                .address(CLIENT_PORT)
+                .and_then(|at| newest.get(&at))
+                && successor != id
+                && (node.process.is_none() || node.last_heartbeat < *since)
+                && !is_replaced(&node.details)
+            {
+                tracing::warn!(datanode = %id, %successor, "another datanode has taken this one's address: its replicas count as lost");
+                mark_replaced(Arc::make_mut(&mut node.details));
+            }
+        }
+    }
+
     /// Records that SCM is running. After a pause of SCM, extends all heartbeat deadlines by its length.
     fn tick(&mut self, now: Duration) {
         let pause = self.uptime.tick(now);
@@ -135,6 +169,7 @@ impl Nodes {
             state: RwLock::new(RegistryState {
                 nodes: HashMap::new(),
                 uptime,
+                addresses_changed: false,
             }),
             next_command: AtomicI64::new(first_command),
         }
@@ -154,10 +189,13 @@ impl Nodes {
         now: Duration,
     ) -> Arc<Mutex<ReportSequence>> {
         let mut state = self.state.write();
+        state.addresses_changed = true;
         let node = state.nodes.entry(id).or_insert_with(|| Node {
             details: Arc::new(details.clone()),
             last_heartbeat: now,
             registered: None,
+            process: None,
+            contender: None,
             health: Health::Healthy,
             layout_version: 0,
             storage: Vec::new(),
@@ -177,17 +215,56 @@ impl Nodes {
             .map(|node| node.report_sequence.clone())
     }
 
+    /// Decides whether a process may register as the datanode `id`. `interval` is the default heartbeat interval.
+    pub(crate) fn claim(
+        &self,
+        id: DatanodeId,
+        request: &RegisterRequest,
+        interval: Duration,
+        now: Duration,
+    ) -> Claim {
+        let mut state = self.state.write();
+        let Some(node) = state
+            .nodes
+            .get_mut(&id)
+            .filter(|node| node.registered.is_some())
+        else {
+            return Claim::Granted;
+        };
+        let claimed = request
+            .datanode
+            .as_ref()
+            .and_then(|it| it.address(CLIENT_PORT));
+        let Some(address) = node
+            .details
+            .address(CLIENT_PORT)
+            .filter(|held| Some(held) != claimed.as_ref())
+        else {
+            return Claim::Granted;
+        };
+        let report = node.report.as_ref().and_then(|(report, _)| report.as_ref());
+        let interval = report.map_or(interval, |it| {
+            Duration::from_millis(it.heartbeat_interval_ms)
+        });
+        let contender = Process::seen(node.contender, request.incarnation, now);
+        node.contender = Some(contender);
+        contender.claim(address, node.last_heartbeat, interval, now)
+    }
+
     /// Marks a datanode as registered and healthy, and resets its command queue.
     pub(crate) fn register(&self, id: DatanodeId, registration: Registration, now: Duration) {
         let Registration {
             details,
+            incarnation,
             layout_version,
             storage,
         } = registration;
         self.track(id, &details, now);
         let mut state = self.state.write();
         state.tick(now);
+        state.addresses_changed = true;
         if let Some(node) = state.nodes.get_mut(&id) {
+            node.process = Some(Process::seen(node.process, incarnation, now));
             node.details = Arc::new(details);
             node.layout_version = layout_version;
             node.registered = Some(now);
@@ -238,10 +315,16 @@ impl Nodes {
         let mut changed = Vec::new();
         let mut state = self.state.write();
         state.tick(now);
+        if std::mem::take(&mut state.addresses_changed) {
+            state.find_replaced();
+        }
         for (id, node) in &mut state.nodes {
-            let health = self
-                .health_timeouts
-                .health_after(now.saturating_sub(node.last_heartbeat));
+            let health = if is_replaced(&node.details) {
+                Health::Dead
+            } else {
+                self.health_timeouts
+                    .health_after(now.saturating_sub(node.last_heartbeat))
+            };
             if health != node.health {
                 node.health = health;
                 changed.push((*id, health));
@@ -264,7 +347,7 @@ impl Nodes {
             .all(|node| node.health != Health::Healthy);
         for node in state.nodes.values_mut() {
             node.queue.reset();
-            if cut_off {
+            if cut_off && !is_replaced(&node.details) {
                 node.registered = node.registered.filter(|_| node.health != Health::Dead);
                 (node.last_heartbeat, node.health) = (now, Health::Healthy);
             }
@@ -360,11 +443,14 @@ impl Nodes {
         state.nodes.values().filter(alive).count()
     }
 
-    /// Returns the id, details and layout version of each registered datanode that is not dead.
+    /// Returns the id, details and layout version of each datanode that is registered and not dead, or replaced.
     pub(crate) fn registrations(&self) -> Vec<(DatanodeId, Arc<DatanodeDetailsProto>, u32)> {
         let state = self.state.read();
         let alive = |node: &Node| node.registered.is_some() && node.health != Health::Dead;
-        let alive = state.nodes.iter().filter(|(_, node)| alive(node));
+        let alive = state
+            .nodes
+            .iter()
+            .filter(|(_, node)| alive(node) || is_replaced(&node.details));
         alive
             .map(|(id, node)| (*id, node.details.clone(), node.layout_version))
             .collect()
@@ -440,7 +526,11 @@ fn view(id: DatanodeId, node: &Node) -> NodeView {
         health: node.health,
         registered: node.registered.is_some(),
         remaining: node.space().remaining,
-        state: OperationalState::InService,
+        state: if is_replaced(&node.details) {
+            OperationalState::Decommissioned
+        } else {
+            OperationalState::InService
+        },
     }
 }
 
@@ -465,6 +555,7 @@ mod tests {
     fn register(nodes: &Nodes, n: u128, storage: Vec<StorageReport>, now: Duration) {
         let registration = Registration {
             details: details(n),
+            incarnation: 1,
             layout_version: 1,
             storage,
         };

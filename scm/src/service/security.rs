@@ -8,10 +8,14 @@ use ozone_proto::scm::{
     GetCaCertificatesRequest, GetCaCertificatesResponse, GetSecretKeysRequest,
     GetSecretKeysResponse, SignCertificateRequest, SignCertificateResponse, SignWithRootRequest,
 };
-use ozone_security::identity::Role;
+use ozone_rpc::server::PeerInfo;
+use ozone_security::hosts::find_unproven_host;
+use ozone_security::identity::{Role, Subject};
+use ozone_security::settings::JOIN_FILE;
 use tonic::{Request, Response, Status};
 
 use super::status;
+use crate::authority::request_der;
 use crate::scm::Scm;
 use crate::transport::require;
 
@@ -41,6 +45,7 @@ impl ScmSecurityService for SecurityService {
         request: Request<SignCertificateRequest>,
     ) -> Result<Response<SignCertificateResponse>, Status> {
         self.may_sign(&request)?;
+        check_hosts(&request).await?;
         let signed = self.0.sign_certificate(request.into_inner()).await;
         signed
             .map(Response::new)
@@ -103,5 +108,27 @@ impl SecurityService {
                 requested.node_type, requested.node_uuid
             ))),
         }
+    }
+}
+
+/// Keeps an OM or a datanode from renewing its certificate for the host of another server.
+async fn check_hosts(request: &Request<SignCertificateRequest>) -> Result<(), Status> {
+    let server = request.extensions().get::<PeerInfo>().and_then(|peer| {
+        let current = peer.certificates.as_ref()?.first()?;
+        let role = Subject::of_certificate(current)?.role;
+        matches!(role, Role::Om | Role::Datanode).then(|| (current.clone(), peer.address.ip()))
+    });
+    let Some((current, source)) = server else {
+        return Ok(());
+    };
+    let csr = request_der(&request.get_ref().csr_pem).map_err(|error| error.grpc())?;
+    let found = ozone_kv::blocking(move || find_unproven_host(&csr, &current, source)).await;
+    match found.map_err(|error| Status::unavailable(error.to_string()))? {
+        Ok(None) => Ok(()),
+        Ok(Some(host)) => Err(Status::permission_denied(format!(
+            "the request for the new host {host} comes from another address, {source}: correct the name, \
+             or set {JOIN_FILE} to a file from `ozone admin cert join`"
+        ))),
+        Err(error) => Err(Status::invalid_argument(error.to_string())),
     }
 }

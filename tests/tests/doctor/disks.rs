@@ -7,7 +7,9 @@ use ozone_tests::Daemons;
 use ozone_tests::freeze::Frozen;
 use ozone_tests::power::PowerDisk;
 
-use crate::fixture::{Background, MIB, create_bucket, datanode, options, put, store_key};
+use crate::fixture::{
+    Background, KEY, MIB, create_bucket, datanode, options, put, start, store_key,
+};
 
 const RESERVE: u64 = 8 * MIB;
 
@@ -43,6 +45,26 @@ fn a_disk_that_returns_errors_has_failed() {
     cluster
         .doctor()
         .finds("disk_failed", &[&name, "Input/output error"]);
+    // The datanode has closed its files, and takes the disk back by itself.
+    disk.recover();
+    cluster.doctor().clears("disk_failed");
+    let read = cluster.ozone(&["sh", "key", "cat", KEY]);
+    assert!(
+        read.stdout == std::fs::read(cluster.dir().join("local")).unwrap(),
+        "{}",
+        String::from_utf8_lossy(&read.stderr)
+    );
+}
+
+#[test]
+fn an_emptied_disk_is_reported_as_new() {
+    let cluster = start(options(3));
+    store_key(&cluster);
+    std::fs::rename(cluster.data_dir(1), cluster.dir().join("aside")).unwrap();
+    let found = cluster
+        .doctor()
+        .finds("disk_replaced", &[&datanode(&cluster, 1), "DS-"]);
+    assert_eq!(found.severity, "notice");
 }
 
 #[test]

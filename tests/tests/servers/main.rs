@@ -10,6 +10,7 @@ mod diagnostics;
 mod durability;
 mod earlier_data;
 mod full_disk;
+mod identities;
 mod layouts;
 mod maintenance;
 mod monitoring;

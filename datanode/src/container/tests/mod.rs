@@ -15,7 +15,7 @@ use super::*;
 use crate::chunk::Chunk;
 use crate::chunk::tests::chunk_of;
 use crate::volume::VolumeSet;
-use crate::volume::tests::open_on;
+use crate::volume::tests::{open_on, set_of};
 
 /// A volume that can be reopened to simulate a crash.
 struct Fixture {
@@ -44,9 +44,9 @@ impl Fixture {
 
     fn open(&mut self) {
         let volume = open_on(self.disk.clone(), self.dir.path()).unwrap();
-        let volumes = VolumeSet::new(vec![volume], vec![]);
+        let volumes = set_of(vec![volume]);
         for volume in volumes.iter() {
-            load_volume(volume)
+            load_volume(&volume)
                 .unwrap()
                 .into_iter()
                 .for_each(|c| self.set.adopt(c));

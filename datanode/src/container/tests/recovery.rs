@@ -129,3 +129,23 @@ fn partially_created_containers_are_removed_at_startup() {
     assert!(fixture.set.find(600).is_none());
     assert!(!dir.exists());
 }
+
+#[test]
+fn of_two_replicas_on_one_datanode_the_stale_one_is_erased() {
+    let (here, returning) = (Fixture::real(), Fixture::real());
+    let (stale, closed) = (here.container(), returning.container());
+    closed.close(State::Closed).unwrap();
+    here.set
+        .adopt(load_volume(closed.volume()).unwrap().remove(0));
+    assert_eq!(here.set.get(1).unwrap().dir, closed.dir);
+    assert!(closed.dir.exists() && !stale.dir.exists());
+}
+
+#[test]
+fn a_container_whose_directory_is_gone_is_no_longer_reported() {
+    let fixture = Fixture::real();
+    let container = fixture.container();
+    std::fs::remove_dir_all(&container.dir).unwrap();
+    fixture.set.remove_vanished(container.volume(), 0, 1);
+    assert!(fixture.set.report_all().is_empty());
+}

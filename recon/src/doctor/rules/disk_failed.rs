@@ -10,16 +10,12 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .filter(|(_, disk)| disk.failed || !disk.failure.is_empty());
     failed
         .map(|(node, disk)| {
-            let effect = match disk.failed {
-                true => "its copies count as lost until the disk is repaired and the datanode restarts",
-                false => "calls for its data fail. SCM replaces its copies only after a restart of the datanode",
-            };
             Finding::new(
                 Warning,
                 format!("the disk {} of {node} has failed", disk.location),
             )
             .cause(format!("the datanode reports: {}", disk.failure))
-            .effect(effect)
+            .effect("its copies count as lost, and SCM replaces them where it can. The datanode uses a new or remounted disk there without a restart")
             .command(format!(
                 "dmesg --level=err | tail   # on the host of {node}"
             ))

@@ -13,6 +13,7 @@ mod disk_failed;
 mod disk_filling;
 mod disk_full;
 mod disk_nearly_full;
+mod disk_replaced;
 mod disk_stalled;
 mod drain_blocked;
 mod lease_wait;
@@ -64,6 +65,7 @@ pub(super) const ALL: &[Rule] = rules![
     datanode_unreachable,
     datanode_dead,
     disk_failed,
+    disk_replaced,
     disk_stalled,
     disk_full,
     disk_nearly_full,

@@ -1,0 +1,272 @@
+//! Disks and datanodes keep their identities through an operator's mistakes, and are replaced without a restart.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use ozone_tests::blocks::BlockLocation;
+use ozone_tests::content::bytes;
+use ozone_tests::ports::free_ports;
+use ozone_tests::refused::assert_refused;
+use ozone_tests::shell::run;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+use serde_json::Value;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const FIRST: Daemon = Daemon::Datanode(1);
+const DIRS: &str = "hdds.datanode.dir";
+const KEY_BYTES: usize = 100 << 10;
+
+/// A directory that stands for a disk, mounted until dropped.
+struct Mounted(PathBuf);
+
+impl Mounted {
+    fn new(cluster: &Daemons, disk: &str, at: &Path) -> Self {
+        let disk = cluster.dir().join(disk);
+        fs::create_dir_all(&disk).unwrap();
+        fs::create_dir_all(at).unwrap();
+        mount(
+            Some(&disk),
+            at,
+            None::<&str>,
+            MsFlags::MS_BIND,
+            None::<&str>,
+        )
+        .unwrap();
+        Self(at.to_owned())
+    }
+}
+
+impl Drop for Mounted {
+    fn drop(&mut self) {
+        umount2(&self.0, MntFlags::MNT_DETACH).unwrap();
+    }
+}
+
+/// No datanode of this cluster dies of silence during a test.
+fn patient_cluster() -> Daemons {
+    Daemons::new(DaemonOptions {
+        properties: vec![
+            ("ozone.scm.stale.node.interval", "30m"),
+            ("ozone.scm.dead.node.interval", "60m"),
+        ],
+        ..DaemonOptions::default()
+    })
+}
+
+fn create_old_key(cluster: &Daemons) {
+    cluster.succeed(&["sh", "volume", "create", "vol"]);
+    cluster.succeed(&["sh", "bucket", "create", "vol/bucket"]);
+    put(cluster, "old");
+    await_copy(cluster, "old");
+}
+
+fn put(cluster: &Daemons, key: &str) {
+    let local = cluster.dir().join("local");
+    fs::write(&local, bytes(1, KEY_BYTES)).unwrap();
+    cluster.succeed(&[
+        "sh",
+        "key",
+        "put",
+        &format!("vol/bucket/{key}"),
+        local.to_str().unwrap(),
+    ]);
+}
+
+/// Waits until the first datanode has the key's data.
+fn await_copy(cluster: &Daemons, key: &str) {
+    let info = cluster.succeed(&["sh", "key", "info", &format!("vol/bucket/{key}")]);
+    let block = &BlockLocation::parse_all(&info)[0];
+    wait_for(TIMEOUT, || {
+        let mut dirs = cluster.datanode_property(1, DIRS).split(',');
+        let found = dirs.any(|dir| block.read(Path::new(dir)) == Some(bytes(1, KEY_BYTES)));
+        found.then_some(()).ok_or(format!("datanode 1 lacks {key}"))
+    });
+}
+
+fn await_log(cluster: &Daemons, text: &str, count: usize) {
+    wait_for(TIMEOUT, || {
+        let found = cluster.log(FIRST).matches(text).count() >= count;
+        found.then_some(()).ok_or(format!("the log lacks {text:?}"))
+    });
+}
+
+/// Waits until SCM lists this many datanodes that are alive, and this many that it has given up.
+fn await_datanodes(cluster: &Daemons, alive: usize, replaced: usize) {
+    wait_for(TIMEOUT, || {
+        let list = cluster.succeed(&["admin", "datanode", "list", "--json"]);
+        let nodes: Vec<Value> = serde_json::from_str(&list).unwrap();
+        let count = |health: &str, state: &str| {
+            nodes
+                .iter()
+                .filter(|it| it["healthState"] == health && it["opState"] == state)
+                .count()
+        };
+        let found = (
+            count("HEALTHY", "IN_SERVICE"),
+            count("DEAD", "DECOMMISSIONED"),
+        );
+        (found == (alive, replaced)).then_some(()).ok_or(list)
+    });
+}
+
+#[test]
+fn a_bare_mount_point_is_not_used_until_a_disk_is_there_or_the_operator_accepts_it() {
+    let mut cluster = patient_cluster();
+    let dir = cluster.data_dir(1);
+    let disk = Mounted::new(&cluster, "a", &dir);
+    cluster.start_servers();
+    create_old_key(&cluster);
+
+    cluster.kill9(FIRST);
+    drop(disk);
+    cluster.spawn(FIRST);
+    await_log(&cluster, "waiting for data disks", 1);
+    let disk = Mounted::new(&cluster, "a", &dir);
+    wait_for(TIMEOUT, || cluster.ready(FIRST));
+
+    drop(disk);
+    put(&cluster, "meanwhile");
+    cluster
+        .doctor()
+        .finds("disk_failed", &["not mounted", "accept-volume"]);
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+    wait_for(TIMEOUT, || {
+        let open = fs::read_dir(format!("/proc/{}/fd", cluster.pid(FIRST))).unwrap();
+        let mut files = open.filter_map(|fd| fs::read_link(fd.ok()?.path()).ok());
+        let busy = files.find(|file| file.iter().any(|part| part == "hdds"));
+        busy.map_or(Ok(()), |file| Err(format!("{file:?} is open")))
+    });
+
+    for name in ["a", "new"] {
+        let _disk = Mounted::new(&cluster, name, &dir);
+        await_copy(&cluster, "old");
+        await_copy(&cluster, "meanwhile");
+    }
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+    fs::write(dir.join("accept-volume"), "").unwrap();
+    await_copy(&cluster, "old");
+    assert!(!dir.join("accept-volume").exists());
+    assert!(
+        cluster
+            .succeed(&["admin", "datanode", "list"])
+            .contains("Adopted volumes")
+    );
+}
+
+#[test]
+fn disks_are_known_by_their_content_and_not_by_their_place() {
+    let mut cluster = patient_cluster();
+    let [one, two, copy] = ["one", "two", "copy"].map(|name| cluster.dir().join(name));
+    let list = |a: &Path, b: &Path| format!("{},{}", a.display(), b.display());
+    let disks = [("a", &one), ("b", &two)].map(|(disk, at)| Mounted::new(&cluster, disk, at));
+    cluster.set_datanode_property(1, DIRS, &list(&one, &two));
+    cluster.start_servers();
+    create_old_key(&cluster);
+    drop(disks);
+    let _disks = [("b", &one), ("a", &two)].map(|(disk, at)| Mounted::new(&cluster, disk, at));
+    await_log(&cluster, "data volume is in service", 2);
+    put(&cluster, "new");
+    await_copy(&cluster, "new");
+
+    cluster.stop(FIRST);
+    run(cluster.dir(), "cp", &["-a", "one", "copy"]);
+    let duplicate = format!("already open at {}", one.display());
+    for (other, reason) in [
+        (&one, &*duplicate),
+        (&copy, &*duplicate),
+        (&cluster.data_dir(2), "datanodeUuid"),
+    ] {
+        cluster.set_datanode_property(1, DIRS, &list(other, &one));
+        assert_refused(&cluster.refused(FIRST), &[reason]);
+    }
+    cluster.set_datanode_property(1, DIRS, two.to_str().unwrap());
+    cluster.start_one(FIRST);
+    await_log(&cluster, "no longer in hdds.datanode.dir", 1);
+    await_copy(&cluster, "old");
+    await_copy(&cluster, "new");
+}
+
+#[test]
+fn a_datanode_is_recovered_from_its_disks_refused_as_a_clone_and_replaced_by_a_reinstall() {
+    let mut cluster = patient_cluster();
+    cluster.start_servers();
+    create_old_key(&cluster);
+    let home = cluster.dir().join("datanode-1");
+    cluster.kill9(FIRST);
+    run(cluster.dir(), "cp", &["-a", "datanode-1", "clone"]);
+    fs::remove_dir_all(home.join("metadata")).unwrap();
+    cluster.start_one(FIRST);
+    put(&cluster, "new");
+    await_copy(&cluster, "new");
+    await_datanodes(&cluster, 3, 0);
+
+    let (mut clone, ports) = (cluster.command(&["datanode"]), free_ports(3));
+    for pair in [
+        format!("{DIRS}={}/clone/data", cluster.dir().display()),
+        format!(
+            "ozone.metadata.dirs={}/clone/metadata",
+            cluster.dir().display()
+        ),
+        format!("hdds.container.ipc.port={}", ports[0]),
+        format!("hdds.container.ratis.server.port={}", ports[1]),
+        format!("hdds.datanode.http-address=127.0.0.1:{}", ports[2]),
+    ] {
+        clone.arg("--set").arg(pair);
+    }
+    cluster.spawn_command(Daemon::Datanode(4), clone);
+    wait_for(TIMEOUT, || {
+        cluster
+            .ended(Daemon::Datanode(4))
+            .ok_or("the clone runs".to_owned())
+    });
+    assert!(
+        cluster
+            .log(Daemon::Datanode(4))
+            .contains("is already running at")
+    );
+
+    cluster.kill9(FIRST);
+    fs::remove_dir_all(&home).unwrap();
+    cluster.start_one(FIRST);
+    await_datanodes(&cluster, 3, 1);
+    await_copy(&cluster, "old");
+
+    // SCM remembers the replacement, although the two no longer share an address.
+    cluster.stop(FIRST);
+    cluster.set_datanode_property(1, "hdds.container.ipc.port", &ports[0].to_string());
+    cluster.kill9(Daemon::Scm);
+    cluster.start_one(Daemon::Scm);
+    cluster.start_one(FIRST);
+    await_datanodes(&cluster, 3, 1);
+    cluster.doctor().clears("datanode_dead");
+}
+
+#[test]
+fn servers_renew_their_certificates_for_their_own_new_addresses_without_a_join_file() {
+    let mut cluster = patient_cluster();
+    cluster.set("ozone.security.enabled", "true");
+    cluster.start_secure_scm();
+    cluster.succeed(&["om", "--init"]);
+    for server in [Daemon::Om, FIRST, Daemon::Datanode(2), Daemon::Datanode(3)] {
+        cluster.start_one(server);
+    }
+    fs::remove_file(cluster.dir().join("join.pem")).unwrap();
+    let moved = cluster
+        .property("ozone.om.address")
+        .replace("127.0.0.1", "127.0.0.3");
+    cluster.set("ozone.om.address", &moved);
+    cluster.set_datanode_property(1, "hdds.datanode.client.address", "127.0.0.2");
+    for server in [Daemon::Om, FIRST] {
+        cluster.kill9(server);
+        cluster.start_one(server);
+    }
+    create_old_key(&cluster);
+
+    cluster.stop(FIRST);
+    cluster.set_datanode_property(1, "hdds.datanode.hostname", "192.0.2.7");
+    cluster.start_one(FIRST);
+    await_log(&cluster, "192.0.2.7 comes from another address", 1);
+}
