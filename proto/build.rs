@@ -4,6 +4,7 @@ use std::path::Path;
 
 const FILES: &[&str] = &[
     "hdds.proto",
+    "fsck.proto",
     "namespace.proto",
     "OmClientProtocol.proto",
     "DatanodeClientProtocol.proto",

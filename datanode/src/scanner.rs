@@ -12,6 +12,7 @@ use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use tokio_util::sync::CancellationToken;
 
+use crate::chunk::Chunk;
 use crate::container::{Container, State};
 use crate::error::OpResult;
 use crate::io::Lane;
@@ -137,12 +138,9 @@ impl Scanner {
         let chunks = on_container(container, Lane::Read, move |c| c.chunks(local)).await?;
         for chunk in chunks {
             let bytes = u64::from(chunk.len);
-            let work = move |c: &Container| c.check_chunk(local, &chunk);
-            if !on_container(container, Lane::Read, work).await? {
-                metrics::counter!(metric::DATANODE_SCANNER_CORRUPT_BLOCKS).increment(1);
+            if !verify_chunk(&self.node, container, local, chunk).await? {
                 return Ok(false);
             }
-            metrics::counter!(metric::DATANODE_SCANNER_BYTES).increment(bytes);
             let pause = Duration::from_secs_f64(bytes as f64 / self.rate.max(1) as f64);
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(true),
@@ -151,4 +149,24 @@ impl Scanner {
         }
         Ok(true)
     }
+}
+
+/// Returns false if the chunk is damaged. It is then marked, reported to SCM and queued for repair.
+pub(crate) async fn verify_chunk(
+    node: &Node,
+    container: &Arc<Container>,
+    local: i64,
+    chunk: Chunk,
+) -> OpResult<bool> {
+    let bytes = u64::from(chunk.len);
+    let is_good =
+        on_container(container, Lane::Read, move |c| c.check_chunk(local, &chunk)).await?;
+    if is_good {
+        metrics::counter!(metric::DATANODE_SCANNER_BYTES).increment(bytes);
+    } else {
+        metrics::counter!(metric::DATANODE_SCANNER_CORRUPT_BLOCKS).increment(1);
+        node.containers.mark_changed(container.id());
+        node.trigger_repair();
+    }
+    Ok(is_good)
 }

@@ -173,12 +173,7 @@ pub fn exclusive_references(
 
 /// Queues a block to be freed when no file refers to it and no session writes to it.
 fn free_if_unused(apply: &mut Apply<'_>, container: u64, local: u64) -> Result<()> {
-    let block = tables::number_key(&[container, local]);
-    if apply.any(tables::BLOCK_REF, &block)?
-        || apply
-            .get_raw(tables::OPEN_BLOCK, &open_key(container, local))?
-            .is_some()
-    {
+    if is_referenced(apply, container, local)? || is_open(apply, container, local)? {
         return Ok(());
     }
     let row = FreedBlockRow {
@@ -223,10 +218,18 @@ pub fn close_block(apply: &mut Apply<'_>, session: u64, container: u64, local: u
 
 /// Returns whether a commit may reference the block: it must be open for writing or already referenced.
 pub fn may_refer(apply: &Apply<'_>, container: u64, local: u64) -> Result<bool> {
-    Ok(apply
-        .get_raw(tables::OPEN_BLOCK, &open_key(container, local))?
-        .is_some()
-        || apply.any(tables::BLOCK_REF, &tables::number_key(&[container, local]))?)
+    Ok(is_open(apply, container, local)? || is_referenced(apply, container, local)?)
+}
+
+/// Whether a file or a snapshot refers to the block.
+pub(crate) fn is_referenced(rows: &impl Rows, container: u64, local: u64) -> Result<bool> {
+    rows.any(tables::BLOCK_REF, &tables::number_key(&[container, local]))
+}
+
+/// Whether any session writes to the block.
+pub(crate) fn is_open(rows: &impl Rows, container: u64, local: u64) -> Result<bool> {
+    let key = open_key(container, local);
+    Ok(rows.get_raw(tables::OPEN_BLOCK, &key)?.is_some())
 }
 
 /// Whether `session` writes to the block.

@@ -158,6 +158,11 @@ impl Blocks {
         Ok(sent?)
     }
 
+    /// Returns the id of this OM's cluster. Empty during initialization.
+    pub(crate) fn cluster_id(&self) -> &str {
+        self.cluster.as_ref().map_or("", |cluster| cluster.id())
+    }
+
     /// Fails unless SCM belongs to this OM's cluster. Calls SCM only until it has replied once.
     pub async fn check_cluster(&self) -> Result<()> {
         let Some(cluster) = &self.cluster else {

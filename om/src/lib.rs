@@ -25,6 +25,7 @@ mod fencing;
 pub mod file_id;
 pub mod file_map;
 mod follower;
+mod fsck;
 mod gdpr;
 mod group;
 mod incremental;

@@ -5,6 +5,7 @@ mod balancer;
 mod container;
 mod datanode;
 mod drain;
+mod fsck;
 mod node_json;
 mod ok_to_stop;
 mod pipeline;
@@ -34,6 +35,13 @@ pub(crate) struct AdminArgs {
     command: AdminCommand,
 }
 
+impl AdminArgs {
+    /// Whether the exit codes 1 and 2 describe the cluster, so that a failure of the command needs another.
+    pub(crate) fn is_check(&self) -> bool {
+        matches!(self.command, AdminCommand::Fsck(_))
+    }
+}
+
 #[derive(Subcommand)]
 enum AdminCommand {
     /// Issues certificates. Run this on the host of a running SCM.
@@ -46,6 +54,8 @@ enum AdminCommand {
     ContainerBalancer(OnScm<balancer::Command>),
     /// Lists datanodes, and takes them out of service.
     Datanode(OnScm<DatanodeCommand>),
+    /// Checks that the datanodes have all data of files and snapshots, and finds unreferenced blocks.
+    Fsck(fsck::FsckArgs),
     /// Lists, creates and closes pipelines.
     Pipeline(OnScm<pipeline::Command>),
     /// Lists the datanodes by health or by location.
@@ -171,6 +181,7 @@ pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
             datanode::print_topology(args, &target, config).await
         }
         AdminCommand::ReplicationManager(args) => args.run(config, balancer::run_replication).await,
+        AdminCommand::Fsck(args) => return fsck::run(args, config).await,
         AdminCommand::Scm(args) => scm::run(args, config).await,
         AdminCommand::Safemode(args) => {
             return safemode::run(args, config)

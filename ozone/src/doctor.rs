@@ -51,15 +51,8 @@ pub(crate) async fn observe(probe: &Probe, freshness: Freshness) -> Result<Obser
     }
 }
 
-/// Exits for a usage error. clap's exit code would mean "critical" to a monitor.
-pub(crate) fn exit_for_usage(error: &clap::Error) -> ExitCode {
-    let usage = error
-        .get(clap::error::ContextKind::Usage)
-        .map(ToString::to_string);
-    let is_of_doctor = usage.is_some_and(|usage| usage.contains(" doctor"));
-    if !(is_of_doctor && error.use_stderr()) {
-        error.exit();
-    }
+/// Reports a usage error. clap's exit code would mean "critical" to a monitor.
+pub(crate) fn usage_error(error: &clap::Error) -> ExitCode {
     eprint!("{error}");
     ExitCode::from(UNKNOWN)
 }

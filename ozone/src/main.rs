@@ -145,6 +145,8 @@ fn main() -> ExitCode {
         .get(command_position(&line))
         .cloned()
         .unwrap_or_default();
+    // The exit codes 1 and 2 of these commands describe the cluster.
+    let is_check = name == "doctor" || (name == "admin" && line.iter().any(|word| word == "fsck"));
     let mut args = match Args::try_parse_from(ozone_cli::expand_options(escape_fs_args(line))) {
         Ok(args) => args,
         Err(error)
@@ -154,7 +156,8 @@ fn main() -> ExitCode {
             eprint!("{error}");
             return ExitCode::from(NO_COMMAND);
         }
-        Err(error) => return doctor::exit_for_usage(&error),
+        Err(error) if is_check && error.use_stderr() => return doctor::usage_error(&error),
+        Err(error) => error.exit(),
     };
     sets.append(&mut args.sets);
     args.sets = sets;
@@ -243,6 +246,9 @@ async fn run(mut args: Args) -> Result<ExitCode, String> {
     let (exporter, config) = match loaded {
         Ok(loaded) => loaded,
         Err(error) if matches!(command, Command::Doctor(_)) => return Ok(doctor::unknown(error)),
+        Err(error) if matches!(&command, Command::Admin(admin) if admin.is_check()) => {
+            return Ok(doctor::unknown(error));
+        }
         Err(error) => return Err(error.to_string()),
     };
     // Scripts take any output of these on stderr for a failure.

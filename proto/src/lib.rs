@@ -27,6 +27,9 @@ mod generated {
         }
     }
     pub mod ozone {
+        pub mod fsck {
+            tonic::include_proto!("ozone.fsck");
+        }
         pub mod local {
             tonic::include_proto!("ozone.local");
         }
@@ -46,6 +49,7 @@ pub mod acl;
 pub mod address;
 pub mod bucket;
 mod commit;
+pub mod fsck;
 mod lock;
 pub mod native_acl;
 mod quota;

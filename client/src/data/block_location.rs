@@ -104,7 +104,7 @@ impl LocatedBlock {
 }
 
 impl Member {
-    fn new(details: &DatanodeDetailsProto) -> Result<Self> {
+    pub(super) fn new(details: &DatanodeDetailsProto) -> Result<Self> {
         let address = details.address(CLIENT_PORT).ok_or_else(|| {
             let what = format!("datanode {} has no {CLIENT_PORT} port", details.host_name);
             ClientError::protocol("OM", what)

@@ -6,6 +6,7 @@
 mod block;
 mod block_location;
 mod chunk_builder;
+mod container_replica;
 mod exclude_list;
 mod extent_map;
 mod inspect;
@@ -35,6 +36,7 @@ use node::Datanodes;
 use short_circuit::LocalDatanodes;
 use verified::VerifiedRanges;
 
+pub use container_replica::ContainerReplica;
 pub use inspect::BlockReplica;
 pub use reader::FileReader;
 pub use short_circuit::passthrough::{MIN_PASSTHROUGH_SIZE, ShareOutcome, SharedBlockFile};

@@ -11,6 +11,7 @@ mod commit;
 mod delete;
 mod descriptor;
 mod import;
+mod inspect;
 mod layout;
 mod lifecycle;
 mod load;

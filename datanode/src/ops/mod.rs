@@ -2,6 +2,7 @@
 //!
 //! Before it has any effect, a command checks the request, then the token, then the container's state.
 
+mod check_blocks;
 mod close_container;
 mod create_container;
 mod delete_container;
@@ -9,6 +10,7 @@ mod echo;
 mod get_block;
 mod get_committed_block_length;
 mod list_block;
+mod list_stored;
 mod put_block;
 mod read_block;
 mod read_chunk;
@@ -163,6 +165,8 @@ fn is_read(body: &Request) -> bool {
         | Request::ReadChunk(_)
         | Request::GetCommittedBlockLength(_)
         | Request::ListBlock(_)
+        | Request::ListStored(_)
+        | Request::CheckBlocks(_)
         | Request::ReadContainer(_) => true,
         Request::WriteChunk(_)
         | Request::PutBlock(_)
@@ -202,6 +206,8 @@ async fn run(call: &Call, body: Request, turn: Turn) -> OpResult<Response> {
         Request::ReadChunk(request) => read_chunk::run(call, request).await,
         Request::GetCommittedBlockLength(r) => get_committed_block_length::run(call, r).await,
         Request::ListBlock(request) => list_block::run(call, request).await,
+        Request::ListStored(request) => list_stored::run(call, request).await,
+        Request::CheckBlocks(request) => check_blocks::run(call, request).await,
         Request::CreateContainer(_) => create_container::run(call).await,
         Request::ReadContainer(_) => read_container::run(call),
         Request::CloseContainer(_) => close_container::run(call).await,

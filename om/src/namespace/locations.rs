@@ -37,6 +37,11 @@ pub fn remove(apply: &mut Apply<'_>, object_id: u64, dir: &DirRef) {
     }
 }
 
+/// Returns the recorded location of an inode in `bucket`, or with `bucket` 0 that of a bucket.
+pub(crate) fn get(rows: &impl Rows, object_id: u64, bucket: u64) -> Result<Option<InodeRef>> {
+    rows.get(tables::LOCATION, &key(object_id, bucket))
+}
+
 /// Returns the location of the inode in the oldest bucket that has this object id.
 fn in_any_bucket(rows: &impl Rows, object_id: u64) -> Result<Option<InodeRef>> {
     let prefix = tables::number_key(&[object_id]);
@@ -53,7 +58,7 @@ pub(super) fn find(
     bucket: u64,
     object_id: u64,
 ) -> Result<Option<StoredInode>> {
-    match rows.get(tables::LOCATION, &key(object_id, bucket))? {
+    match get(rows, object_id, bucket)? {
         Some(InodeRef {
             dir: Some(dir),
             name,

@@ -16,6 +16,7 @@ pub mod commit;
 pub mod create;
 pub(crate) mod delegation_tokens;
 pub mod fence;
+mod fsck;
 mod get_attr;
 mod get_extents;
 mod keep_alive;
@@ -168,6 +169,7 @@ registry! {
     leader {
         CancelSnapshotDiffRequest => CancelSnapshotDiffResponse,
         Checksum => Checksum,
+        Fsck => Fsck,
         KeepAlive => KeepAlive,
         ListOpenFiles => ListOpenFiles,
         ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,

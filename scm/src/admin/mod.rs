@@ -4,5 +4,6 @@
 
 mod containers;
 mod datanodes;
+mod fsck;
 mod report;
 mod services;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::TryFutureExt;
 use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_common::ids::ContainerId;
+use ozone_proto::fsck::{BlockPage, ContainerList, ListQueued};
 use ozone_proto::monitor::InspectRequest;
 use ozone_proto::scm::scm_admin_service_server::ScmAdminService;
 use ozone_proto::scm::{
@@ -90,6 +91,22 @@ impl ScmAdminService for AdminService {
         Ok(Response::new(ListContainersResponse {
             containers: containers.collect(),
         }))
+    }
+
+    async fn get_containers(
+        &self,
+        request: Request<ContainerList>,
+    ) -> Result<Response<wire::DescribeContainersResponse>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.describe_known(&request.get_ref().containers))
+    }
+
+    async fn list_deleted_blocks(
+        &self,
+        request: Request<ListQueued>,
+    ) -> Result<Response<BlockPage>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.0.list_deleted_blocks(&request.get_ref().after).await)
     }
 
     async fn close_container(

@@ -9,6 +9,7 @@ mod daemons;
 mod diagnostics;
 mod durability;
 mod earlier_data;
+mod fsck;
 mod full_disk;
 mod identities;
 mod layouts;

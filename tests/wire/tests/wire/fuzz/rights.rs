@@ -115,6 +115,7 @@ impl Rights {
             | Body::DropOrphans(_)
             | Body::ReclaimSnapshot(_)
             | Body::Checksum(_)
+            | Body::Fsck(_)
             | Body::ListOpenFiles(_)
             | Body::RefetchSecretKey(_)
             | Body::RemoveOm(_)

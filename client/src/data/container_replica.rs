@@ -1,0 +1,126 @@
+//! Questions to one datanode about its replica of a container, for `ozone admin fsck`.
+
+use std::fmt;
+use std::sync::Arc;
+
+use ozone_proto::address::CLIENT_PORT;
+use ozone_proto::fsck::{BlockCheck, BlockState, CheckBlocksRequest, ListStoredRequest};
+use ozone_proto::hdds::DatanodeDetailsProto;
+use ozone_proto::hdds::datanode::container_command_request_proto::Body;
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
+use ozone_proto::hdds::datanode::{ContainerCommandRequestProto as Request, Type};
+use tokio::time::Instant;
+
+use super::block_location::Member;
+use super::node::Lane;
+use super::{Data, DataEnv};
+use crate::{ClientError, Result};
+
+/// A container on one datanode. Calls fail at once while the datanode is stalled.
+#[derive(Debug)]
+pub struct ContainerReplica {
+    env: Arc<DataEnv>,
+    datanode: DatanodeDetailsProto,
+    container: u64,
+    token: String,
+}
+
+impl Data {
+    /// Returns a handle of a replica. `token` must grant reads of the whole container.
+    pub fn container_replica(
+        &self,
+        datanode: DatanodeDetailsProto,
+        container: u64,
+        token: &str,
+    ) -> ContainerReplica {
+        ContainerReplica {
+            env: self.env.clone(),
+            datanode,
+            container,
+            token: token.to_owned(),
+        }
+    }
+}
+
+impl ContainerReplica {
+    /// Returns the datanode that is asked.
+    pub fn datanode(&self) -> &DatanodeDetailsProto {
+        &self.datanode
+    }
+
+    /// Returns the id of the container.
+    pub fn container(&self) -> u64 {
+        self.container
+    }
+
+    /// Returns the state of each block, in order.
+    pub async fn check_blocks(&self, checks: &[BlockCheck]) -> Result<Vec<BlockState>> {
+        let body = Body::CheckBlocks(CheckBlocksRequest {
+            blocks: checks.to_vec(),
+            datanode: self.datanode.uuid_text(),
+        });
+        match self.call(Type::CheckBlocks, body).await? {
+            Some(Reply::CheckBlocks(reply)) if reply.blocks.len() == checks.len() => {
+                Ok(reply.blocks)
+            }
+            _ => Err(self.mismatch()),
+        }
+    }
+
+    /// Returns the local ids of all blocks that have a row or a file.
+    pub async fn stored_blocks(&self) -> Result<Vec<u64>> {
+        let (mut locals, mut next) = (Vec::new(), Some(0));
+        while let Some(start) = next {
+            let body = Body::ListStored(ListStoredRequest { start });
+            let Some(Reply::ListStored(page)) = self.call(Type::ListStored, body).await? else {
+                return Err(self.mismatch());
+            };
+            locals.extend(page.locals);
+            next = page.next;
+        }
+        Ok(locals)
+    }
+
+    async fn call(&self, kind: Type, body: Body) -> Result<Option<Reply>> {
+        let (nodes, member) = (&self.env.nodes, &Member::new(&self.datanode)?);
+        let unavailable = |reason: &str| ClientError::unavailable(self.to_string(), reason);
+        let liveness = nodes
+            .liveness(member)
+            .ok_or_else(|| unavailable("invalid address"))?;
+        let request = Request {
+            cmd_type: kind.into(),
+            container_id: self.container.cast_signed(),
+            encoded_token: Some(self.token.clone()),
+            body: Some(body),
+            ..Default::default()
+        };
+        let timeout = self.env.config.read_timeout;
+        // Lazy, so that no requests pile up for a stalled datanode.
+        let send = async {
+            nodes
+                .start(member, Lane::Read, request, timeout)
+                .next_ok()
+                .await
+        };
+        tokio::select! {
+            biased;
+            () = liveness.wait_unresponsive(Instant::now()) => Err(unavailable("stalled (no response to liveness probes)")),
+            response = send => Ok(response?.body),
+        }
+    }
+
+    fn mismatch(&self) -> ClientError {
+        ClientError::protocol(self.to_string(), "the reply does not match the request")
+    }
+}
+
+impl fmt::Display for ContainerReplica {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let address = self.datanode.address(CLIENT_PORT);
+        write!(
+            f,
+            "datanode {}",
+            address.as_ref().unwrap_or(&self.datanode.host_name)
+        )
+    }
+}

@@ -1,0 +1,94 @@
+//! CheckBlocks: returns the state of many blocks, and on request verifies their checksums as the scanner does.
+
+use ozone_proto::fsck::{
+    BlockCheck, CheckBlocksRequest, CheckBlocksResponse, MAX_ITEMS, MAX_VERIFIED_BLOCKS,
+    MAX_VERIFIED_BYTES,
+};
+use ozone_proto::hdds::datanode::Result as Code;
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
+
+use super::Call;
+use crate::error::{OpError, OpResult};
+use crate::io::Lane;
+use crate::node::on_container;
+use crate::scanner::verify_chunk;
+use crate::tokens::Access;
+
+/// Blocks per unit of disk work. A unit that takes a second makes the disk look stalled.
+const BATCH: usize = 32;
+
+pub(super) async fn run(call: &Call, request: CheckBlocksRequest) -> OpResult<Response> {
+    check_limits(&request.blocks)?;
+    call.authorize_container(Access::Read)?;
+    if request.datanode != call.node.uuid.to_string() {
+        let text = format!("this address now belongs to datanode {}", call.node.uuid);
+        return Err(OpError::new(Code::InvalidArgument, text));
+    }
+    let mut blocks = Vec::with_capacity(request.blocks.len());
+    for checks in request.blocks.chunks(BATCH) {
+        let mut damage = Vec::with_capacity(checks.len());
+        for check in checks {
+            damage.push(find_damage(call, *check).await?);
+        }
+        let container = call.node.containers.get(call.container)?;
+        let locals: Vec<_> = checks.iter().map(|it| it.local.cast_signed()).collect();
+        let states = on_container(&container, Lane::Read, move |container| {
+            container.check_readable()?;
+            let states = locals.into_iter().map(|local| container.block_state(local));
+            states.collect::<OpResult<Vec<_>>>()
+        });
+        for (mut state, damage) in states.await?.into_iter().zip(damage) {
+            // The repair may have finished already.
+            if let Some(from) = damage {
+                state.newly_damaged = true;
+                state.intact = state.intact.min(from);
+                state
+                    .fault
+                    .get_or_insert_with(|| format!("damaged from offset {from}"));
+            }
+            blocks.push(state);
+        }
+    }
+    Ok(Response::CheckBlocks(CheckBlocksResponse { blocks }))
+}
+
+fn check_limits(checks: &[BlockCheck]) -> OpResult<()> {
+    let bytes = checks
+        .iter()
+        .map(BlockCheck::verified_bytes)
+        .fold(0, u64::saturating_add);
+    let limit = if bytes == 0 {
+        MAX_ITEMS
+    } else {
+        MAX_VERIFIED_BLOCKS
+    };
+    if checks.len() > limit || bytes > MAX_VERIFIED_BYTES {
+        return Err(OpError::malformed(format!(
+            "a check of {} blocks and {bytes} bytes: the limits are {limit} and {MAX_VERIFIED_BYTES}",
+            checks.len()
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the offset of the first damaged chunk in the range to verify.
+async fn find_damage(call: &Call, check: BlockCheck) -> OpResult<Option<u64>> {
+    if check.verified_bytes() == 0 {
+        return Ok(None);
+    }
+    let (container, local) = (
+        call.node.containers.get(call.container)?,
+        check.local.cast_signed(),
+    );
+    let chunks = on_container(&container, Lane::Read, move |container| {
+        container.check_readable()?;
+        container.present_chunks(local, check.verify_from, check.verify_to)
+    });
+    for chunk in chunks.await? {
+        let offset = chunk.offset;
+        if !verify_chunk(&call.node, &container, local, chunk).await? {
+            return Ok(Some(offset));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,271 @@
+//! The passes of a check (docs/adr/0020). A shortage is only a suspect until it has lasted for `--settle`.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use ozone_proto::fsck::fsck_request::Query;
+use ozone_proto::fsck::{Block, BlockUse, ListExtents, ListReferenced, MAX_ITEMS};
+use tokio::time::{Instant, sleep};
+
+use super::FsckArgs;
+use super::cluster::Cluster;
+use super::rate::RateLimit;
+use super::report::Report;
+use super::unreferenced::Candidates;
+use super::verifier::{Damage, Need, Verdict, Verifier};
+
+/// Containers that are checked together.
+const CONTAINERS: u32 = 16;
+/// Bound of each collection of suspects and of damaged blocks.
+const MAX_REMEMBERED: usize = 200_000;
+const FIRST_RECHECK: Duration = Duration::from_millis(50);
+const MAX_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An extent with the path of its file, or a whole block.
+struct Item {
+    need: Need,
+    path: Option<Arc<str>>,
+}
+
+pub(super) struct Check<'a> {
+    args: &'a FsckArgs,
+    cluster: &'a Cluster,
+    report: &'a mut Report,
+    verifier: Verifier<'a>,
+    rate: RateLimit,
+    suspects: Vec<Item>,
+    /// Kept to name the affected files, because the repair may be faster than the check.
+    damage: HashMap<Block, Vec<Damage>>,
+    /// The suspected blocks in which the pass over the files has not met an extent.
+    unnamed: HashSet<Block>,
+}
+
+impl<'a> Check<'a> {
+    pub(super) fn new(args: &'a FsckArgs, cluster: &'a Cluster, report: &'a mut Report) -> Self {
+        Self {
+            args,
+            cluster,
+            report,
+            verifier: Verifier::new(cluster, args.bandwidth),
+            rate: RateLimit::new(args.rate.into()),
+            suspects: Vec::new(),
+            damage: HashMap::new(),
+            unnamed: HashSet::new(),
+        }
+    }
+
+    pub(super) async fn run(mut self) -> Result<(), String> {
+        if self.args.path.trim_matches('/').is_empty() {
+            self.check_containers().await?;
+            // All damage must be known before the files are listed.
+            self.settle().await?;
+            self.check_files(false).await?;
+            self.name_skipped_files().await?;
+        } else {
+            self.check_files(self.args.deep).await?;
+        }
+        self.settle().await
+    }
+
+    /// The work of a tenth of a second.
+    fn page_size(&self) -> u32 {
+        (self.args.rate / 10).clamp(1, MAX_ITEMS as u32)
+    }
+
+    fn whole_block(&self, block: Block, path: Option<Arc<str>>) -> Item {
+        let need = Need {
+            block,
+            end: None,
+            bcsid: 0,
+            deep: self.args.deep,
+        };
+        Item { need, path }
+    }
+
+    /// Checks each referenced block once, and finds the other blocks.
+    async fn check_containers(&mut self) -> Result<(), String> {
+        let (mut start, mut candidates) = (0, Candidates::new(self.cluster));
+        loop {
+            let ids = self.cluster.container_ids(start, CONTAINERS).await?;
+            let referenced = self.check_referenced(&ids).await?;
+            candidates.collect(&ids, &referenced, self.report).await?;
+            self.report.add_containers(ids.len(), referenced.len());
+            match ids.last() {
+                Some(last) if ids.len() == CONTAINERS as usize => start = last + 1,
+                _ => return candidates.classify(self.report).await,
+            }
+        }
+    }
+
+    async fn check_referenced(&mut self, ids: &BTreeSet<u64>) -> Result<HashSet<Block>, String> {
+        let first = |&container| ListReferenced {
+            container,
+            limit: self.page_size(),
+            ..ListReferenced::default()
+        };
+        let mut lists: Vec<_> = ids.iter().map(first).collect();
+        let mut referenced = HashSet::new();
+        while !lists.is_empty() {
+            let queries = lists.iter().cloned().map(Query::Referenced);
+            let replies = try_join_all(queries.map(|query| self.cluster.ask_om(query))).await?;
+            let mut items = Vec::new();
+            for (list, reply) in std::mem::take(&mut lists).into_iter().zip(replies) {
+                let page = reply.referenced.unwrap_or_default();
+                self.rate.acquire(1 + page.blocks.len() as u64).await;
+                items.extend(page.blocks.iter().map(|it| self.whole_block(*it, None)));
+                referenced.extend(page.blocks);
+                lists.extend(page.next.map(|after| ListReferenced { after, ..list }));
+            }
+            self.check(items).await?;
+        }
+        Ok(referenced)
+    }
+
+    async fn check_files(&mut self, deep: bool) -> Result<(), String> {
+        let (limit, mut cursor) = (self.page_size(), None);
+        loop {
+            let path = self.args.path.clone();
+            let query = Query::Extents(ListExtents {
+                path,
+                cursor,
+                limit,
+            });
+            let page = self
+                .cluster
+                .ask_om(query)
+                .await?
+                .extents
+                .unwrap_or_default();
+            let mut items = Vec::new();
+            for file in page.files {
+                self.report.add_file(&file);
+                let path: Arc<str> = file.path.into();
+                for extent in file.extents {
+                    let need = Need {
+                        block: extent.block.unwrap_or_default(),
+                        end: Some(extent.end),
+                        bcsid: extent.bcsid,
+                        deep,
+                    };
+                    self.unnamed.remove(&need.block);
+                    let path = Some(path.clone());
+                    items.push(Item { need, path });
+                }
+            }
+            self.check(items).await?;
+            cursor = page.next;
+            if cursor.is_none() {
+                return Ok(());
+            }
+            self.rate.acquire(limit.into()).await;
+        }
+    }
+
+    /// A suspected block without an extent belongs to a deleted file, or to one that renames have hidden from both sweeps.
+    async fn name_skipped_files(&mut self) -> Result<(), String> {
+        for block in std::mem::take(&mut self.unnamed) {
+            self.rate.acquire(1).await;
+            if let Some(path) = self.cluster.ask_om(Query::File(block)).await?.file {
+                self.suspects
+                    .push(self.whole_block(block, Some(path.into())));
+            }
+        }
+        Ok(())
+    }
+
+    async fn check(&mut self, items: Vec<Item>) -> Result<(), String> {
+        for (item, _) in self.find_short(items).await? {
+            if item.path.is_none() {
+                if self.unnamed.len() < MAX_REMEMBERED {
+                    self.unnamed.insert(item.need.block);
+                }
+                if !item.need.deep {
+                    // The pass over the files asks again.
+                    continue;
+                }
+            }
+            self.suspects.push(item);
+        }
+        if self.suspects.len() >= MAX_REMEMBERED {
+            self.settle().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the items that lack replicas now. Reports those that have been repaired.
+    async fn find_short(&mut self, items: Vec<Item>) -> Result<Vec<(Item, Verdict)>, String> {
+        let needs: Vec<_> = items.iter().map(|item| item.need).collect();
+        let verdicts = self
+            .report
+            .with_progress(self.verifier.check(&needs))
+            .await?;
+        for damage in self.verifier.take_damage() {
+            self.report.add_damaged_replica();
+            if self.damage.len() < MAX_REMEMBERED {
+                self.damage.entry(damage.block).or_default().push(damage);
+            }
+        }
+        let mut short = Vec::new();
+        for (item, mut verdict) in items.into_iter().zip(verdicts) {
+            let Need { block, end, .. } = item.need;
+            if !verdict.is_whole() {
+                short.push((item, verdict));
+            } else if let (Some(path), Some(damage)) = (&item.path, self.damage.get(&block)) {
+                let within = damage
+                    .iter()
+                    .filter(|it| end.is_none_or(|end| it.offset < end));
+                verdict.faults = within.map(|it| it.fault.clone()).collect();
+                if !verdict.faults.is_empty() {
+                    self.report.add_extent(path, block, verdict);
+                }
+            }
+        }
+        Ok(short)
+    }
+
+    /// Checks the suspects until they are whole or unreferenced, and reports those that remain after `--settle`.
+    async fn settle(&mut self) -> Result<(), String> {
+        let (started, mut pause) = (Instant::now(), FIRST_RECHECK);
+        while !self.suspects.is_empty() {
+            sleep(pause).await;
+            pause = MAX_RECHECK_INTERVAL.min(pause * 2);
+            let suspects = std::mem::take(&mut self.suspects);
+            self.rate.acquire(suspects.len() as u64).await;
+            let is_last = started.elapsed() >= self.args.settle;
+            let awaits_reports = is_last && self.cluster.awaits_reports().await?;
+            let short = self.find_short(suspects).await?;
+            // The OM is asked last: a block that it still refers to was not deleted when the datanodes replied.
+            let blocks: Vec<_> = short.iter().map(|(item, _)| item.need.block).collect();
+            for ((item, verdict), used) in short.into_iter().zip(self.cluster.uses(&blocks).await?)
+            {
+                match used {
+                    BlockUse::Referenced if is_last => self.confirm(&item, verdict, awaits_reports),
+                    BlockUse::Referenced => self.suspects.push(item),
+                    BlockUse::Open | BlockUse::None => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn confirm(&mut self, item: &Item, verdict: Verdict, awaits_reports: bool) {
+        let block = item.need.block;
+        let faults = || verdict.faults.join("; ");
+        if verdict.is_refused {
+            self.report.set_incomplete(format!(
+                "a datanode refuses to check block {block}: {}",
+                faults()
+            ));
+        } else if awaits_reports && !verdict.is_readable {
+            self.report.set_incomplete(format!(
+                "block {block} has no known good replica, but SCM has not heard from all datanodes: start them, and check again"
+            ));
+        } else if let Some(path) = &item.path {
+            self.report.add_extent(path, block, verdict);
+        } else if verdict.is_partial {
+            self.report.add_unverified_block();
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The calls of a check to the OM and to SCM. All follow a change of leader.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use ozone_client::data::ContainerReplica;
+use ozone_client::{Client, ClientConfig};
+use ozone_common::config::Config;
+use ozone_proto::fsck::fsck_request::Query;
+use ozone_proto::fsck::{
+    Block, BlockList, BlockPage, BlockUse, ContainerList, FsckRequest, FsckResponse, ListQueued,
+    MAX_ITEMS,
+};
+use ozone_proto::hdds::LifeCycleState;
+use ozone_proto::om::{Status, om_request, om_response};
+use ozone_proto::scm::{GetContainerResponse, ListContainersRequest};
+
+use crate::admin::target::{self, Admin, DEADLINE, call};
+use crate::daemon::{blocking, text};
+
+/// An OM cannot open the checkpoint of a snapshot that is just being created or removed.
+const OM_RETRIES: u32 = 3;
+const OM_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub(super) struct Cluster {
+    client: Client,
+    scm: Admin,
+}
+
+/// A container, as SCM knows it.
+pub(super) struct Container {
+    /// The number of replicas that it should have.
+    pub(super) factor: usize,
+    /// The reported replicas, and those on its pipeline while it is written: their reports may be under way.
+    pub(super) replicas: Vec<ContainerReplica>,
+    /// Whether SCM is going to delete whole replicas.
+    pub(super) has_surplus: bool,
+}
+
+impl Cluster {
+    /// Fails unless the caller is an administrator, and both services belong to one cluster.
+    pub(super) async fn connect(config: Config) -> Result<Self, String> {
+        let scm = Admin {
+            client: target::connect(&config, None, DEADLINE).await?,
+            json: false,
+        };
+        let config = blocking(move || ClientConfig::from_config(&config)).await?;
+        let mut config = config.map_err(text)?;
+        config.first_deadline = DEADLINE;
+        let client = Client::connect(config).await.map_err(text)?;
+        let cluster = Self { client, scm };
+        let of_om = cluster
+            .ask_om(Query::Uses(BlockList::default()))
+            .await?
+            .cluster_id;
+        let of_scm = cluster.scm.status().await?.cluster_id;
+        if of_om != of_scm {
+            return Err(format!(
+                "the OM belongs to cluster {of_om}, and SCM to {of_scm}: check ozone.om.address and ozone.scm.client.address"
+            ));
+        }
+        Ok(cluster)
+    }
+
+    pub(super) async fn ask_om(&self, query: Query) -> Result<FsckResponse, String> {
+        let request = om_request::Body::Fsck(FsckRequest { query: Some(query) });
+        let mut retries = 0..OM_RETRIES;
+        loop {
+            let reply = self.client.call_om(request.clone(), |reply| match reply {
+                om_response::Body::Fsck(reply) => Some(reply),
+                _ => None,
+            });
+            match reply.await {
+                Err(error)
+                    if error.om_status() == Some(Status::InternalError)
+                        && retries.next().is_some() =>
+                {
+                    tokio::time::sleep(OM_RETRY_DELAY).await;
+                }
+                reply => return reply.map_err(text),
+            }
+        }
+    }
+
+    /// Returns the current use of each block, in order.
+    pub(super) async fn uses(&self, blocks: &[Block]) -> Result<Vec<BlockUse>, String> {
+        let mut uses = Vec::with_capacity(blocks.len());
+        for some in blocks.chunks(MAX_ITEMS) {
+            let blocks = some.to_vec();
+            uses.extend(self.ask_om(Query::Uses(BlockList { blocks })).await?.uses());
+        }
+        Ok(uses)
+    }
+
+    /// Returns a page of the blocks in their grace period.
+    pub(super) async fn freed_blocks(&self, list: ListQueued) -> Result<BlockPage, String> {
+        Ok(self
+            .ask_om(Query::Freed(list))
+            .await?
+            .freed
+            .unwrap_or_default())
+    }
+
+    /// Returns a page of the blocks that SCM has yet to delete from some replica.
+    pub(super) async fn deleted_blocks(&self, list: ListQueued) -> Result<BlockPage, String> {
+        let scm = &self.scm;
+        call!(scm.list_deleted_blocks(list))
+    }
+
+    /// Whether SCM may not know all replicas yet.
+    pub(super) async fn awaits_reports(&self) -> Result<bool, String> {
+        let datanodes = self.scm.status().await?.datanodes;
+        Ok(datanodes
+            .iter()
+            .any(|node| !node.heard && node.health != "DEAD"))
+    }
+
+    /// Returns the first `count` container ids from `start` on.
+    pub(super) async fn container_ids(
+        &self,
+        start: u64,
+        count: u32,
+    ) -> Result<BTreeSet<u64>, String> {
+        let (scm, start) = (&self.scm, start.cast_signed());
+        let page = call!(scm.list_containers(ListContainersRequest { start, count }))?.containers;
+        Ok(page
+            .iter()
+            .map(|it| it.container_id.cast_unsigned())
+            .collect())
+    }
+
+    /// Returns the current replicas of the containers. Leaves out those that SCM does not know.
+    pub(super) async fn locate(
+        &self,
+        ids: &BTreeSet<u64>,
+    ) -> Result<HashMap<u64, Container>, String> {
+        let (scm, mut located) = (&self.scm, HashMap::new());
+        for ids in Vec::from_iter(ids.iter().copied()).chunks(MAX_ITEMS) {
+            let list = ContainerList {
+                containers: ids.to_vec(),
+            };
+            let tokens = self.ask_om(Query::Tokens(list.clone())).await?.tokens;
+            let tokens: HashMap<_, _> = ids.iter().copied().zip(tokens).collect();
+            let described = call!(scm.get_containers(list))?.containers.into_iter();
+            located.extend(described.filter_map(|it| self.container(it, &tokens)));
+        }
+        Ok(located)
+    }
+
+    fn container(
+        &self,
+        described: GetContainerResponse,
+        tokens: &HashMap<u64, String>,
+    ) -> Option<(u64, Container)> {
+        let info = described.container?;
+        let id = info.container_id.cast_unsigned();
+        let (token, factor) = (tokens.get(&id)?, info.replication_factor() as usize);
+        let is_deleted = matches!(
+            info.state(),
+            LifeCycleState::Deleting | LifeCycleState::Deleted
+        );
+        let is_written = matches!(info.state(), LifeCycleState::Open | LifeCycleState::Closing);
+        let pipeline = described.pipeline.filter(|_| is_written);
+        let reported = described.replicas.into_iter().filter_map(|it| it.datanode);
+        let mut seen = BTreeSet::new();
+        let replicas: Vec<_> = reported
+            .chain(pipeline.into_iter().flat_map(|it| it.members))
+            .filter(|datanode| seen.insert(datanode.uuid_text()))
+            .map(|datanode| self.client.data().container_replica(datanode, id, token))
+            .collect();
+        let container = Container {
+            factor,
+            has_surplus: is_deleted || replicas.len() > factor,
+            replicas,
+        };
+        Some((id, container))
+    }
+}

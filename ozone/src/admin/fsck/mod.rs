@@ -1,0 +1,72 @@
+//! `ozone admin fsck`: compares the OM's extents with the blocks that the datanodes have (docs/fsck.md).
+
+mod check;
+mod cluster;
+mod rate;
+mod report;
+mod unreferenced;
+mod verifier;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use ozone_common::config::Config;
+use ozone_common::units::{parse_duration, parse_size};
+
+use self::check::Check;
+use self::cluster::Cluster;
+use self::report::Report;
+use crate::{doctor, output};
+
+/// Arguments of `ozone admin fsck`.
+#[derive(Args)]
+#[command(
+    after_help = "Exit code: 0 all data has its replicas, 1 replicas are missing or damaged or blocks are leaked, 2 data is unreadable, 3 the check is incomplete."
+)]
+pub(super) struct FsckArgs {
+    /// A volume, bucket, snapshot, directory or file, such as /vol/bucket/dir. Only / finds unreferenced blocks.
+    #[arg(default_value = "/")]
+    path: String,
+    /// Makes the datanodes verify all checksums. They repair the damage that they find.
+    #[arg(long)]
+    deep: bool,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+    /// Maximum number of names, extents and blocks per second.
+    #[arg(long, value_name = "N", default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
+    /// Maximum bytes per second that all datanodes together read for --deep.
+    #[arg(long, value_name = "SIZE", default_value = "256MB", value_parser = parse_bandwidth)]
+    bandwidth: u64,
+    /// How long a replica may take to catch up, before it counts as missing.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
+    settle: Duration,
+    /// Maximum number of paths, and of unreferenced blocks, to list. The counts cover all.
+    #[arg(long, value_name = "N", default_value_t = 1000)]
+    max_listed: usize,
+}
+
+fn parse_bandwidth(text: &str) -> Result<u64, String> {
+    match parse_size(text) {
+        Ok(0) => Err("expected at least one byte".to_owned()),
+        size => size.map_err(|error| error.to_string()),
+    }
+}
+
+pub(super) async fn run(args: FsckArgs, config: Config) -> ExitCode {
+    let mut report = Report::new(&args);
+    let checked = async {
+        let cluster = Cluster::connect(config).await?;
+        Check::new(&args, &cluster, &mut report).run().await
+    };
+    if let Err(error) = checked.await {
+        eprintln!("ozone: {error}");
+        report.set_incomplete(error);
+    }
+    match output::either(args.json, report.to_json(), &report) {
+        Ok(()) => report.exit_code(),
+        Err(error) => doctor::unknown(error),
+    }
+}

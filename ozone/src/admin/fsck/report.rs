@@ -1,0 +1,341 @@
+//! The counts and findings of a check, as progress, text, JSON and exit code.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use ozone_common::units::{rounded_duration, rounded_size};
+use ozone_proto::fsck::{Block, FileExtents};
+use ozone_recon::doctor::printable;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep_until};
+
+use super::FsckArgs;
+use super::unreferenced::Unreferenced;
+use super::verifier::Verdict;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The state of an affected file, the worst first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    Unreadable,
+    UnderReplicated,
+    Repaired,
+}
+
+impl State {
+    const ALL: [Self; 3] = [Self::Unreadable, Self::UnderReplicated, Self::Repaired];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unreadable => "UNREADABLE",
+            Self::UnderReplicated => "UNDER_REPLICATED",
+            Self::Repaired => "REPAIRED",
+        }
+    }
+}
+
+/// The worst extent of a file.
+struct Finding {
+    /// `None` for a fault in the OM's rows.
+    block: Option<Block>,
+    verdict: Verdict,
+}
+
+#[derive(Default)]
+struct Counts {
+    containers: usize,
+    blocks: usize,
+    files: u64,
+    extents: u64,
+    bytes: u64,
+    unreadable: u64,
+    under_replicated: u64,
+    damaged_replicas: u64,
+    unverified_blocks: u64,
+    open_blocks: usize,
+    queued_blocks: usize,
+    unreferenced: u64,
+    leaked: u64,
+    unlisted_replicas: u64,
+}
+
+pub(super) struct Report {
+    path: String,
+    deep: bool,
+    max_listed: usize,
+    started: Instant,
+    next_progress: Instant,
+    counts: Counts,
+    /// One entry for each path. When it is full, a worse finding displaces another.
+    affected: BTreeMap<(State, String), Finding>,
+    unreferenced: Vec<Unreferenced>,
+    is_truncated: bool,
+    incomplete: Option<String>,
+}
+
+impl Report {
+    pub(super) fn new(args: &FsckArgs) -> Self {
+        let started = Instant::now();
+        Self {
+            path: args.path.clone(),
+            deep: args.deep,
+            max_listed: args.max_listed,
+            started,
+            next_progress: started + PROGRESS_INTERVAL,
+            counts: Counts::default(),
+            affected: BTreeMap::new(),
+            unreferenced: Vec::new(),
+            is_truncated: false,
+            incomplete: None,
+        }
+    }
+
+    /// Runs `work`, and prints the counts to stderr whenever that is due.
+    pub(super) async fn with_progress<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(self.next_progress) => {
+                    eprintln!("{} ...", self.checked());
+                    self.next_progress = Instant::now() + PROGRESS_INTERVAL;
+                }
+                done = &mut work => return done,
+            }
+        }
+    }
+
+    pub(super) fn add_containers(&mut self, containers: usize, blocks: usize) {
+        self.counts.containers += containers;
+        self.counts.blocks += blocks;
+    }
+
+    pub(super) fn add_file(&mut self, file: &FileExtents) {
+        self.counts.files += u64::from(!file.repeated);
+        self.counts.extents += file.extents.len() as u64 + file.inline_extents;
+        self.counts.bytes = self.counts.bytes.saturating_add(file.bytes);
+        if let Some(fault) = &file.fault {
+            let verdict = Verdict {
+                faults: vec![fault.clone()],
+                ..Verdict::default()
+            };
+            self.add_finding(
+                &file.path,
+                Finding {
+                    block: None,
+                    verdict,
+                },
+            );
+        }
+    }
+
+    /// Records an extent that lacks replicas, or that has been repaired.
+    pub(super) fn add_extent(&mut self, path: &str, block: Block, verdict: Verdict) {
+        let block = Some(block);
+        self.add_finding(path, Finding { block, verdict });
+    }
+
+    fn add_finding(&mut self, path: &str, finding: Finding) {
+        let state = if finding.verdict.is_whole() {
+            State::Repaired
+        } else if finding.verdict.is_readable {
+            self.counts.under_replicated += 1;
+            State::UnderReplicated
+        } else {
+            self.counts.unreadable += 1;
+            State::Unreadable
+        };
+        let earlier = State::ALL
+            .into_iter()
+            .find_map(|state| self.affected.remove_entry(&(state, path.to_owned())));
+        let both = earlier
+            .into_iter()
+            .chain([((state, path.to_owned()), finding)]);
+        let worst = both.min_by_key(|((state, _), it)| (*state, it.verdict.replicas));
+        self.affected.extend(worst);
+        if self.affected.len() > self.max_listed {
+            self.affected.pop_last();
+            self.is_truncated = true;
+        }
+    }
+
+    pub(super) fn add_damaged_replica(&mut self) {
+        self.counts.damaged_replicas += 1;
+    }
+
+    /// Records a block with a replica whose checksums `--deep` could not verify.
+    pub(super) fn add_unverified_block(&mut self) {
+        self.counts.unverified_blocks += 1;
+    }
+
+    /// Records a replica that could not be searched for unreferenced blocks.
+    pub(super) fn add_unlisted_replica(&mut self) {
+        self.counts.unlisted_replicas += 1;
+    }
+
+    /// Records blocks without a reference that sessions hold, and that await deletion.
+    pub(super) fn add_pending_blocks(&mut self, open: usize, queued: usize) {
+        self.counts.open_blocks += open;
+        self.counts.queued_blocks += queued;
+    }
+
+    pub(super) fn add_unreferenced(&mut self, found: Unreferenced) {
+        self.counts.unreferenced += 1;
+        self.counts.leaked += u64::from(found.is_leaked);
+        if self.unreferenced.len() < self.max_listed {
+            self.unreferenced.push(found);
+        } else {
+            self.is_truncated = true;
+        }
+    }
+
+    pub(super) fn set_incomplete(&mut self, reason: String) {
+        self.incomplete = Some(reason);
+    }
+
+    /// Returns the result and its exit code.
+    fn status(&self) -> (&'static str, u8) {
+        let counts = &self.counts;
+        if counts.unreadable > 0 {
+            (State::Unreadable.name(), 2)
+        } else if self.incomplete.is_some() {
+            ("INCOMPLETE", 3)
+        } else if counts.under_replicated > 0 {
+            (State::UnderReplicated.name(), 1)
+        } else if counts.unverified_blocks > 0 {
+            ("INCOMPLETE", 3)
+        } else if counts.damaged_replicas > 0 {
+            ("DAMAGE_FOUND", 1)
+        } else if counts.leaked > 0 {
+            ("LEAKED_BLOCKS", 1)
+        } else {
+            ("HEALTHY", 0)
+        }
+    }
+
+    pub(super) fn exit_code(&self) -> ExitCode {
+        self.status().1.into()
+    }
+
+    fn checked(&self) -> String {
+        let Counts {
+            containers,
+            blocks,
+            files,
+            extents,
+            bytes,
+            ..
+        } = self.counts;
+        let of_containers = match containers {
+            0 => String::new(),
+            _ => format!("containers {containers}, blocks {blocks}, "),
+        };
+        let (time, size) = (
+            rounded_duration(self.started.elapsed()),
+            rounded_size(bytes),
+        );
+        format!("Checked in {time}: {of_containers}files {files}, extents {extents} ({size})")
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let counts = &self.counts;
+        let affected = self.affected.iter().map(|((state, path), it)| {
+            json!({
+                "path": path,
+                "state": state.name(),
+                "block": it.block.map(|block| block.to_string()),
+                "replicas": it.verdict.replicas,
+                "replicationFactor": it.verdict.factor,
+                "faults": it.verdict.faults,
+            })
+        });
+        let unreferenced = self.unreferenced.iter().map(|it| {
+            json!({ "block": it.block.to_string(), "leaked": it.is_leaked, "datanodes": it.datanodes })
+        });
+        json!({
+            "path": self.path,
+            "deep": self.deep,
+            "status": self.status().0,
+            "error": self.incomplete,
+            "containers": counts.containers,
+            "blocks": counts.blocks,
+            "files": counts.files,
+            "extents": counts.extents,
+            "bytes": counts.bytes,
+            "unreadableExtents": counts.unreadable,
+            "underReplicatedExtents": counts.under_replicated,
+            "damagedReplicas": counts.damaged_replicas,
+            "unverifiedBlocks": counts.unverified_blocks,
+            "openBlocks": counts.open_blocks,
+            "blocksAwaitingDeletion": counts.queued_blocks,
+            "unreferencedBlocks": counts.unreferenced,
+            "leakedBlocks": counts.leaked,
+            "unlistedReplicas": counts.unlisted_replicas,
+            "affected": Vec::from_iter(affected),
+            "unreferenced": Vec::from_iter(unreferenced),
+            "truncated": self.is_truncated,
+        })
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for ((state, path), Finding { block, verdict }) in &self.affected {
+            writeln!(f, "{} {}", state.name(), printable(path))?;
+            if let Some(block) = block {
+                writeln!(
+                    f,
+                    "  block {block} has {} of {} replicas",
+                    verdict.replicas, verdict.factor
+                )?;
+            }
+            for fault in &verdict.faults {
+                writeln!(f, "  {}", printable(fault))?;
+            }
+        }
+        for it in &self.unreferenced {
+            let state = if it.is_leaked {
+                "LEAKED"
+            } else {
+                "UNREFERENCED"
+            };
+            writeln!(
+                f,
+                "{state} block {} on {}",
+                it.block,
+                it.datanodes.join(", ")
+            )?;
+        }
+        if self.is_truncated {
+            writeln!(f, "More are affected: raise --max-listed to see them.")?;
+        }
+        writeln!(f, "{}", self.checked())?;
+        let counts = &self.counts;
+        let totals = [
+            ("Unreadable extents", counts.unreadable),
+            ("Under-replicated extents", counts.under_replicated),
+            ("Damaged replicas of blocks", counts.damaged_replicas),
+            (
+                "Blocks with an unverified replica",
+                counts.unverified_blocks,
+            ),
+            ("Blocks that are being written", counts.open_blocks as u64),
+            ("Blocks that await deletion", counts.queued_blocks as u64),
+            ("Unreferenced blocks", counts.unreferenced),
+            (
+                "Replicas not searched for unreferenced blocks",
+                counts.unlisted_replicas,
+            ),
+        ];
+        for (name, count) in totals.iter().filter(|(_, count)| *count > 0) {
+            writeln!(f, "{name}: {count}")?;
+        }
+        if let Some(reason) = &self.incomplete {
+            writeln!(f, "The check is incomplete: {}", printable(reason))?;
+        }
+        write!(f, "Status: {}", self.status().0)
+    }
+}

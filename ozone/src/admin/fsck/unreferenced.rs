@@ -1,0 +1,155 @@
+//! Finds the blocks that take space although nothing refers to them.
+//!
+//! A stored block only moves forward: in use, freed in the OM, queued in SCM, gone. It enters each stage before it leaves
+//! the last. The stages are searched in that order, so a block that is in none and is still stored afterwards is leaked.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use futures::{StreamExt, stream};
+use ozone_client::ClientError;
+use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListQueued};
+use ozone_proto::hdds::datanode::Result as Code;
+
+use super::cluster::Cluster;
+use super::report::Report;
+use super::verifier::CONCURRENCY;
+
+/// Candidates that share one scan of the queues.
+const MAX_CANDIDATES: usize = 1_000_000;
+
+/// A block that is neither in use nor queued for deletion.
+pub(super) struct Unreferenced {
+    pub(super) block: Block,
+    pub(super) datanodes: Vec<String>,
+    /// False if it may go with a surplus replica.
+    pub(super) is_leaked: bool,
+}
+
+/// Stored blocks that were not referenced when their container was checked.
+pub(super) struct Candidates<'a> {
+    cluster: &'a Cluster,
+    blocks: HashSet<Block>,
+}
+
+impl<'a> Candidates<'a> {
+    pub(super) fn new(cluster: &'a Cluster) -> Self {
+        Self {
+            cluster,
+            blocks: HashSet::new(),
+        }
+    }
+
+    /// Adds the blocks of these containers that are not in `referenced`.
+    pub(super) async fn collect(
+        &mut self,
+        containers: &BTreeSet<u64>,
+        referenced: &HashSet<Block>,
+        report: &mut Report,
+    ) -> Result<(), String> {
+        let stored = self
+            .stored(containers, |block| !referenced.contains(block), report)
+            .await?;
+        self.blocks.extend(stored.iter().map(|it| it.block));
+        if self.blocks.len() >= MAX_CANDIDATES {
+            self.classify(report).await?;
+        }
+        Ok(())
+    }
+
+    /// Reports and forgets all candidates.
+    pub(super) async fn classify(&mut self, report: &mut Report) -> Result<(), String> {
+        let (cluster, blocks) = (self.cluster, Vec::from_iter(self.blocks.drain()));
+        let uses = cluster.uses(&blocks).await?;
+        let open = uses.iter().filter(|it| **it == BlockUse::Open).count();
+        let unused = blocks
+            .into_iter()
+            .zip(uses)
+            .filter(|(_, it)| *it == BlockUse::None);
+        let mut left: HashSet<_> = unused.map(|(block, _)| block).collect();
+        let unused = left.len();
+        remove_queued(&mut left, |list| cluster.freed_blocks(list)).await?;
+        remove_queued(&mut left, |list| cluster.deleted_blocks(list)).await?;
+        report.add_pending_blocks(open, unused - left.len());
+        let containers = left.iter().map(|block| block.container).collect();
+        for found in self
+            .stored(&containers, |block| left.contains(block), report)
+            .await?
+        {
+            report.add_unreferenced(found);
+        }
+        Ok(())
+    }
+
+    /// Returns the `wanted` blocks that any replica of the containers stores.
+    async fn stored(
+        &self,
+        ids: &BTreeSet<u64>,
+        wanted: impl Fn(&Block) -> bool,
+        report: &mut Report,
+    ) -> Result<Vec<Unreferenced>, String> {
+        let containers = self.cluster.locate(ids).await?;
+        let mut calls = Vec::new();
+        for container in containers.values() {
+            for replica in &container.replicas {
+                calls.push(async move {
+                    (
+                        replica,
+                        container.has_surplus,
+                        replica.stored_blocks().await,
+                    )
+                });
+            }
+        }
+        let mut found = BTreeMap::new();
+        let mut calls = stream::iter(calls).buffer_unordered(CONCURRENCY);
+        while let Some((replica, has_surplus, locals)) = calls.next().await {
+            let locals = locals.unwrap_or_else(|error| {
+                // A pipeline's member creates the container at the first write.
+                if !matches!(
+                    error,
+                    ClientError::Datanode {
+                        result: Code::ContainerNotFound,
+                        ..
+                    }
+                ) {
+                    report.add_unlisted_replica();
+                }
+                Vec::new()
+            });
+            let container = replica.container();
+            for block in locals
+                .into_iter()
+                .map(|local| Block { container, local })
+                .filter(&wanted)
+            {
+                let entry = found
+                    .entry((container, block.local))
+                    .or_insert(Unreferenced {
+                        block,
+                        datanodes: Vec::new(),
+                        is_leaked: !has_surplus,
+                    });
+                entry.datanodes.push(replica.to_string());
+            }
+        }
+        Ok(found.into_values().collect())
+    }
+}
+
+async fn remove_queued<F>(
+    blocks: &mut HashSet<Block>,
+    read: impl Fn(ListQueued) -> F,
+) -> Result<(), String>
+where
+    F: Future<Output = Result<BlockPage, String>>,
+{
+    let mut next = Some(ListQueued::default());
+    while let Some(list) = next.filter(|_| !blocks.is_empty()) {
+        let page = read(list).await?;
+        for block in &page.blocks {
+            blocks.remove(block);
+        }
+        next = page.next.map(|after| ListQueued { after });
+    }
+    Ok(())
+}
