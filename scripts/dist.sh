@@ -43,7 +43,7 @@ tarball() {
   top=$work/tar/$name
   fill "$top"
   install -D -m 644 "$work/docs/_ozone" "$top/share/zsh/site-functions/_ozone"
-  install -D -m 644 dist/ozone-site.xml "$top/etc/ozone/ozone-site.xml"
+  install -D -m 644 -t "$top/etc/ozone" dist/ozone-site.xml dist/ozone-site.cluster.xml
   install -m 644 README.md LICENSE "$top"
   tar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --format=gnu \
     -C "$work/tar" -c "$name" | gzip -n >"$out/$name.tar.gz"
@@ -82,11 +82,11 @@ debian() {
   install -D -m 644 "$work/docs/_ozone" "$root/usr/share/zsh/vendor-completions/_ozone"
   install -m 644 README.md "$root/usr/share/doc/ozone"
   install -m 644 LICENSE "$root/usr/share/doc/ozone/copyright"
-  install -D -m 644 dist/ozone-site.xml "$root/etc/ozone/ozone-site.xml"
+  install -D -m 644 -t "$root/etc/ozone" dist/ozone-site.xml dist/ozone-site.cluster.xml
   size=$(du -k -s --apparent-size "$root" | cut -f1)
   install -D -t "$root/DEBIAN" dist/debian/*
   depends=$(libraries "$root/usr/bin/ozone")
-  echo /etc/ozone/ozone-site.xml >"$root/DEBIAN/conffiles"
+  printf '/etc/ozone/%s\n' ozone-site.xml ozone-site.cluster.xml >"$root/DEBIAN/conffiles"
   (cd "$root" && find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"
   control "$arch" "$size" "$depends" >"$root/DEBIAN/control"
   dpkg-deb -z3 --root-owner-group --build "$root" "$out/ozone_${version}_$arch.deb" >/dev/null

@@ -68,7 +68,7 @@ pub enum AdminOmCommand {
         #[arg(long, hide = true)]
         force: bool,
     },
-    /// Compares the checksums of all OMs at one log index, and fails if they differ or one is down (administrators only)
+    /// Compares the checksums of all OMs at one log index, and fails if they differ or one is corrupt or down (administrators only)
     Checksum {
         #[command(flatten)]
         service: OmService,
@@ -314,6 +314,7 @@ async fn compare(client: &Client) -> Result<()> {
     let replica = |replica: ReplicaChecksum| ReplicaSummary {
         node_id: replica.node_id,
         is_leader: replica.leader,
+        corruption: replica.corruption,
         tables: replica.tables.into_iter().map(table).collect(),
     };
     let report = ReplicaReport {

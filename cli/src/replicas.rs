@@ -18,8 +18,10 @@ pub struct TableSummary {
 pub struct ReplicaSummary {
     pub node_id: String,
     pub is_leader: bool,
-    /// Empty if the member is down or lags.
+    /// Empty if the member is down, lags or is corrupt.
     pub tables: Vec<TableSummary>,
+    /// Why its database is corrupt.
+    pub corruption: Option<String>,
 }
 
 /// The states of all members of a service at one log index.
@@ -32,6 +34,10 @@ pub struct ReplicaReport {
 /// Why a comparison has not shown that all replicas are equal.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ComparisonError {
+    #[error(
+        "the database of {node_id} is corrupt ({cause}). It takes a new copy if a healthy member leads: check its disk, and run `ozone doctor`"
+    )]
+    Corrupt { node_id: String, cause: String },
     #[error(
         "the replicas differ in {}. One that differs from a majority takes a new copy now: see the leader's log, and compare again",
         .0.join(", ")
@@ -61,7 +67,7 @@ impl ReplicaSummary {
 }
 
 impl ReplicaReport {
-    /// Returns the leader's tables, and one checksum for each member: `null` if it is down or lags.
+    /// Returns the leader's tables, and one checksum for each member: `null` if it is down, lags or is corrupt.
     pub fn to_json(&self) -> Value {
         let leader = self.replicas.iter().find(|replica| replica.is_leader);
         let table = |table: &TableSummary| {
@@ -80,6 +86,14 @@ impl ReplicaReport {
 
     /// Succeeds if all members have replied, and are equal.
     pub fn check(&self) -> Result<(), ComparisonError> {
+        for replica in &self.replicas {
+            if let Some(cause) = replica.corruption.clone() {
+                return Err(ComparisonError::Corrupt {
+                    node_id: replica.node_id.clone(),
+                    cause,
+                });
+            }
+        }
         let (silent, known): (Vec<_>, Vec<_>) = self
             .replicas
             .iter()
@@ -110,6 +124,7 @@ mod tests {
         let replica = |(n, crcs): (usize, &[u32])| ReplicaSummary {
             node_id: format!("om{n}"),
             is_leader: n == 1,
+            corruption: None,
             tables: std::iter::zip(["a", "b"], crcs)
                 .map(|(name, crc32c)| TableSummary {
                     name: name.to_owned(),

@@ -41,6 +41,7 @@ site() {
   property hdds.datanode.hostname "$host"
   property hdds.datanode.http-address "$host"
   property ozone.s3g.http-address "$host"
+  property ozone.server.default.replication THREE
   property hdds.scm.safemode.min.datanode "${OZONE_DATANODES:-3}"
   echo '</configuration>'
 }

@@ -1,5 +1,7 @@
 //! A database: open, read, write, flush, checkpoint.
 
+mod verify;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::File;
@@ -12,6 +14,7 @@ use rocksdb::{
     WriteBatch, WriteOptions,
 };
 
+pub use self::verify::Verifier;
 use crate::batch::{Batch, Op};
 use crate::error::KvError;
 use crate::lock;
@@ -61,7 +64,7 @@ impl Db {
         }
         let rocks = opened.map_err(|source| match lock::holder(path, &source) {
             Some(in_use) => in_use,
-            None => engine("open database", path, source),
+            None => engine("open database", path, &options, source),
         })?;
         Ok(Self {
             rocks,
@@ -86,7 +89,7 @@ impl Db {
         tables: &[TableSpec],
         options: DbOptions,
     ) -> Result<Self, KvError> {
-        let fail = |source| engine("open checkpoint", path, source);
+        let fail = |source| engine("open checkpoint", path, &options, source);
         let database = options.database(false);
         let present = Rocks::list_cf(&Options::default(), path).map_err(fail)?;
         let is_present = |table: &TableSpec| present.iter().any(|name| name == table.name);
@@ -159,7 +162,7 @@ impl Db {
     /// files, so the cost depends on the amount of unflushed data, not on the database size.
     pub fn checkpoint(&self, dir: &Path) -> Result<(), KvError> {
         let created = Checkpoint::new(&self.rocks).and_then(|c| c.create_checkpoint(dir));
-        created.map_err(|source| engine("create checkpoint", dir, source))?;
+        created.map_err(|source| self.fail("create a checkpoint of", source))?;
         let parent = dir.parent().unwrap_or(Path::new("."));
         let synced = File::open(parent).and_then(|parent| parent.sync_all());
         synced.map_err(|source| KvError::Io {
@@ -223,7 +226,7 @@ impl Db {
     }
 
     fn fail(&self, action: &'static str, source: rocksdb::Error) -> KvError {
-        engine(action, &self.path, source)
+        engine(action, &self.path, &self.options, source)
     }
 
     fn scan_with(
@@ -384,10 +387,16 @@ fn descriptors(tables: &[TableSpec], options: &DbOptions) -> Vec<ColumnFamilyDes
         .collect()
 }
 
-fn engine(action: &'static str, path: &Path, source: rocksdb::Error) -> KvError {
+fn engine(
+    action: &'static str,
+    path: &Path,
+    options: &DbOptions,
+    source: rocksdb::Error,
+) -> KvError {
     if source.kind() == rocksdb::ErrorKind::Incomplete {
         return KvError::NotInMemory;
     }
+    options.alarm.observe(path, &source);
     KvError::Engine {
         action,
         path: path.to_owned(),

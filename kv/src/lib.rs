@@ -9,6 +9,7 @@
 mod batch;
 mod blocking;
 mod codec;
+mod corruption;
 mod db;
 mod error;
 mod lock;
@@ -26,7 +27,8 @@ mod view;
 pub use batch::{Batch, Op, WriteTarget};
 pub use blocking::{BlockingError, blocking};
 pub use codec::{CodecError, EncodeKey, KeyCodec, Raw, ValueCodec};
-pub use db::{Db, Snapshot};
+pub use corruption::CorruptionAlarm;
+pub use db::{Db, Snapshot, Verifier};
 pub use error::KvError;
 pub use options::{BlockCache, DbOptions, TableKind, TableSpec};
 pub use overlay::Overlay;

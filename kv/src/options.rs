@@ -4,6 +4,8 @@ use std::fmt;
 
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Options};
 
+use crate::CorruptionAlarm;
+
 /// Memtable allocation unit in bytes. Small, because many tables share a small budget.
 const ARENA_BLOCK: usize = 64 << 10;
 /// Write-ahead log size at which memtables are flushed.
@@ -85,6 +87,8 @@ pub struct DbOptions {
     pub max_open_files: i32,
     /// Threads for flushes and compactions.
     pub background_jobs: i32,
+    /// Raised by any call that finds the database corrupt.
+    pub alarm: CorruptionAlarm,
 }
 
 impl Default for DbOptions {
@@ -95,6 +99,7 @@ impl Default for DbOptions {
             cache: BlockCache::new(64 << 20),
             max_open_files: 512,
             background_jobs: 2,
+            alarm: CorruptionAlarm::default(),
         }
     }
 }

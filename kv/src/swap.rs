@@ -16,6 +16,8 @@ const OLD_SUFFIX: &str = ".replaced";
 
 /// Moves the database `copy` to `path` and removes the old one. `copy` must be durable and on the same filesystem.
 pub fn swap_in(disk: &dyn Disk, path: &Path, copy: &Path) -> Result<(), KvError> {
+    // An earlier attempt may have failed half-way.
+    finish_swap(disk, path)?;
     let old = old_name(path);
     // Each rename is fsynced before the next step, because a disk may persist changes out of order.
     rename(disk, path, &old)?;

@@ -48,7 +48,7 @@ mod tests {
         let at = async |index| {
             Ok(Comparison {
                 index,
-                replicas: Vec::new(),
+                ..Comparison::default()
             })
         };
         drop(comparisons.get_or_start(1, at(10)));

@@ -61,6 +61,7 @@ impl OmError {
             Self::Refused { status, .. } => *status,
             Self::NotLeader { .. } => Status::NotLeader,
             Self::Scm(_) | Self::Datanode(_) => Status::KeyAllocationError,
+            Self::Raft(ozone_raft::RaftError::ReadOnly(_)) => Status::InternalError,
             Self::Raft(_) => Status::RatisError,
             Self::Storage(_) | Self::NotInMemory | Self::Start(_) => Status::InternalError,
         }

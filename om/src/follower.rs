@@ -53,7 +53,7 @@ impl Follower {
             .context
             .as_ref()
             .is_some_and(|context| context.follower_read());
-        if !is_allowed || !body.is_follower_read() || replica.group.is_diverged() {
+        if !is_allowed || !body.is_follower_read() || replica.group.is_damaged() {
             return Err(replica.not_leader());
         }
         let deadline = replica.now() + READ_LIMIT;
@@ -78,7 +78,7 @@ impl Follower {
                     .await
             }
         };
-        if replica.now() > deadline || replica.group.is_diverged() {
+        if replica.now() > deadline || replica.group.is_damaged() {
             return Err(replica.not_leader());
         }
         metrics::counter!(metric::OM_FOLLOWER_READS).increment(1);

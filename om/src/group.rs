@@ -6,7 +6,8 @@ use std::sync::Arc;
 use ozone_common::config::{Config, ServiceNode, om_nodes, own_node};
 use ozone_common::disk::Disk;
 use ozone_raft::{
-    Group, GroupConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions, ServiceConfig,
+    Group, GroupConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions, ScrubConfig,
+    ServiceConfig,
 };
 
 use crate::error::{OmError, Result};
@@ -90,6 +91,7 @@ impl GroupOptions<'_> {
             others: others.iter().map(|node| node.ratis.to_string()).collect(),
             may_found: *may_found,
             checksum_interval: interval.map_err(start)?,
+            scrub: Some(ScrubConfig::from_config(&self.options.config).map_err(start)?),
         })
     }
 
@@ -153,7 +155,7 @@ fn explain(layout: &Layout, disk: &dyn Disk, (cluster_id, error): (&str, RaftErr
             None => start(format!("ozone.om.ratis.storage.dir: {error}")),
         },
         RaftError::LogLost { .. } => start(format!("ozone.om.ratis.storage.dir: {error}")),
-        RaftError::StateLost { .. } | RaftError::NotAMember { .. } => {
+        RaftError::StateLost { .. } | RaftError::StateCorrupt(_) | RaftError::NotAMember { .. } => {
             let data = layout.data.display();
             start(format!("ozone.om.db.dirs ({data}): {error}"))
         }

@@ -126,6 +126,12 @@ impl Leader {
         if let Some(body) = &request.body {
             check_layout(layout, body.since_layout())?;
         }
+        if self.group.is_damaged() {
+            // A command that reads a corrupt row would keep this OM from applying all later ones.
+            let request = Box::new(request.clone());
+            self.read(move |store| crate::state_machine::trial(&request, store))
+                .await?;
+        }
         let reply = self.tenure.propose(request.encode_to_vec().into()).await?;
         if layout < OWNER_LAYOUT {
             // The command may have created a bucket without counters.

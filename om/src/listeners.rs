@@ -107,12 +107,14 @@ fn health(group: &Group) -> Health {
     let index = |position: Option<LogPosition>| position.map(|position| position.index);
     let leads = group.has_quorum();
     Health {
-        healthy: group.is_in_quorum() && !group.is_diverged(),
+        healthy: group.is_in_quorum() && !group.is_damaged(),
         details: serde_json::json!({
             "role": if leads { "LEADER" } else { "FOLLOWER" },
             "leader": leader.map(|peer| peer.address),
             "fault": group.fault(),
             "diverged": group.is_diverged(),
+            "corruption": group.corruption(),
+            "diskFull": group.is_disk_full(),
             "term": group.term(),
             "lastLog": status.last_log,
             "committed": index(status.committed),

@@ -13,7 +13,6 @@ use ozone_raft::Group;
 use crate::access::{Principal, Remembered, Visible};
 use crate::admins::Admins;
 use crate::blocks::Blocks;
-use crate::disk_space::DiskSpace;
 use crate::error::{OmError, Result};
 use crate::operation::{Operation, ReadOperation, RowBound};
 use crate::ops;
@@ -30,8 +29,6 @@ pub struct Replica {
     pub blocks: Blocks,
     /// Used if neither the bucket nor the key sets a replication.
     pub default_replication: Replication,
-    /// Whether the OM's disks are nearly full.
-    pub disk_space: Arc<DiskSpace>,
     pub snapshots: snapshots::Settings,
     /// Snapshot diff jobs.
     pub diffs: Jobs,

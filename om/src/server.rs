@@ -30,7 +30,6 @@ use uuid::Uuid;
 use crate::admins::Admins;
 use crate::blocks::{Blocks, BlocksOptions};
 use crate::cluster::{self, Cluster, ClusterWatch};
-use crate::disk_space::DiskSpaceMonitor;
 use crate::error::{OmError, Result};
 use crate::follower::Follower;
 use crate::group::{self, GroupOptions, Nodes};
@@ -393,7 +392,6 @@ fn replica(
         group,
         blocks,
         default_replication: default_replication(&options.config)?,
-        disk_space: Arc::default(),
         snapshots: snapshot_settings(&options.config)?,
         diffs: Jobs::new(reports),
         clock: options.clock.clone(),
@@ -428,10 +426,5 @@ fn start_workers(
     let workers = Workers::new(options.clock.clone());
     workers.spawn(metrics.clone());
     workers.spawn(ClusterWatch(replica.clone()));
-    workers.spawn(DiskSpaceMonitor {
-        disk_space: replica.disk_space.clone(),
-        disk: options.disk.clone(),
-        dirs: vec![layout.data.clone(), layout.raft.clone()],
-    });
     Ok((workers, metrics))
 }

@@ -6,7 +6,9 @@ use ozone_common::audit::AuditLog;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerService;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
-use ozone_proto::om::{OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
+use ozone_proto::om::{
+    OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse, Status as OmStatus,
+};
 use ozone_rpc::server::PeerInfo;
 use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER};
 use ozone_security::guard::Guard;
@@ -49,6 +51,14 @@ impl OzoneManagerService for OmService {
             return Err(self.other_cluster());
         }
         let mut response = Response::new(self.serve(request.map(Box::new)).await?);
+        // The client repeats the call at the next leader, whose retry cache has any effect of this attempt.
+        if matches!(
+            response.get_ref().status(),
+            OmStatus::InternalError | OmStatus::NoSpace
+        ) && Box::pin(self.replica.group.should_fail_over()).await
+        {
+            response.get_mut().set_status(OmStatus::RatisError);
+        }
         let metadata = response.metadata_mut();
         metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
         if let Some(members) = self.members.get(&self.replica) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_common::caller::NOBODY;
-use ozone_kv::{BlockCache, DbOptions, WriteTarget};
+use ozone_kv::{BlockCache, DbOptions, Verifier, WriteTarget};
 use ozone_proto::namespace::{Change, SnapshotRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -33,10 +33,11 @@ use crate::tables;
 
 /// The replicated state of the OM.
 pub struct OmState {
-    /// `None` during a restore, and after one that failed half-way.
+    /// `None` during a restore, after one that failed half-way, and if the database is too corrupt to be opened.
     store: RwLock<Option<Arc<Store>>>,
     dir: PathBuf,
-    cache: BlockCache,
+    /// The checkpoints share its alarm.
+    options: DbOptions,
     feed_bytes: usize,
     /// Locked only briefly, because requests query the cache concurrently with apply.
     retry_cache: Mutex<RetryCache>,
@@ -50,25 +51,44 @@ impl OmState {
         Self::open_with(dir, checkpoints, (DbOptions::default().cache, 0))
     }
 
-    /// Like [`open`](Self::open), with the given block cache and size of the change feed.
+    /// Like [`open`](Self::open), with the given block cache and size of the change feed. A corrupt database stays
+    /// closed, so that Raft can replace it.
     pub fn open_with(
         dir: &Path,
         checkpoints: usize,
         (cache, feed_bytes): (BlockCache, usize),
     ) -> Result<Self> {
-        let store = Arc::new(Store::open_with_feed(dir, cache.clone(), feed_bytes)?);
-        let retry_cache = RetryCache::load(&*store)?;
-        let checkpoints = Checkpoints::new(&dir.join(store::NAME), checkpoints);
-        complete_last_snapshot(&store, &checkpoints)?;
-        checkpoints.sweep(&snapshots::needed_checkpoints(&*store)?)?;
-        Ok(Self {
-            checkpoints,
-            store: RwLock::new(Some(store)),
-            dir: dir.to_owned(),
+        let options = DbOptions {
             cache,
+            ..DbOptions::without_wal()
+        };
+        let state = Self {
+            checkpoints: Checkpoints::new(
+                &dir.join(store::NAME),
+                checkpoints,
+                options.alarm.clone(),
+            ),
+            store: RwLock::default(),
+            dir: dir.to_owned(),
+            options,
             feed_bytes,
-            retry_cache: Mutex::new(retry_cache),
-        })
+            retry_cache: Mutex::default(),
+        };
+        match state.open_store() {
+            Err(error) if state.corruption().is_none() => Err(error),
+            _ => Ok(state),
+        }
+    }
+
+    fn open_store(&self) -> Result<()> {
+        let store = Store::open(&self.dir, self.options.clone(), self.feed_bytes)?;
+        let retry_cache = RetryCache::load(&store)?;
+        complete_last_snapshot(&store, &self.checkpoints)?;
+        self.checkpoints
+            .sweep(&snapshots::needed_checkpoints(&store)?)?;
+        *self.retry_cache.lock() = retry_cache;
+        *self.store.write() = Some(Arc::new(store));
+        Ok(())
     }
 
     /// Returns the live database. Fails during a restore.
@@ -384,6 +404,21 @@ impl StateMachine for OmState {
         crate::checksums::of_tables(&view).map_err(fault)
     }
 
+    fn corruption(&self) -> Option<String> {
+        self.options.alarm.cause()
+    }
+
+    fn verify(
+        &self,
+        dir: &Path,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<String>, StateMachineError> {
+        let tables = store::specs();
+        let mut verifier = Verifier::new(&tables, pace);
+        let outcome = snapshots::checkpoints::verify(&dir.join(store::NAME), &mut verifier);
+        verifier.finish(outcome).map_err(fault)
+    }
+
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError> {
         // Readers fail meanwhile, instead of waiting: one of them may hold the old database open.
         let old = self.store.write().take();
@@ -392,10 +427,7 @@ impl StateMachine for OmState {
         }
         self.checkpoints.close();
         store::swap_in(&self.dir, &dir.join(store::NAME)).map_err(fault)?;
-        let fresh =
-            Store::open_with_feed(&self.dir, self.cache.clone(), self.feed_bytes).map_err(fault)?;
-        *self.retry_cache.lock() = RetryCache::load(&fresh).map_err(fault)?;
-        *self.store.write() = Some(Arc::new(fresh));
-        Ok(())
+        self.options.alarm.clear();
+        self.open_store().map_err(fault)
     }
 }

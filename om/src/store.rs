@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ozone_common::disk::RealDisk;
 use ozone_kv::{
-    Batch, BlockCache, Db, DbOptions, Generation, KeyRange, KvError, Overlay, ReadCache, ReadView,
-    RowCache, Snapshot, TableSpec, finish_swap, key_after,
+    Batch, Db, DbOptions, Generation, KeyRange, KvError, Overlay, ReadCache, ReadView, RowCache,
+    Snapshot, TableSpec, finish_swap, key_after,
 };
 use parking_lot::Mutex;
 
@@ -74,19 +74,10 @@ pub(crate) fn fault(error: KvError) -> OmError {
 }
 
 impl Store {
-    /// Opens or creates `<dir>/om.db`, with `cache` as its block cache.
-    pub fn open(dir: &Path, cache: BlockCache) -> Result<Self> {
-        Self::open_with_feed(dir, cache, 0)
-    }
-
-    /// Like [`open`](Self::open), with a change feed of `feed_bytes`.
-    pub(crate) fn open_with_feed(dir: &Path, cache: BlockCache, feed_bytes: usize) -> Result<Self> {
+    /// Opens or creates `<dir>/om.db`, with a change feed of `feed_bytes`.
+    pub(crate) fn open(dir: &Path, options: DbOptions, feed_bytes: usize) -> Result<Self> {
         let path = dir.join(NAME);
         finish_swap(&RealDisk, &path).map_err(fault)?;
-        let options = DbOptions {
-            cache,
-            ..DbOptions::without_wal()
-        };
         let db = Db::open(&path, &specs(), options).map_err(fault)?;
         Ok(Self {
             feed: Feed::new(last_command(&db)?.unwrap_or(0), feed_bytes),
@@ -243,7 +234,7 @@ impl Rows for Store {
     }
 }
 
-/// Replaces the closed database `<dir>/om.db` with `new`. After a crash, the next [`Store::open`] completes the swap or
+/// Replaces the closed database `<dir>/om.db` with `new`. After a crash, the next start completes the swap or
 /// rolls it back.
 pub fn swap_in(dir: &Path, new: &Path) -> Result<()> {
     ozone_kv::swap_in(&RealDisk, &dir.join(NAME), new).map_err(fault)

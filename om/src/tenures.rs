@@ -26,6 +26,8 @@ use crate::usage::recount::Recount;
 
 /// How long a request waits for an OM that has won an election to begin its tenure.
 const TAKE_OVER_WAIT: Duration = Duration::from_millis(500);
+/// Pause between the attempts of a corrupt OM to begin a tenure.
+const DAMAGED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The runner of the current tenure, if this OM has one.
 #[derive(Clone, Default)]
@@ -82,7 +84,14 @@ impl Tenures {
                 () = self.stop.cancelled() => return Ok(()),
                 tenure = self.replica.group.next_tenure() => tenure?,
             };
-            self.serve(tenure).await?;
+            if let Err(error) = self.serve(tenure).await {
+                let group = &self.replica.group;
+                if !group.is_damaged() || group.is_sole_voter() {
+                    return Err(error);
+                }
+                tracing::error!(%error, "this OM cannot lead until it has a new copy of the database");
+                self.replica.clock.sleep(DAMAGED_PAUSE).await;
+            }
         }
     }
 

@@ -1,11 +1,13 @@
 //! Adapts a [`StateMachine`] to openraft: batching, the applied position, and snapshots.
 
 mod checksums;
+mod halt;
 mod restore;
 mod thread;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
@@ -17,6 +19,8 @@ use tokio::sync::watch;
 
 pub(crate) use self::checksums::Scan;
 use self::checksums::Scans;
+pub(crate) use self::halt::PositionFiles;
+use self::halt::{FLUSHED, Halt};
 use self::thread::ApplyThread;
 use crate::checkpoint::{Checkpoint, CheckpointDir};
 use crate::machine::{ApplyBatch, Command, StateMachine};
@@ -94,6 +98,15 @@ struct Shared {
     exclusive: tokio::sync::Mutex<()>,
     /// Whether the state machine had a stored position when it was opened.
     marked: bool,
+    /// The stored position when it was opened.
+    opened_at: Position,
+    halt: watch::Sender<Halt>,
+    /// Only the members of a service have them.
+    files: Option<PositionFiles>,
+    /// Whether a new copy is on its way, which needs the log from its position on.
+    rebuilding: AtomicBool,
+    /// How often the state was replaced.
+    generation: AtomicU64,
 }
 
 /// Implements openraft's state machine traits on top of a [`StateMachine`].
@@ -105,6 +118,7 @@ impl Adapter {
     pub(crate) async fn start(
         machine: Arc<dyn StateMachine>,
         checkpoint_dir: CheckpointDir,
+        files: Option<PositionFiles>,
         name: &str,
     ) -> Result<Self, RaftError> {
         let thread = ApplyThread::start(name).map_err(StateMachineError::from)?;
@@ -112,7 +126,11 @@ impl Adapter {
         let loaded = thread
             .run(move || loading.load())
             .await
-            .map_err(StateMachineError::from)??;
+            .map_err(StateMachineError::from)?;
+        let (loaded, unreadable) = match (loaded, machine.corruption()) {
+            (Err(_), Some(cause)) => (None, Some(cause)),
+            (loaded, _) => (loaded?, None),
+        };
         let marked = loaded.is_some();
         let position = loaded
             .as_deref()
@@ -121,7 +139,7 @@ impl Adapter {
             .unwrap_or_default();
         let applied = watch::Sender::new(position.next());
         let progress = Mutex::new(Progress {
-            position,
+            position: position.clone(),
             flushed: None,
         });
         Ok(Self(Arc::new(Shared {
@@ -133,6 +151,11 @@ impl Adapter {
             scans: Scans::default(),
             exclusive: Default::default(),
             marked,
+            opened_at: position,
+            halt: watch::Sender::new(Halt::at_start(unreadable)),
+            files,
+            rebuilding: AtomicBool::new(false),
+            generation: AtomicU64::new(0),
         })))
     }
 
@@ -140,16 +163,16 @@ impl Adapter {
         self.0.progress.lock().position.clone()
     }
 
-    /// Returns whether the state was already [marked](Self::mark) when it was opened.
+    /// Returns whether the state was already [marked](Self::mark) when it was opened. An unreadable one counts as marked.
     pub(crate) fn has_mark(&self) -> bool {
-        self.0.marked
+        self.0.marked || self.is_halted()
     }
 
     /// Durably marks the state as part of an initialized group, by storing a position even if nothing is applied yet.
     pub(crate) async fn mark(&self) -> io::Result<()> {
         let position = self.position();
         self.call(move |shared| {
-            shared.apply(&[], position, Vec::new())?;
+            shared.apply(&[], position, &mut Vec::new())?;
             shared.machine.flush()
         })
         .await
@@ -166,14 +189,17 @@ impl Adapter {
         let _ = applied.wait_for(|next| *next > index).await;
     }
 
-    /// Makes all applied entries durable and returns their position.
+    /// Makes all applied entries durable, unless the state has halted. Returns the durable position.
     pub(crate) async fn flush(&self) -> io::Result<Position> {
         let _exclusive = self.0.exclusive.lock().await;
         self.call(|shared| {
-            let position = shared.progress.lock().position.clone();
-            shared.machine.flush()?;
-            shared.progress.lock().flushed = Some(position.clone());
-            Ok(position)
+            if !shared.is_halted() {
+                match shared.machine.flush() {
+                    Ok(()) => shared.record_flush(),
+                    Err(error) => shared.halt_after(error)?,
+                }
+            }
+            Ok(shared.durable_position())
         })
         .await
     }
@@ -222,15 +248,26 @@ impl Adapter {
             position,
             ends_with_checksum,
         } = batch;
-        let (replies, blanks): (Vec<_>, Vec<_>) = responders
+        let (mut replies, blanks): (Vec<_>, Vec<_>) = responders
             .into_iter()
             .partition(|waiting| waiting.command.is_some());
         self.call(move |shared| {
             let checksum_at = position.applied.filter(|_| ends_with_checksum);
             // Registered first: a member that has applied the entry must already report the scan.
             let scan = checksum_at.and_then(|at| shared.scans.register(at.index()));
-            shared.apply(&commands, position, replies)?;
-            if let Some(scan) = scan {
+            let next = position.next();
+            if !shared.is_halted()
+                && let Err(error) = shared.apply(&commands, position, &mut replies)
+            {
+                shared.halt_after(error)?;
+            }
+            if shared.is_halted() {
+                shared.skip_to(next);
+                // openraft takes a dropped responder for its own end.
+                for waiting in replies {
+                    waiting.responder.send(Bytes::new());
+                }
+            } else if let Some(scan) = scan {
                 scan.start(shared.machine.clone());
             }
             Ok(())
@@ -244,11 +281,25 @@ impl Adapter {
 }
 
 impl Shared {
+    fn durable_position(&self) -> Position {
+        let flushed = self.progress.lock().flushed.clone();
+        flushed.unwrap_or_else(|| self.opened_at.clone())
+    }
+
+    /// Records that the current position is durable. Blocks.
+    fn record_flush(&self) {
+        let position = self.progress.lock().position.clone();
+        if let Some(files) = &self.files {
+            files.save(FLUSHED, &position);
+        }
+        self.progress.lock().flushed = Some(position);
+    }
+
     fn apply(
         &self,
         commands: &[Command],
         position: Position,
-        waiting: Vec<PendingReply>,
+        waiting: &mut Vec<PendingReply>,
     ) -> Result<(), StateMachineError> {
         debug_assert!(
             commands.is_sorted_by(|a, b| a.index < b.index),
@@ -273,7 +324,7 @@ impl Shared {
         let next = position.next();
         self.progress.lock().position = position;
         self.applied.send_replace(next);
-        for PendingReply { responder, command } in waiting {
+        for PendingReply { responder, command } in waiting.drain(..) {
             if let Some(reply) = command.and_then(|at| replies.get(at)) {
                 responder.send(reply.clone());
             }
@@ -383,7 +434,11 @@ impl RaftSnapshotBuilder<Types> for Adapter {
 
     /// Building a snapshot only flushes the state machine, which allows the log to be purged.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let position = self.flush().await?;
+        let position = if self.is_rebuilding() {
+            self.0.durable_position()
+        } else {
+            self.flush().await?
+        };
         Ok(Snapshot {
             meta: position.meta(),
             snapshot: None,

@@ -22,8 +22,6 @@ use crate::wire::CheckpointFile;
 
 /// The subdirectory with the complete SST files of an unfinished transfer, by fingerprint. It survives restarts.
 const RECEIVED: &str = "received";
-/// An empty file that exists while the replica differs from the majority.
-const DIVERGED: &str = "diverged";
 /// How much of an SST file's end its fingerprint covers. The end holds the table properties, in which RocksDB records
 /// the session that wrote the file and the file's number: a globally unique pair.
 const FINGERPRINT_BYTES: u64 = 32 << 10;
@@ -98,8 +96,6 @@ fn fingerprint(disk: &dyn Disk, path: &Path, length: u64) -> io::Result<Bytes> {
 /// Holds checkpoints while they are sent or received.
 #[derive(Debug, Clone)]
 pub(crate) struct CheckpointDir {
-    /// Whether the mark of a diverged replica existed at the start.
-    pub(crate) was_diverged: bool,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
 }
@@ -113,11 +109,7 @@ impl CheckpointDir {
                 disk.remove_dir_all(&entry.path)?;
             }
         }
-        Ok(Self {
-            was_diverged: disk.exists(&dir.join(DIVERGED))?,
-            disk,
-            dir,
-        })
+        Ok(Self { disk, dir })
     }
 
     /// Creates an empty directory for one checkpoint. `direction` is `in` or `out`.
@@ -130,18 +122,8 @@ impl CheckpointDir {
         })))
     }
 
-    /// Durably creates or removes the mark of a diverged replica.
-    pub(crate) async fn mark_diverged(&self, diverged: bool) -> Result<(), Status> {
-        let Self { disk, dir, .. } = self.clone();
-        blocking(move || {
-            let mark = dir.join(DIVERGED);
-            disk.open(&mark, OpenMode::OpenOrCreate)?;
-            if !diverged {
-                disk.remove_file(&mark)?;
-            }
-            disk.sync_dir(&dir)
-        })
-        .await
+    pub(crate) fn path(&self) -> &Path {
+        &self.dir
     }
 
     /// Removes the files that were kept for a repeated transfer.
@@ -151,7 +133,7 @@ impl CheckpointDir {
     }
 }
 
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Status> {
     let done = tokio::task::spawn_blocking(work).await;

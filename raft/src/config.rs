@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_common::config::{Config, ConfigError};
 use ozone_common::disk::{Disk, RealDisk};
 use uuid::Uuid;
 
@@ -50,6 +51,27 @@ pub struct ServiceConfig {
     pub may_found: bool,
     /// How often the leader compares the replicas.
     pub checksum_interval: Duration,
+    /// `None` for a state machine without files to verify.
+    pub scrub: Option<ScrubConfig>,
+}
+
+/// The pace at which a member verifies the files of its state.
+#[derive(Debug, Clone, Copy)]
+pub struct ScrubConfig {
+    /// The pause between two passes.
+    pub interval: Duration,
+    /// Must not be zero.
+    pub bytes_per_second: u64,
+}
+
+impl ScrubConfig {
+    /// Reads the keys that the OM and SCM share.
+    pub fn from_config(config: &Config) -> Result<Self, ConfigError> {
+        Ok(Self {
+            interval: config.get_duration("ozone.metadata.scrub.interval")?,
+            bytes_per_second: config.get_size("ozone.metadata.scrub.bytes.per.second")?,
+        })
+    }
 }
 
 /// Per-process configuration.

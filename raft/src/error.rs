@@ -28,6 +28,17 @@ pub enum RaftError {
         "the group stopped on this member: {0}: fix the cause (such as a full or failing disk) and start again"
     )]
     Fatal(String),
+    /// The only member cannot apply its log, because its state is corrupt.
+    #[error(
+        "the database is corrupt and accepts no changes ({0}): restore it from a backup, or copy the readable data to a \
+         new cluster"
+    )]
+    ReadOnly(String),
+    /// The state is too corrupt to be opened, and this member cannot take a copy of another.
+    #[error(
+        "the database is corrupt ({0}): check the disk, and restore the database from a backup"
+    )]
+    StateCorrupt(String),
     /// The request timed out. A command may still take effect.
     #[error("timed out after {0:?}")]
     Timeout(Duration),

@@ -4,9 +4,13 @@ mod barrier;
 mod checkpoints;
 mod comparison;
 mod consistency;
+mod damage;
+mod disk_space;
+mod handover;
 mod membership;
 mod open;
 mod report;
+mod scrub;
 mod service;
 mod status;
 mod tenure;
@@ -29,6 +33,7 @@ use uuid::Uuid;
 
 use self::barrier::Barriers;
 pub use self::comparison::Comparison;
+pub use self::disk_space::DISK_RESERVE;
 pub use self::membership::{Member, MemberRole};
 pub(crate) use self::open::Shared;
 pub use self::report::Directories;
@@ -38,7 +43,7 @@ use crate::apply::Adapter;
 use crate::log::LogStore;
 use crate::net::Connections;
 use crate::types::{MemberId, Proposal, Types};
-use crate::{Peer, RaftError, RaftOptions, Result};
+use crate::{Peer, RaftError, RaftOptions, Result, wire};
 
 pub(crate) type Raft = openraft::Raft<Types, Adapter>;
 
@@ -61,6 +66,8 @@ pub struct Group {
     vote_holdoff: Option<VoteHoldoff>,
     barriers: Barriers,
     service: service::ServiceState,
+    damage: damage::Damage,
+    space: disk_space::DiskSpace,
     tasks: Mutex<Vec<AbortHandle>>,
 }
 
@@ -105,11 +112,22 @@ impl Group {
                     limit: MAX_COMMAND_BYTES,
                 });
             }
-            Ok(self
-                .propose_when_leading(Proposal::Command(data))
-                .await?
-                .data)
+            self.check_writable()?;
+            let response = self.propose_when_leading(Proposal::Command(data)).await?;
+            if response.log_id.index() < self.adapter.skipped_to() {
+                self.check_writable()?;
+                // The other members apply the command.
+                return Err(RaftError::LeaderChanged { leader: None });
+            }
+            Ok(response.data)
         })
+    }
+
+    fn check_writable(&self) -> Result<()> {
+        if self.is_read_only() {
+            return Err(RaftError::ReadOnly(self.corruption().unwrap_or_default()));
+        }
+        Ok(())
     }
 
     async fn propose_when_leading(&self, proposal: Proposal) -> Result<ClientWriteResponse<Types>> {
@@ -173,21 +191,25 @@ impl Group {
                     "{to} is down or far behind: start it, or choose another member"
                 )));
             }
-            self.raft
-                .trigger()
-                .transfer_leader(MemberId(to))
-                .await
-                .map_err(fatal)?;
-            let limit = WAIT_LIMIT;
-            let mut watch = self.leadership.clone();
-            let done =
-                watch.wait_for(|seen| seen.leader.as_ref().is_some_and(|peer| peer.id == to));
-            match tokio::time::timeout(limit, done).await {
-                Err(_) => Err(RaftError::Timeout(limit)),
-                Ok(Err(_)) => Err(RaftError::ShuttingDown),
-                Ok(Ok(_)) => Ok(()),
-            }
+            self.check_successor(to).await?;
+            self.transfer_to(to).await
         })
+    }
+
+    async fn transfer_to(&self, to: Uuid) -> Result<()> {
+        self.raft
+            .trigger()
+            .transfer_leader(MemberId(to))
+            .await
+            .map_err(fatal)?;
+        let limit = WAIT_LIMIT;
+        let mut watch = self.leadership.clone();
+        let done = watch.wait_for(|seen| seen.leader.as_ref().is_some_and(|peer| peer.id == to));
+        match tokio::time::timeout(limit, done).await {
+            Err(_) => Err(RaftError::Timeout(limit)),
+            Ok(Err(_)) => Err(RaftError::ShuttingDown),
+            Ok(Ok(_)) => Ok(()),
+        }
     }
 
     fn write_error(&self, error: CoreError<Types, ClientWriteError<Types>>) -> RaftError {
@@ -204,6 +226,13 @@ impl Group {
                 }
             }
             CoreError::APIError(other) => RaftError::Members(other.to_string()),
+        }
+    }
+
+    fn request_to(&self, member: Uuid) -> wire::MemberRequest {
+        wire::MemberRequest {
+            group: wire::write_id(self.id),
+            to: wire::write_id(member),
         }
     }
 

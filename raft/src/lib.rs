@@ -27,12 +27,14 @@ mod net;
 mod types;
 mod wire;
 
-pub use config::{GroupConfig, HostConfig, MemberInfo, Peer, RaftOptions, ServiceConfig};
+pub use config::{
+    GroupConfig, HostConfig, MemberInfo, Peer, RaftOptions, ScrubConfig, ServiceConfig,
+};
 pub use connect::{ChannelConnect, Connect, PlainConnect};
 pub use error::{RaftError, Result};
 pub use group::{
-    Comparison, Directories, Group, GroupStatus, Leadership, LogPosition, MAX_COMMAND_BYTES,
-    Member, MemberRole, Tenure,
+    Comparison, DISK_RESERVE, Directories, Group, GroupStatus, Leadership, LogPosition,
+    MAX_COMMAND_BYTES, Member, MemberRole, Tenure,
 };
 pub use host::{CloseMode, RaftHost};
 pub use log::check_log_format;

@@ -62,7 +62,7 @@ impl TableChecksum {
 }
 
 /// A failure of the state machine itself (I/O, corruption). A rejected command is a reply, not an error. The group
-/// stops on this error, because the replica may have diverged.
+/// stops on this error, because the replica may have diverged, unless [`StateMachine::corruption`] explains it.
 #[derive(Debug, thiserror::Error)]
 #[error("state machine: {0}")]
 pub struct StateMachineError(#[source] Box<dyn Error + Send + Sync>);
@@ -124,6 +124,22 @@ pub trait StateMachine: Send + Sync + 'static {
     /// beside the log.
     fn checkpoint_dir(&self) -> Option<PathBuf> {
         None
+    }
+
+    /// Returns the corruption that any call has found since the last [`restore`](Self::restore). A member of a service
+    /// then takes a new copy. Called from any thread; must not block.
+    fn corruption(&self) -> Option<String> {
+        None
+    }
+
+    /// Reads a complete checkpoint in `dir`, and returns the first corruption in it. Runs on another thread, while
+    /// applies continue. `pace` receives the bytes read since its last call, and returns whether to continue.
+    fn verify(
+        &self,
+        _dir: &Path,
+        _pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<String>, StateMachineError> {
+        Ok(None)
     }
 
     /// Returns the checksums of the current state, without its position. It runs on a thread

@@ -51,6 +51,6 @@ impl Scm {
         let group = self.log.group();
         let follows = self.role() == Some(MemberRole::Follower) && group.leader().is_some();
         self.log.serving_term().is_some()
-            || (follows && self.log.has_caught_up() && !group.is_diverged())
+            || (follows && self.log.has_caught_up() && !group.is_damaged())
     }
 }

@@ -392,11 +392,16 @@ async fn start_http(
     let health = health_check(move || {
         let leadership = scm.log.group().watch_leadership().borrow().clone();
         let health = Health {
-            healthy: scm.is_ready() && scm.log.group().is_in_quorum(),
+            healthy: scm.is_ready()
+                && scm.log.group().is_in_quorum()
+                && !scm.log.group().is_damaged(),
             details: serde_json::json!({
                 "leader": scm.log.serving_term().is_some(),
                 "role": scm.role().map(MemberRole::as_str),
                 "fault": scm.log.group().fault(),
+                "diverged": scm.log.group().is_diverged(),
+                "corruption": scm.log.group().corruption(),
+                "diskFull": scm.log.group().is_disk_full(),
                 "term": leadership.term,
                 "safeMode": scm.in_safe_mode(),
                 "safeModeReason": scm.safe_mode_reason().unwrap_or_default(),

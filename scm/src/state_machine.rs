@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use ozone_common::disk::RealDisk;
 use ozone_common::metric;
-use ozone_kv::{Db, DbOptions, Overlay, ReadView, WriteTarget, finish_swap, swap_in};
+use ozone_kv::{
+    CorruptionAlarm, Db, DbOptions, Overlay, ReadView, Verifier, WriteTarget, finish_swap, swap_in,
+};
 use ozone_raft::{ApplyBatch, StateMachine, StateMachineError, TableChecksum};
 use prost::Message;
 
@@ -27,9 +29,10 @@ pub(crate) struct Store {
     path: PathBuf,
     /// Holds the checkpoints in transit between SCMs.
     checkpoints: Option<PathBuf>,
-    /// `None` only during a snapshot install, or after a failed one.
+    /// `None` during a snapshot install, after a failed one, and if the database is too corrupt to be opened.
     db: RwLock<Option<Db>>,
     model: RwLock<Model>,
+    alarm: CorruptionAlarm,
 }
 
 /// The store could not be opened or read.
@@ -42,7 +45,7 @@ pub enum StoreError {
         path: PathBuf,
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A failed snapshot install left the database closed.
+    /// Corruption or a failed snapshot install left the database closed.
     #[error("{}: the database is closed", path.display())]
     Closed {
         /// The database directory.
@@ -51,14 +54,20 @@ pub enum StoreError {
 }
 
 impl Store {
-    /// Opens or creates the database in `path`. Blocking.
+    /// Opens or creates the database in `path`. A corrupt one stays closed, so that Raft can replace it. Blocking.
     pub(crate) fn open(path: &Path) -> Result<Self, StoreError> {
         finish_swap(&RealDisk, path).map_err(|e| table_error(path, e.into()))?;
-        let (db, model) = open(path)?;
+        let alarm = CorruptionAlarm::default();
+        let (db, model) = match open(path, &alarm) {
+            Ok((db, model)) => (Some(db), model),
+            Err(_) if alarm.cause().is_some() => (None, Model::default()),
+            Err(error) => return Err(error),
+        };
         Ok(Self {
+            alarm,
             path: path.to_owned(),
             checkpoints: None,
-            db: RwLock::ranked(Rank::Database, Some(db)),
+            db: RwLock::ranked(Rank::Database, db),
             model: RwLock::ranked(Rank::Model, model),
         })
     }
@@ -98,7 +107,8 @@ impl Store {
         let mut guard = self.db.write();
         *guard = None;
         swap_in(&RealDisk, &self.path, copy).map_err(|e| table_error(&self.path, e.into()))?;
-        let (db, model) = open(&self.path)?;
+        self.alarm.clear();
+        let (db, model) = open(&self.path, &self.alarm)?;
         *self.model.write() = model;
         *guard = Some(db);
         Ok(())
@@ -149,6 +159,20 @@ impl StateMachine for Store {
 
     fn checkpoint_dir(&self) -> Option<PathBuf> {
         self.checkpoints.clone()
+    }
+
+    fn corruption(&self) -> Option<String> {
+        self.alarm.cause()
+    }
+
+    fn verify(
+        &self,
+        dir: &Path,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<String>, StateMachineError> {
+        let mut verifier = Verifier::new(tables::ALL, pace);
+        let outcome = verifier.verify(&dir.join(CHECKPOINT_DB_DIR)).map(|_| None);
+        verifier.finish(outcome).map_err(StateMachineError::new)
     }
 
     fn checksum(&self, pinned: &mut dyn FnMut()) -> Result<Vec<TableChecksum>, StateMachineError> {
@@ -214,8 +238,12 @@ fn apply_one<V: ReadView>(
     Ok(Reply::from(outcome))
 }
 
-fn open(path: &Path) -> Result<(Db, Model), StoreError> {
-    let opened = Db::open(path, tables::ALL, DbOptions::without_wal());
+fn open(path: &Path, alarm: &CorruptionAlarm) -> Result<(Db, Model), StoreError> {
+    let options = DbOptions {
+        alarm: alarm.clone(),
+        ..DbOptions::without_wal()
+    };
+    let opened = Db::open(path, tables::ALL, options);
     let db = opened.map_err(|source| table_error(path, source.into()))?;
     let model = tables::load(&db).map_err(|source| table_error(path, source))?;
     Ok((db, model))

@@ -1,4 +1,4 @@
-//! Corrupts the files of a stopped cluster.
+//! Corrupts the files of a cluster.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;
@@ -52,6 +52,27 @@ pub fn flip(path: &Path, offset: u64) {
     file.read_exact_at(&mut byte, offset)
         .expect("a byte to flip");
     file.write_all_at(&[!byte[0]], offset).expect("flipping");
+}
+
+/// Damages the first block in the newest SST file of a table of the RocksDB in `db`, and returns that file.
+pub fn flip_table(db: &Path, table: &str) -> PathBuf {
+    // The properties of a file name its table.
+    let has_name = |content: Vec<u8>| {
+        content
+            .windows(table.len())
+            .any(|it| it == table.as_bytes())
+    };
+    let files = find(db, &|path| {
+        path.parent() == Some(db)
+            && path.extension().is_some_and(|end| end == "sst")
+            && fs::read(path).is_ok_and(has_name)
+    });
+    let file = files
+        .into_iter()
+        .max()
+        .unwrap_or_else(|| panic!("{} has no file of {table}", db.display()));
+    flip(&file, 10);
+    file
 }
 
 /// Simulates a torn write after the last non-zero byte, without changing the file size.

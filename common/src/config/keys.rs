@@ -149,6 +149,8 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.ratis.log.purge.gap", "50000", Kind::Int, "Number of entries between purges of the OM's Raft log. An OM that lags by more gets a checkpoint.").above_zero(),
     KeySpec::new("ozone.om.ratis.segment.size", "8MB", Kind::Size, "Size of one file of the OM's Raft log.").above_zero(),
     KeySpec::new("ozone.om.change.feed.size", "32MB", Kind::Size, "Memory for recent changes. If Recon lags by more, it copies the namespace again."),
+    KeySpec::new("ozone.metadata.scrub.interval", "24h", Kind::Duration, "Pause between two verifications of the database files of an OM or SCM. The first begins at most 10 minutes after the start.").above_zero(),
+    KeySpec::new("ozone.metadata.scrub.bytes.per.second", "16MB", Kind::Size, "Read rate limit for the verification of the database of an OM or SCM.").above_zero(),
     KeySpec::new("ozone.om.checksum.interval", "24h", Kind::Duration, "How often the leader compares the checksums of all OMs. Each OM reads its whole database.").above_zero(),
     KeySpec::new("ozone.om.ratis.port", "9872", Kind::Int, "Port on which OMs replicate to one another.").per_node(),
     KeySpec::new("ozone.om.lease.soft.limit", "60s", Kind::Duration, "After this long without renewal another client may take over an open key.").unused(),

@@ -195,7 +195,7 @@ fn copy_pages(rows: &impl Rows, response: &mut FollowResponse) -> Result<()> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use ozone_kv::{BlockCache, WriteTarget};
+    use ozone_kv::{DbOptions, WriteTarget};
     use rand::{Rng, SeedableRng};
 
     use super::*;
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn a_copy_that_is_taken_during_writes_converges_and_begins_again_only_after_a_gap() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::open_with_feed(dir.path(), BlockCache::new(1 << 20), 8 << 20).unwrap();
+        let store = Store::open(dir.path(), DbOptions::without_wal(), 8 << 20).unwrap();
         let (mut rng, mut reader, mut index) =
             (rand::rngs::StdRng::seed_from_u64(1), Reader::default(), 0);
         let mut change = |rows: usize| {
@@ -318,7 +318,7 @@ mod tests {
             ]
         };
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::open_with_feed(dir.path(), BlockCache::new(1 << 20), 1 << 20).unwrap();
+        let store = Store::open(dir.path(), DbOptions::without_wal(), 1 << 20).unwrap();
         let (mut early, mut late) = (Reader::default(), Reader::default());
         early.step(&store);
         let stored = rows(Some(Secret::generate(|| 7)));
@@ -341,7 +341,7 @@ mod tests {
     #[test]
     fn secrets_tokens_and_content_are_not_in_the_feed_or_the_copy() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::open_with_feed(dir.path(), BlockCache::new(1 << 20), 1 << 20).unwrap();
+        let store = Store::open(dir.path(), DbOptions::without_wal(), 1 << 20).unwrap();
         let (mut early, mut late) = (Reader::default(), Reader::default());
         early.step(&store);
         let keys = [

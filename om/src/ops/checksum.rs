@@ -48,6 +48,7 @@ fn reply(comparison: Comparison) -> ChecksumResponse {
         .into_iter()
         .map(|(member, tables)| ReplicaChecksum {
             leader: member.role == MemberRole::Leader,
+            corruption: comparison.corrupt.get(&member.id).cloned(),
             node_id: member.info.name,
             tables: tables.into_iter().flatten().map(table).collect(),
         });

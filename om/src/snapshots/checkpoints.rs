@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ozone_common::disk::{Disk, RealDisk, create_dir_durably};
-use ozone_kv::{BlockCache, Db, DbOptions};
+use ozone_kv::{BlockCache, CorruptionAlarm, Db, DbOptions, Verifier};
 use ozone_proto::namespace::SnapshotRow;
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -32,6 +32,7 @@ const MAX_OPEN_FILES: i32 = 64;
 pub struct Checkpoints {
     dir: PathBuf,
     cache: BlockCache,
+    alarm: CorruptionAlarm,
     /// Maximum number of cached open checkpoints.
     limit: usize,
     /// Least recently used first.
@@ -54,8 +55,9 @@ fn fault(error: impl Display) -> OmError {
 
 impl Checkpoints {
     /// Manages the checkpoints of the database in `db_dir`, and keeps up to `limit` of them open.
-    pub fn new(db_dir: &Path, limit: usize) -> Self {
+    pub fn new(db_dir: &Path, limit: usize, alarm: CorruptionAlarm) -> Self {
         Self {
+            alarm,
             dir: db_dir.join(NAME),
             cache: BlockCache::new(CACHE_BYTES),
             limit: limit.max(1),
@@ -97,6 +99,7 @@ impl Checkpoints {
         }
         let options = DbOptions {
             cache: self.cache.clone(),
+            alarm: self.alarm.clone(),
             max_open_files: MAX_OPEN_FILES,
             ..DbOptions::without_wal()
         };
@@ -145,7 +148,12 @@ impl Checkpoints {
         while copies.pending.is_empty()
             && let Some(path) = copies.unneeded.pop()
         {
-            RealDisk.remove_dir_all(&path).map_err(fault)?;
+            // Renamed first: to a read in flight, a half-removed checkpoint would look corrupt.
+            let removed = path.with_extension("removed");
+            let is_renamed = RealDisk.rename(&path, &removed).is_ok();
+            RealDisk
+                .remove_dir_all(if is_renamed { &removed } else { &path })
+                .map_err(fault)?;
         }
         Ok(())
     }
@@ -185,6 +193,19 @@ impl Checkpoints {
         self.open.lock().clear();
         *self.copies.lock() = Copies::default();
     }
+}
+
+/// Verifies the copy of a database in `db_dir`, and then its snapshots. Describes the first that has no checkpoint.
+pub(crate) fn verify(db_dir: &Path, verifier: &mut Verifier<'_>) -> Result<Option<String>> {
+    let db = Arc::new(verifier.verify(db_dir).map_err(fault)?);
+    for id in snapshots::needed_checkpoints(&Checkpoint { db, index: 0 })? {
+        let path = db_dir.join(NAME).join(format!("{PREFIX}{id}"));
+        if !RealDisk.exists(&path).map_err(fault)? {
+            return Ok(Some(format!("{} is missing", path.display())));
+        }
+        verifier.verify(&path).map_err(fault)?;
+    }
+    Ok(None)
 }
 
 fn is_needed(path: &Path, needed: &HashSet<Uuid>) -> bool {
@@ -244,7 +265,7 @@ mod tests {
     fn a_snapshot_that_is_reclaimed_during_a_copy_is_removed_after_it() {
         let dir = tempfile::tempdir().unwrap();
         let (checkpoints, copy) = (
-            Checkpoints::new(&dir.path().join("db"), 1),
+            Checkpoints::new(&dir.path().join("db"), 1, CorruptionAlarm::default()),
             dir.path().join("copy"),
         );
         let snapshot = checkpoints.path(Uuid::nil());
@@ -254,7 +275,7 @@ mod tests {
         checkpoints.sweep(&HashSet::new()).unwrap();
         checkpoints.complete_copy(&copy).unwrap();
         assert!(
-            Checkpoints::new(&copy, 1)
+            Checkpoints::new(&copy, 1, CorruptionAlarm::default())
                 .path(Uuid::nil())
                 .join("1.sst")
                 .exists()

@@ -153,6 +153,7 @@ async fn checksum(client: &AdminClient) -> Result<(), String> {
             node_id: Some(member.node_id)
                 .filter(|id| !id.is_empty())
                 .unwrap_or(member.scm_id),
+            corruption: replica.corruption,
             tables: replica.tables.into_iter().map(table).collect(),
         }
     };

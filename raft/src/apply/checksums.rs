@@ -81,9 +81,9 @@ impl Adapter {
         }
     }
 
-    /// Waits until the entry at `index` is applied, and its scan is not running.
+    /// Waits until the entry at `index` is applied or skipped, and its scan is not running.
     pub(crate) async fn wait_scanned(&self, index: u64) {
-        self.wait_applied(index).await;
+        self.wait_passed(index).await;
         let mut latest = self.0.scans.0.subscribe();
         // The sender lives as long as this adapter.
         let _ = latest

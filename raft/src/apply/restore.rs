@@ -1,11 +1,12 @@
 //! Creates checkpoints of the state, and replaces the state with one.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
-use futures::stream;
+use futures::TryStreamExt;
 use openraft::RaftLogReader;
 
-use super::{Adapter, Position, Progress};
+use super::{Adapter, Position};
 use crate::StateMachineError;
 use crate::checkpoint::Checkpoint;
 use crate::log::LogStore;
@@ -38,6 +39,36 @@ impl Adapter {
         .await?
     }
 
+    /// Reads a checkpoint, and returns the first corruption in it. See [`crate::StateMachine::verify`].
+    pub(crate) async fn verify(
+        &self,
+        files: Checkpoint,
+        mut pace: impl FnMut(u64) -> bool + Send + 'static,
+    ) -> io::Result<Option<String>> {
+        let (machine, prefix) = (
+            self.0.machine.clone(),
+            format!("{}/", files.dir().display()),
+        );
+        let found = tokio::task::spawn_blocking(move || machine.verify(files.dir(), &mut pace));
+        let found = found.await?.map_err(io::Error::other)?;
+        // The checkpoint's directory is temporary.
+        Ok(found.map(|cause| cause.replace(&prefix, "")))
+    }
+
+    /// Returns a number that changes whenever the state is replaced.
+    pub(crate) fn generation(&self) -> u64 {
+        self.0.generation.load(Ordering::SeqCst)
+    }
+
+    /// While this is set, the log keeps the entries that a [rebuild](Self::rebuild) needs.
+    pub(crate) fn set_rebuilding(&self, rebuilding: bool) {
+        self.0.rebuilding.store(rebuilding, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_rebuilding(&self) -> bool {
+        self.0.rebuilding.load(Ordering::SeqCst)
+    }
+
     /// Replaces the state with a checkpoint whose last entry is `expected`.
     pub(super) async fn restore(
         &self,
@@ -57,42 +88,65 @@ impl Adapter {
                 return Err(StateMachineError::new(message));
             }
             let next = position.next();
-            *shared.progress.lock() = Progress {
-                position: position.clone(),
-                flushed: Some(position),
-            };
+            shared.progress.lock().position = position;
+            shared.record_flush();
+            shared.generation.fetch_add(1, Ordering::SeqCst);
+            shared.set_halted(None);
             shared.applied.send_replace(next);
             Ok(())
         })
         .await
     }
 
-    /// Replaces the state with a checkpoint at or before the applied entry, and applies the entries in between again.
-    /// Raft sees no change of position.
+    /// Replaces the state with a checkpoint at or before the last applied or skipped entry, and applies the entries in
+    /// between. Raft sees no change of position.
     ///
-    /// Returns `false`, and changes nothing, if the log no longer has those entries. After an error the state is
-    /// unusable.
+    /// Returns `false`, and changes nothing, if the log no longer has those entries. After an error the state has
+    /// halted.
     pub(crate) async fn rebuild(
         &self,
         files: Checkpoint,
         at: &Position,
-        mut log: LogStore,
+        log: LogStore,
     ) -> io::Result<bool> {
         let _exclusive = self.0.exclusive.lock().await;
-        let (from, to) = (at.next(), self.position().next());
-        debug_assert!(from <= to, "the checkpoint must not be ahead of the state");
-        let entries = log.try_get_log_entries(from..to).await?;
-        if entries.len() as u64 != to - from {
+        let to = self.position().next().max(self.skipped_to());
+        debug_assert!(
+            at.next() <= to,
+            "the checkpoint must not be ahead of the state"
+        );
+        if log.purged() > at.applied {
             return Ok(false);
         }
+        let rebuilt = self.restore_and_replay(files, at, to, log).await;
+        if let Err(cause) = &rebuilt {
+            self.0
+                .set_halted(Some(format!("cannot install a new copy: {cause}")));
+            self.0.skip_to(to);
+        }
+        rebuilt.map(|()| true)
+    }
+
+    async fn restore_and_replay(
+        &self,
+        files: Checkpoint,
+        at: &Position,
+        to: u64,
+        log: LogStore,
+    ) -> io::Result<()> {
         self.restore(files, at.applied).await?;
-        let entries = entries.into_iter().map(|entry| Ok((entry, None)));
-        self.apply_entries(stream::iter(entries)).await?;
+        let mut reader = log.clone();
+        let entries = reader.entries_stream(at.next()..to).await;
+        self.apply_entries(Box::pin(entries.map_ok(|entry| (entry, None))))
+            .await?;
+        // A purge that began before the rebuild may have left a gap.
+        if self.position().next() != to || log.purged() > at.applied {
+            return Err(io::Error::other("the log cannot be applied to it"));
+        }
         self.call(|shared| {
             shared.machine.flush()?;
-            let mut progress = shared.progress.lock();
-            progress.flushed = Some(progress.position.clone());
-            Ok(true)
+            shared.record_flush();
+            Ok(())
         })
         .await
     }

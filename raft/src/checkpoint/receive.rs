@@ -29,14 +29,17 @@ const PART_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Fetched {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) position: Position,
+    /// The size of its files. A shared file counts once.
+    pub(crate) size: u64,
 }
 
 /// Fetches a new checkpoint from `source`. `first` addresses its group. SST files are taken from `own`, a checkpoint of
-/// this member, and from interrupted transfers.
+/// this member, and from interrupted transfers. Fails at once if less than `reserve` bytes would stay free.
 pub(crate) async fn fetch(
     (mut source, first): (Client, FetchRequest),
     dir: &CheckpointDir,
     own: Option<Checkpoint>,
+    reserve: u64,
 ) -> Result<Fetched, Status> {
     let started = Instant::now();
     let (requests, outgoing) = mpsc::unbounded_channel();
@@ -52,6 +55,11 @@ pub(crate) async fn fetch(
         .map_err(silent)??
         .into_inner();
     let (position, files) = read_list(&mut parts).await?;
+    let mut seen = HashSet::new();
+    let distinct = files
+        .iter()
+        .filter(|file| file.fingerprint.is_empty() || seen.insert(file.fingerprint.clone()));
+    let size = distinct.map(|file| file.length).sum();
     let dir = dir.clone();
     let (receiver, wanted) = blocking(move || {
         let receiver = Receiver {
@@ -60,6 +68,7 @@ pub(crate) async fn fetch(
             files,
         };
         let wanted = receiver.select(own)?;
+        receiver.check_space(&wanted, reserve)?;
         Ok((Arc::new(receiver), wanted))
     })
     .await?;
@@ -82,6 +91,7 @@ pub(crate) async fn fetch(
     Ok(Fetched {
         checkpoint,
         position,
+        size,
     })
 }
 
@@ -188,6 +198,20 @@ impl Receiver {
             .filter(is_new)
             .map(|(at, _)| at)
             .collect())
+    }
+
+    /// Fails if the files do not fit. A disk that fills up would stop the log. Blocks.
+    fn check_space(&self, wanted: &[u32], reserve: u64) -> io::Result<()> {
+        let sizes = wanted.iter().map(|at| self.files[*at as usize].length);
+        let needed = sizes.fold(reserve, u64::saturating_add);
+        let available = self.dir.disk.space(&self.dir.dir)?.available;
+        if needed <= available {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "{} has {available} bytes free, but needs {needed}: free disk space",
+            self.dir.dir.display()
+        )))
     }
 
     async fn receive_file(

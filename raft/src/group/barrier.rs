@@ -56,7 +56,7 @@ impl Group {
                 None => self.read_index_from_leader().await,
             };
             if let Some(read) = read {
-                self.adapter.wait_applied(read.index()).await;
+                self.adapter.wait_readable(read.index()).await;
                 return Ok(());
             }
             // There is no confirmed leader yet. The caller enforces the timeout.

@@ -1,14 +1,20 @@
 //! Serves this member's checkpoints, and replaces its state with another member's.
 
+use std::sync::Arc;
+
 use futures::stream::BoxStream;
 use tonic::{Status, Streaming};
 
-use super::Group;
+use super::{DISK_RESERVE, Group, WAIT_LIMIT};
 use crate::Peer;
 use crate::apply::Snapshot;
 use crate::checkpoint::{self, Checkpoint, Fetched};
 use crate::types::Vote;
 use crate::wire::{self, CheckpointPart, FetchRequest};
+
+/// The verification of a copy ends after rows of this many times its size. That covers the compressed live state, and
+/// bounds the time for bucket snapshots, which overlap. The scrubber reads the rest.
+const VERIFIED_SIZES: u64 = 32;
 
 fn unavailable(cause: impl std::fmt::Display) -> Status {
     Status::unavailable(cause.to_string())
@@ -20,21 +26,55 @@ impl Group {
         &self,
         requests: Streaming<FetchRequest>,
     ) -> Result<BoxStream<'static, Result<CheckpointPart, Status>>, Status> {
-        if self.is_diverged() {
-            return Err(unavailable("this replica differs from the majority"));
+        if self.is_damaged() {
+            return Err(unavailable(
+                "this replica is corrupt or differs from the majority",
+            ));
         }
         let created = self.adapter.checkpoint().await.map_err(unavailable)?;
         Ok(checkpoint::serve(created, requests))
     }
 
-    async fn fetch(&self, source: &Peer, own: Option<Checkpoint>) -> Result<Fetched, Status> {
+    async fn fetch(
+        &self,
+        source: &Peer,
+        own: Option<Checkpoint>,
+        reserve: u64,
+    ) -> Result<Fetched, Status> {
         let client = self.connections.client(source).map_err(unavailable)?;
         let first = FetchRequest {
             group: wire::write_id(self.id),
             to: wire::write_id(source.id),
             wanted: Vec::new(),
         };
-        checkpoint::fetch((client, first), self.adapter.checkpoint_dir(), own).await
+        checkpoint::fetch((client, first), self.adapter.checkpoint_dir(), own, reserve).await
+    }
+
+    /// Fetches a checkpoint for a damaged replica. Reuses none of its files, and verifies the copy, because the old state
+    /// may hold rows that are corrupt at the source.
+    async fn fetch_verified(&self, source: &Peer) -> Result<Fetched, Status> {
+        let fetched = self.fetch(source, None, DISK_RESERVE).await?;
+        let mut budget = fetched.size.saturating_mul(VERIFIED_SIZES);
+        // Dropping this future stops the reads.
+        let running = Arc::new(());
+        let caller = Arc::downgrade(&running);
+        let found = self
+            .adapter
+            .verify(fetched.checkpoint.clone(), move |bytes| {
+                budget = budget.saturating_sub(bytes);
+                budget > 0 && caller.strong_count() > 0
+            });
+        let Some(cause) = found.await.map_err(unavailable)? else {
+            return Ok(fetched);
+        };
+        self.adapter.checkpoint_dir().forget_received().await?;
+        let mut client = self.connections.client(source).map_err(unavailable)?;
+        // If the request is lost, the next attempt repeats it.
+        let _ = tokio::time::timeout(WAIT_LIMIT, client.scrub(self.request_to(source.id))).await;
+        Err(Status::data_loss(format!(
+            "the copy from {} is corrupt too: {cause}",
+            source.address
+        )))
     }
 
     /// Installs a checkpoint of the leader that holds `vote`, and returns this member's vote.
@@ -52,17 +92,18 @@ impl Group {
             id,
             address: address.to_owned(),
         });
-        // Failing to reuse files costs only time.
-        let own = self
-            .adapter
-            .checkpoint()
-            .await
-            .ok()
-            .filter(|_| !self.is_diverged());
+        let (is_damaged, generation) = (self.is_damaged(), self.adapter.generation());
         let Fetched {
             checkpoint,
             position,
-        } = self.fetch(&leader, own.map(|(files, _)| files)).await?;
+            ..
+        } = if is_damaged {
+            self.fetch_verified(&leader).await?
+        } else {
+            // Failing to reuse files costs only time.
+            let own = self.adapter.checkpoint().await.ok();
+            self.fetch(&leader, own.map(|(files, _)| files), 0).await?
+        };
         if position
             .applied
             .is_some_and(|last| last.committed_leader_id().term > vote.leader_id.term)
@@ -79,21 +120,27 @@ impl Group {
             .await
             .map_err(unavailable)?;
         self.adapter.checkpoint_dir().forget_received().await?;
+        if is_damaged && generation != self.adapter.generation() {
+            self.damage.clear().await?;
+        }
         Ok(reply.vote)
     }
 
-    /// Replaces the state with a copy of `source`'s, without reusing any file. Returns `false` if the log was purged
-    /// meanwhile, so that the copy is of no use.
-    pub(super) async fn resync_from(&self, source: &Peer) -> Result<bool, Status> {
+    /// Replaces the state with a copy of `source`'s, unless the log was purged beyond it meanwhile.
+    pub(super) async fn resync_from(&self, source: &Peer) -> Result<(), Status> {
         let fetching = self.service.fetching.lock().await;
+        if !self.is_damaged() {
+            return Ok(());
+        }
         let Fetched {
             checkpoint,
             position,
-        } = self.fetch(source, None).await?;
+            ..
+        } = self.fetch_verified(source).await?;
         // A member that lags may need a checkpoint of the leader to get there.
         drop(fetching);
         self.adapter
-            .wait_applied(position.next().saturating_sub(1))
+            .wait_passed(position.next().saturating_sub(1))
             .await;
         let rebuilt = self
             .adapter
@@ -102,7 +149,8 @@ impl Group {
         let rebuilt = rebuilt.map_err(|cause| Status::data_loss(cause.to_string()))?;
         if rebuilt {
             self.adapter.checkpoint_dir().forget_received().await?;
+            self.damage.clear().await?;
         }
-        Ok(rebuilt)
+        Ok(())
     }
 }

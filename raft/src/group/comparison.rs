@@ -1,32 +1,43 @@
 //! Compares the replicas by their checksums at one log index. A replica that differs from the majority takes a new copy.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use ozone_common::metric;
-use tokio::time::{sleep, timeout};
-use tonic::Status;
+use tokio::time::timeout;
+use uuid::Uuid;
 
 use super::{Group, Member, MemberRole};
 use crate::apply::Scan;
 use crate::types::Proposal;
-use crate::wire::{self, ChecksumReply, ChecksumRequest, ResyncRequest, checksum_reply::State};
+use crate::wire::{self, ChecksumReply, ChecksumRequest, checksum_reply::State};
 use crate::{Result, TableChecksum};
 
 /// How long a member holds back its reply while it lags or scans.
 const POLL: Duration = Duration::from_secs(5);
-/// Pause between attempts to take a new copy.
-const RESYNC_PAUSE: Duration = Duration::from_secs(1);
 
 /// The checksums of all members at one log index.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Comparison {
     pub index: u64,
-    /// `None` for a member that is down or lags.
+    /// `None` for a member that is down, lags or is corrupt.
     pub replicas: Vec<(Member, Option<Vec<TableChecksum>>)>,
+    /// The causes of the members that are corrupt, by id.
+    pub corrupt: BTreeMap<Uuid, String>,
 }
 
 impl Comparison {
+    fn add(&mut self, member: Member, reply: ChecksumReply) {
+        let table =
+            |wire::TableChecksum { name, rows, crc32c }| TableChecksum { name, rows, crc32c };
+        let is_done = reply.state() == State::Done;
+        let tables = is_done.then(|| reply.tables.into_iter().map(table).collect());
+        self.corrupt
+            .extend(reply.corruption.map(|cause| (member.id, cause)));
+        self.replicas.push((member, tables));
+    }
+
     /// Returns whether all members that replied have the same state.
     pub fn agrees(&self) -> bool {
         let mut known = self
@@ -65,13 +76,16 @@ impl Group {
                 .log_id
                 .index();
             let replicas = self.members().into_iter().map(async |member| {
-                let tables = self.checksum_of(&member, index).await;
-                (member, tables)
+                let reply = self.checksum_of(&member, index).await;
+                (member, reply.unwrap_or_default())
             });
-            let comparison = Comparison {
+            let mut comparison = Comparison {
                 index,
-                replicas: join_all(replicas).await,
+                ..Comparison::default()
             };
+            for (member, reply) in join_all(replicas).await {
+                comparison.add(member, reply);
+            }
             if !comparison.agrees() {
                 self.report_difference(&comparison).await;
             }
@@ -79,7 +93,7 @@ impl Group {
         })
     }
 
-    async fn checksum_of(&self, member: &Member, index: u64) -> Option<Vec<TableChecksum>> {
+    async fn checksum_of(&self, member: &Member, index: u64) -> Option<ChecksumReply> {
         let request = ChecksumRequest {
             group: wire::write_id(self.id),
             to: wire::write_id(member.id),
@@ -97,12 +111,8 @@ impl Group {
                         .into_inner()
                 }
             };
-            let table =
-                |wire::TableChecksum { name, rows, crc32c }| TableChecksum { name, rows, crc32c };
-            match reply.state() {
-                State::Scanning => {}
-                State::Unavailable => return None,
-                State::Done => return Some(reply.tables.into_iter().map(table).collect()),
+            if reply.state() != State::Scanning {
+                return Some(reply);
             }
         }
     }
@@ -111,7 +121,9 @@ impl Group {
     pub(crate) async fn local_checksum(&self, index: u64) -> ChecksumReply {
         // The reply tells whether the scan has ended.
         let _ = timeout(POLL, self.adapter.wait_scanned(index)).await;
+        let corruption = self.corruption();
         let (state, tables) = match self.adapter.scan(index) {
+            _ if corruption.is_some() => (State::Unavailable, Vec::new()),
             Scan::Unavailable => (State::Unavailable, Vec::new()),
             Scan::Running => (State::Scanning, Vec::new()),
             Scan::Done(tables) => (State::Done, tables),
@@ -119,6 +131,7 @@ impl Group {
         let table =
             |TableChecksum { name, rows, crc32c }| wire::TableChecksum { name, rows, crc32c };
         ChecksumReply {
+            corruption,
             state: state.into(),
             tables: tables.into_iter().map(table).collect(),
         }
@@ -149,61 +162,10 @@ impl Group {
                 ?tables,
                 "a replica differs from the majority: it takes a new copy; check its disk and memory"
             );
-            let request = ResyncRequest {
-                group: wire::write_id(self.id),
-                to: wire::write_id(member.id),
-            };
             if let Ok(mut client) = self.connections.client(&member.peer()) {
                 // If the request is lost, the next comparison repeats it.
-                let _ = timeout(POLL, client.resync(request)).await;
+                let _ = timeout(POLL, client.resync(self.request_to(member.id))).await;
             }
         }
-    }
-
-    /// Returns whether this replica differs from the majority and has no new copy yet. It must serve no client then.
-    pub fn is_diverged(&self) -> bool {
-        *self.service.diverged.borrow()
-    }
-
-    /// Sets or clears the mark, which survives a restart.
-    pub(crate) async fn mark_diverged(&self, diverged: bool) -> std::result::Result<(), Status> {
-        if diverged {
-            self.service.diverged.send_replace(true);
-        }
-        self.adapter
-            .checkpoint_dir()
-            .mark_diverged(diverged)
-            .await?;
-        self.service.diverged.send_replace(diverged);
-        Ok(())
-    }
-
-    /// Takes a new copy whenever this replica is marked as diverged. Never returns.
-    pub(super) async fn resync_when_diverged(&self) {
-        let mut marked = self.service.diverged.subscribe();
-        while marked.wait_for(|diverged| *diverged).await.is_ok() {
-            self.raft.runtime_config().elect(false);
-            if let Err(status) = self.resync().await {
-                let cause = status.message();
-                tracing::error!(
-                    cause,
-                    "this replica differs from the majority, and cannot take a new copy yet"
-                );
-                sleep(RESYNC_PAUSE).await;
-            }
-        }
-    }
-
-    /// Copies the leader. A leader that differs steps down, and serves no checkpoint meanwhile.
-    async fn resync(&self) -> std::result::Result<(), Status> {
-        self.step_down().await;
-        let leader = self.leader().filter(|leader| leader.id != self.me.0);
-        let leader = leader.ok_or_else(|| Status::unavailable("no other member leads"))?;
-        if self.resync_from(&leader).await? {
-            self.mark_diverged(false).await?;
-            self.raft.runtime_config().elect(true);
-            tracing::info!("this replica has a new copy of the state");
-        }
-        Ok(())
     }
 }

@@ -23,6 +23,11 @@ impl LogAndState<'_> {
     /// the process can exit between installing a snapshot and purging the log.
     pub(super) fn check(&self, dir: &Path, me: MemberId, sole_voter: bool) -> Result<()> {
         let applied = self.adapter.position().applied;
+        if self.adapter.is_halted() && (sole_voter || applied < self.log.purged()) {
+            return Err(RaftError::StateCorrupt(
+                self.adapter.corruption().unwrap_or_default(),
+            ));
+        }
         let last = self.log.last();
         let gone = self.adapter.has_mark() && !self.log.existed();
         let short = sole_voter && last < applied;

@@ -11,14 +11,18 @@ use ozone_common::disk::create_dir_durably;
 use tokio::sync::watch;
 
 use super::consistency::LogAndState;
+use super::damage::Damage;
+use super::disk_space::DiskSpace;
 use super::{Barriers, Group, Leadership, Raft, VoteHoldoff, fatal, status};
-use crate::apply::Adapter;
+use crate::apply::{Adapter, PositionFiles};
 use crate::checkpoint::CheckpointDir;
 use crate::error::io_error;
 use crate::log::{Flushers, LogOptions, LogStore};
 use crate::net::{Connections, Network};
 use crate::types::{MemberId, Types};
-use crate::{GroupConfig, MemberInfo, RaftError, RaftOptions, Result, StateMachine};
+use crate::{
+    GroupConfig, MemberInfo, RaftError, RaftOptions, Result, StateMachine, StateMachineError,
+};
 
 /// Interval between election attempts of the preferred leader.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(50);
@@ -66,6 +70,7 @@ fn core_config(group: &GroupConfig) -> Result<Config> {
 struct Storage {
     log: LogStore,
     adapter: Adapter,
+    damage: Damage,
 }
 
 async fn open_storage(
@@ -91,14 +96,28 @@ async fn open_storage(
         // Part of Ozone's layout, even if it stays empty.
         let beside_log = dir.join("snapshot");
         create_dir_durably(&*disk, &beside_log).map_err(io_error("create", &beside_log))?;
+        let files = own_dir.is_some().then(|| PositionFiles {
+            disk: disk.clone(),
+            dir: beside_log.clone(),
+        });
         let path = own_dir.unwrap_or(beside_log);
+        let damage = Damage::load(&disk, &path).map_err(io_error("read", &path))?;
         let opened = CheckpointDir::open(disk, path.clone()).map_err(io_error("clear", &path));
-        Ok((log, opened?))
+        Ok((log, opened?, files, damage))
     };
-    let (log, checkpoint_dir) = blocking(&config.storage_dir, open).await?;
+    let (log, checkpoint_dir, files, damage) = blocking(&config.storage_dir, open).await?;
     let name = config.group_id.to_string();
-    let adapter = Adapter::start(machine, checkpoint_dir, &name[..8]).await?;
-    Ok(Storage { log, adapter })
+    let adapter = Adapter::start(machine, checkpoint_dir, files, &name[..8]).await?;
+    let first = log.purged().map_or(0, |id| id.index() + 1);
+    adapter
+        .adopt_flushed_position(first)
+        .await
+        .map_err(StateMachineError::from)?;
+    Ok(Storage {
+        log,
+        adapter,
+        damage,
+    })
 }
 
 async fn blocking<T: Send + 'static>(
@@ -122,7 +141,11 @@ impl Group {
             connections,
             flushers,
         } = shared;
-        let Storage { log, adapter } = open_storage(&config, flushers, machine).await?;
+        let Storage {
+            log,
+            adapter,
+            damage,
+        } = open_storage(&config, flushers, machine).await?;
         let voters = voters(&config, &log, &adapter).await?;
         let sole_voter = voters == [me];
         let pair = LogAndState {
@@ -133,6 +156,14 @@ impl Group {
         pair.check(&dir, me, sole_voter)?;
         check_member(&config, me, &voters)?;
         pair.mark(&dir).await?;
+        if sole_voter {
+            let log_end = log.last().map_or(0, |id| id.index() + 1);
+            adapter
+                .start_alone(log_end)
+                .await
+                .map_err(io_error("open", &dir))?;
+        }
+        let space = DiskSpace::new(vec![dir, adapter.checkpoint_dir().path().to_owned()]);
         let pristine = log.is_pristine() && adapter.position().applied.is_none();
         let before = log.vote().filter(|vote| vote.committed);
         let led_by = before.map(|vote| vote.leader_id.voted_for);
@@ -184,10 +215,10 @@ impl Group {
             vote_holdoff,
             barriers: Barriers::default(),
             service: Default::default(),
+            damage,
+            space,
             tasks: tasks.into(),
         });
-        let diverged = group.adapter.checkpoint_dir().was_diverged;
-        group.service.diverged.send_replace(diverged);
         if sole_voter {
             group.wait_until_leading().await?;
         }

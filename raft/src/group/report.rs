@@ -61,7 +61,8 @@ impl Group {
             let next = self.adapter.position().next();
             let last = self.raft.metrics().borrow_watched().last_log_index;
             // Without a quorum, the entries wait for other members and not for a disk.
-            let now = (last >= Some(next) && self.is_in_quorum()).then_some(next);
+            let now = (last >= Some(next) && self.is_in_quorum() && !self.adapter.is_halted())
+                .then_some(next);
             if std::mem::replace(&mut stuck_at, now) != now {
                 *self.service.stalled_since.lock() = now.map(|_| Instant::now());
             }
@@ -94,6 +95,8 @@ impl Group {
             lagging: !follows,
             in_quorum: self.is_in_quorum(),
             diverged: self.is_diverged(),
+            corruption: self.corruption().unwrap_or_default(),
+            halted: self.adapter.is_halted(),
             stalled_ms: u64::try_from(stalled.as_millis()).unwrap_or(u64::MAX),
             directories,
             members: members

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::future::{join, join_all, join5};
-use tokio::sync::{Mutex, RwLock, watch};
+use futures::future::{OptionFuture, join, join_all};
+use tokio::sync::{Mutex, Notify, RwLock, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use uuid::Uuid;
@@ -33,8 +33,7 @@ pub(super) struct ServiceState {
     own: OnceLock<MemberInfo>,
     /// Whether the leader has reported that this server is no longer a member.
     pub(super) removed: watch::Sender<bool>,
-    /// Whether this replica differs from the majority.
-    pub(super) diverged: watch::Sender<bool>,
+    pub(super) scrub_due: Notify,
     /// When this member last had a request from a leader.
     last_contact: parking_lot::Mutex<Option<Instant>>,
     /// Since when this member has entries to apply, and applies none.
@@ -46,9 +45,22 @@ pub(super) struct ServiceState {
     pub(super) fetching: Mutex<()>,
 }
 
+impl ServiceState {
+    pub(super) fn is_maintained(&self) -> bool {
+        self.own.get().is_some()
+    }
+
+    /// Returns whether this member has recently had a request from a leader.
+    pub(super) fn has_recent_contact(&self) -> bool {
+        self.last_contact
+            .lock()
+            .is_some_and(|at| at.elapsed() < CONTACT_TIMEOUT)
+    }
+}
+
 impl Group {
-    /// Runs this group as a service until it is closed: founds or joins it, admits other servers, and compares the
-    /// replicas periodically.
+    /// Runs this group as a service until it is closed: founds or joins it, admits other servers, verifies the
+    /// replicas, and replaces this one if it is damaged.
     pub fn maintain(self: &Arc<Self>, config: ServiceConfig) {
         let first = self.service.own.set(config.own.clone());
         debug_assert!(first.is_ok(), "a group is maintained once");
@@ -59,14 +71,16 @@ impl Group {
         let group = self.clone();
         let task = tokio::spawn(async move {
             let comparing = group.compare_periodically(config.checksum_interval);
-            join5(
-                group.step_down_when_stalled(),
+            let scrubbing = config.scrub.map(|pace| group.scrub_periodically(pace));
+            tokio::join!(
+                group.step_down_when_impaired(),
+                group.watch_disk_space(),
                 group.watch_progress(),
                 group.announce_periodically(&config),
                 comparing,
-                group.resync_when_diverged(),
-            )
-            .await;
+                group.restore_when_damaged(),
+                OptionFuture::from(scrubbing),
+            );
         });
         self.tasks.lock().push(task.abort_handle());
     }
@@ -76,8 +90,7 @@ impl Group {
         if self.is_leader() {
             return self.has_quorum();
         }
-        let last_contact = *self.service.last_contact.lock();
-        self.leader().is_some() && last_contact.is_some_and(|at| at.elapsed() < CONTACT_TIMEOUT)
+        self.leader().is_some() && self.service.has_recent_contact()
     }
 
     pub(crate) fn record_contact(&self) {

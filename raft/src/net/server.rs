@@ -203,12 +203,30 @@ impl wire::raft_service_server::RaftService for RaftService {
 
     async fn resync(
         &self,
-        request: Request<wire::ResyncRequest>,
+        request: Request<wire::MemberRequest>,
     ) -> Result<Response<wire::ResyncReply>, Status> {
         let message = request.into_inner();
         let group = self.group(&message.group, &message.to)?;
-        group.mark_diverged(true).await?;
+        group.mark_diverged().await?;
         Ok(Response::new(wire::ResyncReply {}))
+    }
+
+    async fn scrub(
+        &self,
+        request: Request<wire::MemberRequest>,
+    ) -> Result<Response<wire::ScrubReply>, Status> {
+        let message = request.into_inner();
+        self.group(&message.group, &message.to)?.request_scrub();
+        Ok(Response::new(wire::ScrubReply {}))
+    }
+
+    async fn get_condition(
+        &self,
+        request: Request<wire::MemberRequest>,
+    ) -> Result<Response<wire::ConditionReply>, Status> {
+        let message = request.into_inner();
+        let condition = self.group(&message.group, &message.to)?.condition().into();
+        Ok(Response::new(wire::ConditionReply { condition }))
     }
 
     async fn transfer_leader(
@@ -219,7 +237,7 @@ impl wire::raft_service_server::RaftService for RaftService {
         let group = self.group(&message.group, &message.to)?;
         let from = wire::read_vote(message.from_leader)?;
         let to = MemberId(wire::read_id(&message.next_leader)?);
-        if to.0 == self.registry.node_id && group.is_diverged() {
+        if to.0 == self.registry.node_id && group.is_unusable() {
             return Err(stopped("this replica takes a new copy, and cannot lead"));
         }
         let rpc = TransferLeaderRequest::new(from, to, message.last.map(wire::read_log_id));

@@ -20,6 +20,7 @@ pub(crate) struct MapMachine {
     file: PathBuf,
     state: Mutex<State>,
     dead: AtomicBool,
+    found_corrupt: AtomicBool,
     pub(crate) restores: AtomicU64,
     pub(crate) refuse_restores: AtomicBool,
 }
@@ -57,6 +58,7 @@ impl MapMachine {
             file,
             state: Mutex::new(state),
             dead: AtomicBool::new(false),
+            found_corrupt: AtomicBool::new(false),
             restores: AtomicU64::new(0),
             refuse_restores: AtomicBool::new(false),
         })
@@ -100,9 +102,23 @@ impl StateMachine for MapMachine {
         Ok(Some(position).filter(|position| !position.is_empty()))
     }
 
-    /// The command `key=value` sets a key and returns its previous value.
+    /// The command `key=value` sets a key and returns its previous value. It fails for a [corrupt](Self::corrupt) key.
     fn apply(&self, batch: ApplyBatch<'_>) -> Result<Vec<Bytes>, StateMachineError> {
         let mut state = self.state.lock().unwrap();
+        let is_corrupt = |command: &ozone_raft::Command| {
+            let (key, _) = std::str::from_utf8(&command.data)
+                .unwrap()
+                .split_once('=')
+                .unwrap();
+            state
+                .values
+                .get(key)
+                .is_some_and(|value| value == "corrupt")
+        };
+        if batch.commands.iter().any(is_corrupt) {
+            self.found_corrupt.store(true, Ordering::SeqCst);
+            return Err(StateMachineError::new("a bad row"));
+        }
         let replies = batch.commands.iter().map(|command| {
             let text = std::str::from_utf8(&command.data).unwrap();
             let (key, value) = text.split_once('=').unwrap();
@@ -135,12 +151,23 @@ impl StateMachine for MapMachine {
         }])
     }
 
+    fn corruption(&self) -> Option<String> {
+        self.found_corrupt
+            .load(Ordering::SeqCst)
+            .then(|| "a bad row".to_owned())
+    }
+
+    fn checkpoint_dir(&self) -> Option<PathBuf> {
+        Some(self.file.with_file_name("checkpoints"))
+    }
+
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError> {
         if self.refuse_restores.load(Ordering::SeqCst) {
             return Err(StateMachineError::new("refused"));
         }
         let state = State::from_bytes(&fs::read(dir.join("part").join("map"))?);
         *self.state.lock().unwrap() = state;
+        self.found_corrupt.store(false, Ordering::SeqCst);
         self.restores.fetch_add(1, Ordering::SeqCst);
         self.save(&self.file)
     }

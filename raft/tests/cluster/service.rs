@@ -30,6 +30,7 @@ async fn serve(cluster: &mut Cluster, at: usize, size: usize) {
         others,
         may_found: true,
         checksum_interval: Duration::from_secs(3600),
+        scrub: None,
     };
     if cluster.members[at].running.is_none() {
         cluster.members[at].start_host().await;
@@ -216,6 +217,74 @@ async fn a_follower_without_a_leader_is_not_in_the_quorum() {
     }
     eventually("the loss", async || {
         (!follower.is_in_quorum()).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_cannot_apply_a_command_gives_no_reply_and_takes_a_new_copy() {
+    let cluster = three().await;
+    let at = cluster.leader(id()).await;
+    cluster.members[at].machine(id()).corrupt("k7");
+    let outcome = cluster.members[at].group(id()).propose("k7=2".into()).await;
+    assert!(
+        matches!(
+            outcome,
+            Err(RaftError::LeaderChanged { .. } | RaftError::NotLeader { .. })
+        ),
+        "{outcome:?}"
+    );
+    for n in 0..60 {
+        cluster.put(id(), &format!("k{n}"), "3").await;
+    }
+    for key in ["k7", "k59"] {
+        cluster.wait_for(at, id(), key, "3").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_member_serves_reads_after_a_command_that_it_cannot_apply() {
+    let mut cluster = Cluster::new(1, RaftOptions::service(20)).await;
+    serve(&mut cluster, 0, 1).await;
+    cluster.put(id(), "good", "1").await;
+    cluster.members[0].stop().await;
+    for _ in 0..3 {
+        serve(&mut cluster, 0, 1).await;
+        let group = cluster.members[0].group(id()).clone();
+        let tenure = group.next_tenure().await.unwrap();
+        cluster.members[0].machine(id()).corrupt("bad");
+        for command in ["bad=2", "good=2"] {
+            let refusal = tenure.propose(command.into()).await;
+            assert!(
+                matches!(refusal, Err(RaftError::ReadOnly(_))),
+                "{refusal:?}"
+            );
+        }
+        tenure.read_barrier().await.unwrap();
+        cluster.wait_for(0, id(), "good", "1").await;
+        cluster.members[0].kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_with_full_disks_yield_only_to_one_with_room() {
+    let cluster = three().await;
+    for member in &cluster.members[..3] {
+        member.limit_free_space(32 << 20);
+        eventually("a full disk", async || {
+            member.group(id()).is_disk_full().then_some(())
+        })
+        .await;
+    }
+    let at = eventually("a leader that stays", async || {
+        let at = cluster.leader(id()).await;
+        (!cluster.members[at].group(id()).should_fail_over().await).then_some(at)
+    })
+    .await;
+    let freed = &cluster.members[(at + 1) % 3];
+    freed.limit_free_space(1 << 30);
+    eventually("the handover", async || {
+        freed.group(id()).is_leader().then_some(())
     })
     .await;
 }

@@ -79,8 +79,9 @@ pub struct Member {
 impl Member {
     /// Whether it leads, or has applied all changes that were committed before it was asked.
     pub fn is_current(&self) -> bool {
-        let follows =
-            |report: &ReplicaReport| report.in_quorum && !report.lagging && !report.diverged;
+        let follows = |report: &ReplicaReport| {
+            report.in_quorum && !report.lagging && !report.diverged && report.corruption.is_empty()
+        };
         self.leads || self.report.as_ref().is_ok_and(follows)
     }
 }

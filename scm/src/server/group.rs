@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ozone_raft::{
-    Group, GroupConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions, ServiceConfig,
+    Group, GroupConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions, ScrubConfig,
+    ServiceConfig,
 };
 
 use super::{ScmOptions, StartupState, blocking};
@@ -65,6 +66,7 @@ pub(super) async fn open(
         others: members.other_ratis(),
         may_found: false,
         checksum_interval: options.config.get_duration("ozone.scm.checksum.interval")?,
+        scrub: Some(ScrubConfig::from_config(&options.config)?),
     });
     Ok(group)
 }

@@ -94,6 +94,7 @@ impl Scm {
             .into_iter()
             .map(|(member, tables)| ScmReplica {
                 member: Some(to_wire(&member)),
+                corruption: comparison.corrupt.get(&member.id).cloned(),
                 tables: tables.into_iter().flatten().map(table).collect(),
             });
         Ok(CompareReplicasResponse {

@@ -36,6 +36,10 @@ impl ScmSecurityService for SecurityService {
                 "this SCM belongs to another cluster",
             ));
         }
+        if self.0.log.group().is_damaged() {
+            // Its keys may be old or missing.
+            self.0.log.require_leader().map_err(|error| error.grpc())?;
+        }
         let (keys, version) = self.0.secret_keys();
         Ok(Response::new(GetSecretKeysResponse { keys, version }))
     }

@@ -72,6 +72,16 @@ fn packages_contain_a_working_binary_and_man_pages() {
     );
     let version = run(temp.path(), "bin/ozone", &["version"]);
     assert!(version.contains("Ozone (Rust)"), "{version}");
+    let (template, key) = (
+        "etc/ozone/ozone-site.cluster.xml",
+        "ozone.server.default.replication",
+    );
+    let copies = run(
+        temp.path(),
+        "bin/ozone",
+        &["--conf", template, "getconf", "confKey", key],
+    );
+    assert_eq!(copies.trim(), "THREE");
     for page in [
         "man1/ozone-sh-key-put.1.gz",
         "man1/ozone-mount.1.gz",
@@ -84,6 +94,7 @@ fn packages_contain_a_working_binary_and_man_pages() {
         "./usr/bin/ozone",
         "./usr/sbin/mount.ozone",
         "ozone-om.service",
+        template,
     ] {
         assert!(listed.contains(file), "{file} is missing:\n{listed}");
     }

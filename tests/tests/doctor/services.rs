@@ -3,6 +3,7 @@
 use std::fs;
 
 use nix::sys::signal::Signal;
+use ozone_tests::corrupt::{flip, flip_table};
 use ozone_tests::freeze::Frozen;
 use ozone_tests::power::PowerDisk;
 use ozone_tests::{Daemon, Daemons};
@@ -95,6 +96,56 @@ fn an_om_that_is_marked_as_diverged_is_named_until_it_has_a_new_copy() {
         .into_iter()
         .for_each(|n| cluster.spawn(Daemon::OmNode(n)));
     cluster.doctor().clears("replica_diverged");
+}
+
+#[test]
+fn a_single_om_with_a_corrupt_database_serves_its_intact_rows_and_is_named() {
+    let mut cluster = start(options(1));
+    let doctor = cluster.doctor();
+    cluster.succeed(&["fs", "-touchz", "/vol/bucket/key"]);
+    cluster.stop(Daemon::Om);
+    let db = std::path::Path::new(cluster.property("ozone.metadata.dirs")).join("om.db");
+    let file = flip_table(&db, "fileTable");
+    cluster.spawn(Daemon::Om);
+    doctor.clears("no_leader");
+    for args in [
+        &["info", "vol/bucket/key"][..],
+        &["rename", "vol/bucket", "key", "other"],
+    ] {
+        assert!(
+            !cluster
+                .ozone(&[&["sh", "key"], args].concat())
+                .status
+                .success()
+        );
+    }
+    let found = doctor.finds(
+        "database_corrupt",
+        &[file.file_name().unwrap().to_str().unwrap()],
+    );
+    assert_eq!(found.severity, "critical");
+    assert_eq!(cluster.health(Daemon::Om).unwrap().0, 503);
+    cluster.succeed(&["sh", "volume", "create", "other"]);
+
+    cluster.stop(Daemon::Om);
+    flip(&file, 10);
+    cluster.start_one(Daemon::Om);
+    doctor.clears("database_corrupt");
+}
+
+#[test]
+fn one_copy_on_three_datanodes_is_a_warning() {
+    let mut options = options(3);
+    options.replication = "ONE";
+    let mut cluster = start(options);
+    let found = cluster
+        .doctor()
+        .finds("single_copy", &["ONE", "3 datanodes"]);
+    assert_eq!(found.severity, "warning");
+    cluster.set("ozone.server.default.replication", "THREE");
+    cluster.stop(Daemon::Om);
+    cluster.start_one(Daemon::Om);
+    cluster.doctor().clears("single_copy");
 }
 
 #[test]

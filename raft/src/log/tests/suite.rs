@@ -93,9 +93,14 @@ impl StoreBuilder<Types, LogStore, WithFiles, Fixture> for Builder {
         let log = fixture.open().unwrap();
         let checkpoint_dir =
             CheckpointDir::open(fixture.disk.clone(), fixture.dir.join("../snapshot")).unwrap();
-        let adapter = Adapter::start(Arc::new(Positions::default()), checkpoint_dir, "suite")
-            .await
-            .unwrap();
+        let adapter = Adapter::start(
+            Arc::new(Positions::default()),
+            checkpoint_dir,
+            None,
+            "suite",
+        )
+        .await
+        .unwrap();
         Ok((fixture, log, WithFiles(adapter)))
     }
 }

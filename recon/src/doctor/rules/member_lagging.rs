@@ -6,7 +6,10 @@ use crate::doctor::Severity::Warning;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let lagging = seen.replicas().filter(|(member, report)| {
-        !member.is_current() && !report.diverged && seen.leader(member.service).is_some()
+        !member.is_current()
+            && !report.diverged
+            && report.corruption.is_empty()
+            && seen.leader(member.service).is_some()
     });
     lagging
         .map(|(member, report)| {

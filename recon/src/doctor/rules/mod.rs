@@ -6,6 +6,7 @@ mod containers_damaged;
 mod containers_missing;
 mod containers_unknown;
 mod copies_unconfirmed;
+mod database_corrupt;
 mod datanode_dead;
 mod datanode_silent;
 mod datanode_unreachable;
@@ -32,6 +33,7 @@ mod quota;
 mod replica_diverged;
 mod replication_stopped;
 mod safe_mode;
+mod single_copy;
 mod snapshot_space;
 mod stale_uploads;
 mod under_replicated;
@@ -58,6 +60,7 @@ pub(super) const ALL: &[Rule] = rules![
     member_lagging,
     log_stalled,
     replica_diverged,
+    database_corrupt,
     metadata_disk_full,
     clock_skew,
     certificate_expiry,
@@ -80,6 +83,7 @@ pub(super) const ALL: &[Rule] = rules![
     copies_unconfirmed,
     replication_stopped,
     drain_blocked,
+    single_copy,
     old_server,
     mount_silent,
     lease_wait,

@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod follower_reads;
+mod impaired;
 mod replicas;
 
 use std::fs;

@@ -380,3 +380,40 @@ fn an_scm_of_another_cluster_at_a_configured_address_is_skipped() {
         .into_iter()
         .for_each(|n| assert_readable(&cluster, n));
 }
+
+#[test]
+fn a_corrupt_scm_restores_itself_while_it_runs_and_at_its_start() {
+    let mut cluster = three_scms(&[]);
+    start_other_servers(&mut cluster);
+    put(&cluster, 0);
+    // A clean stop flushes the rows.
+    let stop = |cluster: &mut Scms, n| {
+        cluster.daemons.assert_equal_replicas("scm");
+        cluster.signal(n, Signal::SIGTERM);
+        wait_for(TIMEOUT, || {
+            cluster
+                .has_exited(n)
+                .then_some(())
+                .ok_or("it runs".to_owned())
+        });
+        cluster.kill9(n);
+    };
+    // SCM reads the containers at its start, and the certificates only for a comparison.
+    for (n, table) in [(1, "containers"), (2, "validSCMCerts")] {
+        stop(&mut cluster, n);
+        ozone_tests::corrupt::flip_table(&cluster.dir(n).join("scm.db"), table);
+        cluster.spawn(n);
+        wait_for(TIMEOUT, || {
+            let output = cluster.daemons.ozone(&["admin", "scm", "checksum"]);
+            cluster
+                .log(n)
+                .contains("has a new copy")
+                .then_some(())
+                .ok_or(format!("{output:?}"))
+        });
+        cluster.wait_healthy(n);
+        put(&cluster, n as u64);
+    }
+    cluster.daemons.assert_equal_replicas("scm");
+    assert_readable(&cluster, 0);
+}

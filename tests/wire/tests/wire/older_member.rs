@@ -71,6 +71,7 @@ async fn join(logs: &Path, leader_port: &str, own_dir: &Path) -> Arc<Group> {
         others: vec![format!("127.0.0.1:{leader_port}")],
         may_found: false,
         checksum_interval: Duration::from_secs(3600),
+        scrub: None,
     });
     group
 }

@@ -1,0 +1,71 @@
+//! Monitors the free space for the log and the state of a service. A failed write to either stops the member.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::Group;
+
+/// Bytes to keep free: two log segments, one database flush, and the writes between two checks.
+pub const DISK_RESERVE: u64 = 64 << 20;
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The result of the latest check.
+#[derive(Default)]
+pub(super) struct DiskSpace {
+    dirs: Vec<PathBuf>,
+    full: AtomicBool,
+    impaired: AtomicBool,
+}
+
+impl DiskSpace {
+    pub(super) fn new(dirs: Vec<PathBuf>) -> Self {
+        Self {
+            dirs,
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether a disk was full and has not regained twice the reserve. Without that margin, members near the
+    /// limit would pass the leadership back and forth.
+    pub(super) fn is_impaired(&self) -> bool {
+        self.impaired.load(Ordering::SeqCst)
+    }
+
+    fn record(&self, available: u64) {
+        let full = available < DISK_RESERVE;
+        let impaired = full || (self.is_impaired() && available < 2 * DISK_RESERVE);
+        self.impaired.store(impaired, Ordering::SeqCst);
+        let was_full = self.full.swap(full, Ordering::SeqCst);
+        if full && !was_full {
+            tracing::error!(dirs = ?self.dirs, available, "disk nearly full: free disk space");
+        } else if was_full && !full {
+            tracing::info!("disk space recovered");
+        }
+    }
+}
+
+impl Group {
+    /// Returns whether a disk of this member of a service has less than [`DISK_RESERVE`] free.
+    pub fn is_disk_full(&self) -> bool {
+        self.space.full.load(Ordering::SeqCst)
+    }
+
+    /// Never returns.
+    pub(super) async fn watch_disk_space(&self) {
+        loop {
+            let (disk, dirs) = (self.options.disk.clone(), self.space.dirs.clone());
+            let least = move || {
+                dirs.iter()
+                    .filter_map(|dir| Some(disk.space(dir).ok()?.available))
+                    .min()
+            };
+            if let Ok(Some(available)) = tokio::task::spawn_blocking(least).await {
+                self.space.record(available);
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+}

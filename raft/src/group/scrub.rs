@@ -1,0 +1,83 @@
+//! Finds corruption that no request reads: each member verifies a checkpoint of its own state, at a limited rate.
+
+use std::io;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::Group;
+use crate::ScrubConfig;
+
+/// The longest wait for the first pass, so that frequent restarts do not prevent all passes.
+const FIRST_PAUSE: Duration = Duration::from_secs(600);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Group {
+    /// Answers `Scrub`.
+    pub(crate) fn request_scrub(&self) {
+        self.service.scrub_due.notify_one();
+    }
+
+    /// Never returns.
+    pub(super) async fn scrub_periodically(&self, config: ScrubConfig) {
+        // An operator may have replaced the corrupt files.
+        let mut pause = if self.damage.corrupt.is_set() {
+            Duration::ZERO
+        } else {
+            config.interval.min(FIRST_PAUSE)
+        };
+        loop {
+            let _ = timeout(pause, self.service.scrub_due.notified()).await;
+            pause = config.interval;
+            let generation = self.adapter.generation();
+            let obsolete = async {
+                while self.may_scrub(generation) {
+                    sleep(CHECK_INTERVAL).await;
+                }
+            };
+            let found = tokio::select! {
+                biased;
+                () = obsolete => continue,
+                found = self.scrub(config.bytes_per_second) => found,
+            };
+            if self.may_scrub(generation) {
+                self.record_scrub(found).await;
+            }
+        }
+    }
+
+    /// Returns whether the result of a pass still matters, and the disk has room for its checkpoint.
+    fn may_scrub(&self, generation: u64) -> bool {
+        generation == self.adapter.generation()
+            && !self.adapter.is_rebuilding()
+            && self.adapter.corruption().is_none()
+            && !self.is_disk_full()
+    }
+
+    async fn scrub(&self, bytes_per_second: u64) -> io::Result<Option<String>> {
+        let (files, _) = self.adapter.checkpoint().await?;
+        // Dropping this future drops the sender, which stops the reads.
+        let (_running, stop) = channel::<()>();
+        let pace = move |bytes: u64| {
+            let pause = Duration::from_micros(bytes * 1_000_000 / bytes_per_second);
+            stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)
+        };
+        self.adapter.verify(files, pace).await
+    }
+
+    async fn record_scrub(&self, found: io::Result<Option<String>>) {
+        match found {
+            Ok(Some(cause)) => self.mark_corrupt(cause).await,
+            Ok(None) if self.damage.corrupt.is_set() => match self.damage.corrupt.clear().await {
+                Ok(()) => tracing::info!("the database is intact again"),
+                Err(status) => tracing::warn!(
+                    cause = status.message(),
+                    "cannot remove the mark of corruption"
+                ),
+            },
+            Ok(None) => tracing::debug!("the database is intact"),
+            Err(cause) => tracing::warn!(%cause, "cannot verify the database"),
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The database of an OM or SCM is corrupt.
+
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::{Critical, Warning};
+
+const TAKES_COPY: &str = "another member serves, and this one takes a new copy, which needs room beside the old database";
+const NEEDS_PEER: &str = "It takes a new copy as soon as a healthy member leads: start one";
+const NEEDS_BACKUP: &str =
+    "No other member has a copy: restore a backup, or copy the readable data to a new cluster";
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let corrupt = seen
+        .replicas()
+        .filter(|(_, report)| !report.corruption.is_empty());
+    corrupt
+        .map(|(member, report)| {
+            let has_source = seen.replicas().any(|(other, its)| {
+                other.service == member.service
+                    && its.in_quorum
+                    && !its.diverged
+                    && its.corruption.is_empty()
+            });
+            let failing = if report.halted {
+                "all changes"
+            } else {
+                "requests that need the damaged rows"
+            };
+            let (severity, effect) = if has_source {
+                (Warning, TAKES_COPY.to_owned())
+            } else if report.members.len() > 1 {
+                (Critical, format!("{failing} fail here. {NEEDS_PEER}"))
+            } else {
+                (Critical, format!("{failing} fail. {NEEDS_BACKUP}"))
+            };
+            let service = member.service.word();
+            Finding::new(severity, format!("the database of {member} is corrupt"))
+                .cause(report.corruption.clone())
+                .effect(effect)
+                .command(format!("journalctl -e -u ozone-{service}   # on its host"))
+        })
+        .collect()
+}
