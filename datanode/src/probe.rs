@@ -8,6 +8,7 @@ use ozone_proto::monitor::{ProbeRequest, ProbeResponse};
 use tonic::{Request, Response, Status};
 
 use crate::node::Node;
+use crate::volume::check_volumes;
 
 pub(crate) struct ProbeService(pub(crate) Arc<Node>);
 
@@ -22,6 +23,7 @@ impl DatanodeMonitorService for ProbeService {
             let text = format!("datanode {} answers at its address", node.uuid);
             return Err(Status::failed_precondition(text));
         }
+        check_volumes(node).await;
         let lagging = |id: String| async move { (!follows(node, &id).await).then_some(id) };
         let lagging = join_all(request.pipelines.into_iter().map(lagging)).await;
         Ok(Response::new(ProbeResponse {

@@ -107,11 +107,7 @@ impl Scanner {
                 break;
             };
             for (local, _) in page {
-                if !self.scan_block(container, local, shutdown).await? {
-                    good = false;
-                    self.node.containers.mark_changed(container.id());
-                    self.node.trigger_repair();
-                }
+                good &= self.scan_block(container, local, shutdown).await?;
                 if shutdown.is_cancelled() {
                     return Ok(());
                 }

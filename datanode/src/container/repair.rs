@@ -152,8 +152,10 @@ impl Container {
             return Ok(true);
         };
         self.close_stale_files(local, chunk);
-        let missing_from = self.missing.lock().get(&local).copied();
-        if missing_from.is_some_and(|from| from <= chunk.offset) {
+        if self
+            .missing_from(local)
+            .is_some_and(|from| from <= chunk.offset)
+        {
             return Ok(!self.damage.lock().contains_key(&local));
         }
         tracing::error!(block = %format!("{}/{local}", self.id), reason, "stored data is damaged");
