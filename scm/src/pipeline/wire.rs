@@ -41,6 +41,7 @@ pub(crate) fn to_proto(
     hdds::Pipeline {
         member_orders: (0..).take(members.len()).collect(),
         members,
+        healthy: None,
         state: Some(pipeline.state as i32),
         r#type: Some(ReplicationType::Ratis as i32),
         factor: Some(pipeline.replication.factor() as i32),
