@@ -99,6 +99,8 @@ fn a_killed_datanode_and_a_wiped_disk_count_at_once() {
             .as_str()
             .is_some_and(|state| state.ends_with("UNDER_REPLICATED"))
     });
+    cluster.succeed(&["admin", "replicationmanager", "start"]);
+    await_tolerance(&cluster, 2, 0);
 }
 
 #[test]
@@ -117,6 +119,7 @@ fn an_open_container_that_has_lost_all_replicas_is_missing_after_a_restart_of_sc
         .finds("containers_missing", &["1 container"]);
     let (_, report) = run(&cluster, "admin container report");
     assert_eq!(report["containerHealthState"], "MISSING");
+    cluster.kill9(Daemon::Scm);
 }
 
 #[test]
@@ -143,6 +146,7 @@ fn an_old_copy_of_scm_does_not_know_the_newer_containers() {
         .doctor()
         .finds("containers_unknown", &["1 container"]);
     assert_eq!(found.severity, "critical");
+    cluster.kill9(Daemon::Scm);
 }
 
 #[test]
