@@ -55,6 +55,8 @@ pub struct MountOptions {
     /// `rights=om`: the OM checks and audits each call, by the rules of all other interfaces. With `rights=kernel`
     /// (default), the kernel checks modes and POSIX ACLs.
     pub asks_om: bool,
+    /// `default_permissions`: the kernel must check modes, which excludes `rights=om`.
+    pub default_permissions: bool,
     /// The executable that runs the [guard](crate::guard). Without a guard, killing this process can leave a hung
     /// mount.
     pub guard: Option<PathBuf>,
@@ -83,6 +85,7 @@ impl Default for MountOptions {
             verify_always: false,
             follower_reads: None,
             asks_om: false,
+            default_permissions: false,
             guard: None,
         }
     }
@@ -100,6 +103,15 @@ impl MountOptions {
             .map(str::trim)
             .filter(|option| !option.is_empty())
             .try_for_each(|option| self.apply_one(option))
+    }
+
+    /// Returns whether the option limits access here or on other filesystems, and so must never be skipped.
+    pub fn is_restriction(option: &str) -> bool {
+        const NAMES: &str = "ro noexec nosuid nodev nosymfollow noallow_other allow_root rights verify sec uid gid \
+                             umask fmask dmask mode subdir idmap context fscontext defcontext rootcontext";
+        let name = option.split('=').next().unwrap_or_default();
+        let name = name.strip_prefix("X-mount.").unwrap_or(name);
+        NAMES.split(' ').any(|known| known == name)
     }
 
     fn apply_one(&mut self, option: &str) -> Result<(), MountError> {
@@ -140,6 +152,10 @@ impl MountOptions {
             ("read", Some("leader")) => self.follower_reads = Some(false),
             ("rights", Some("om")) => self.asks_om = true,
             ("rights", Some("kernel")) => self.asks_om = false,
+            ("default_permissions", None) => self.default_permissions = true,
+            // As in mount(8), later options override the implied ones.
+            ("user" | "users", None) => self.apply("noexec,nosuid,nodev")?,
+            ("owner", None) => self.apply("nosuid,nodev")?,
             (name, _) if is_ignored(name) => {}
             _ => {
                 return Err(MountError::Option {
@@ -147,6 +163,12 @@ impl MountOptions {
                     expected: SUPPORTED_OPTIONS,
                 });
             }
+        }
+        if self.asks_om && self.default_permissions {
+            return Err(MountError::Option {
+                option: option.to_owned(),
+                expected: "either rights=om or default_permissions",
+            });
         }
         Ok(())
     }
@@ -162,21 +184,19 @@ pub const SUPPORTED_OPTIONS: &str = "ro, rw, sync, async, relatime, noatime, exe
 
 /// Whether the option is meant for another tool, or is always in effect.
 fn is_ignored(name: &str) -> bool {
-    const NAMES: [&str; 12] = [
+    const NAMES: [&str; 9] = [
         "defaults",
         "auto",
         "noauto",
         "user",
-        "users",
         "nouser",
-        "owner",
         "_netdev",
         "nofail",
         "nodiratime",
-        "default_permissions",
         "comment",
     ];
-    NAMES.contains(&name) || name.starts_with("x-") || name.starts_with("X-")
+    let is_for_others = name.starts_with("x-") || name.starts_with("X-");
+    NAMES.contains(&name) || (is_for_others && !MountOptions::is_restriction(name))
 }
 
 fn number<T: std::str::FromStr>(option: &str, value: &str) -> Result<T, MountError> {
@@ -257,6 +277,16 @@ mod tests {
     }
 
     #[test]
+    fn checks_by_the_kernel_and_by_the_om_exclude_each_other() {
+        assert!(parsed("default_permissions").apply("rights=om").is_err());
+    }
+
+    #[test]
+    fn user_implies_noexec_unless_exec_follows() {
+        assert!(parsed("user").noexec && !parsed("user,exec").noexec);
+    }
+
+    #[test]
     fn options_for_other_tools_are_ignored() {
         assert_eq!(
             parsed("defaults,_netdev,nofail,x-systemd.automount,noatime"),
@@ -269,6 +299,7 @@ mod tests {
     fn an_unknown_or_bad_option_is_named() {
         for list in [
             "colour=red",
+            "X-mount.subdir=vol",
             "ttl_ms",
             "ttl_ms=soon",
             "threads=0",

@@ -64,7 +64,7 @@ pub(crate) struct HelperArgs {
     source: String,
     /// Empty directory to mount on.
     directory: PathBuf,
-    /// Ignore unknown or invalid options.
+    /// Ignore unknown or invalid options, except those that restrict access.
     #[arg(short = 's')]
     sloppy: bool,
     /// Check the options without mounting.
@@ -211,7 +211,7 @@ impl Options {
                 _ if IGNORED.contains(&option) => {}
                 _ => match MountOptions::default().apply(option) {
                     Ok(()) => options.mount.push(option.to_owned()),
-                    Err(_) if args.sloppy => {}
+                    Err(_) if args.sloppy && !MountOptions::is_restriction(option) => {}
                     Err(error) => return Err(error),
                 },
             }
@@ -346,5 +346,8 @@ mod tests {
         assert_eq!(HelperError::from(error).code(), USAGE);
         let sloppy = options("om /mnt -s -o colour=red,ro").unwrap();
         assert_eq!(sloppy.mount, ["ro"]);
+        for restriction in ["rights=OM", "umask=077", "nosymfollow"] {
+            assert!(options(&format!("om /mnt -s -o {restriction}")).is_err());
+        }
     }
 }

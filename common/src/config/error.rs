@@ -50,6 +50,15 @@ pub enum ConfigError {
         /// Describes the valid values.
         expected: String,
     },
+    /// A key asks for a restriction that this system does not have. The value may be a secret, and is not shown.
+    #[error(
+        "{from}: {key} asks for a restriction that is not enforced: remove the key, and {remedy}"
+    )]
+    Unenforced {
+        key: String,
+        from: Source,
+        remedy: &'static str,
+    },
     /// A required key is not set.
     #[error("{}: {example}", missing(.keys))]
     Missing {

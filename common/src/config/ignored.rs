@@ -1,6 +1,7 @@
 //! Apache Ozone keys that have no effect in this system.
 //!
-//! They are accepted with a warning, so that an existing site file works unchanged.
+//! They are accepted with a warning, so that an existing site file works unchanged. Those that restrict access are the
+//! exception (`restrictions.rs`).
 
 /// Sorted for binary search.
 pub const IGNORED: &[&str] = &[

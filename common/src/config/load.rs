@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::error::{ConfigError, Source};
-use super::{Config, Entry, canonical, ignored, keys, nearest, values, xml};
+use super::{Config, Entry, canonical, ignored, keys, nearest, restrictions, values, xml};
 
 /// Prefix of environment variables that set a key.
 const ENV_PREFIX: &str = "OZONE-SITE.XML_";
@@ -135,6 +135,7 @@ fn finish(raw: BTreeMap<String, Entry>, env: &[(String, String)]) -> Result<Conf
         if let Some(spec) = keys::spec(key) {
             values::check(spec, key, &value, &entry.source)?;
         }
+        restrictions::check(key, &value, &entry.source)?;
         let source = entry.source.clone();
         set.insert(key.clone(), Entry { value, source });
     }

@@ -11,6 +11,7 @@ pub mod ignored;
 pub mod keys;
 mod load;
 mod nearest;
+mod restrictions;
 mod values;
 mod xml;
 
