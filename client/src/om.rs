@@ -46,6 +46,10 @@ pub struct Claims {
     pub anonymous: bool,
     /// The policy of the caller's S3 key, as the OM has returned it.
     pub session_policy: Option<Bytes>,
+    /// The action in policies, in lower case, of an S3 operation that shares its OM request with others.
+    pub s3_action: Option<&'static str>,
+    /// The S3 request names a version of its key.
+    pub s3_versioned: bool,
 }
 
 /// A client of the OM service for one caller. Cheap to clone.
@@ -273,6 +277,8 @@ impl OmClient {
             kernel_checked: self.claims.kernel_checked.then_some(true),
             anonymous: self.claims.anonymous.then_some(true),
             session_policy: self.claims.session_policy.clone(),
+            s3_action: self.claims.s3_action.map(str::to_owned),
+            s3_versioned: self.claims.s3_versioned.then_some(true),
         };
         let user = UserInfo {
             user_name: Some(caller.user.clone()),

@@ -9,7 +9,7 @@ use nix::unistd::{Gid, Group, Uid, User, getgrouplist, getgroups};
 /// The user on whose behalf a request runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
-    /// Short user name.
+    /// The whole user name. No interface shortens it: `ann@example.org` and `ann` are two users.
     pub user: String,
     /// Names of the user's groups.
     pub groups: Vec<String>,
@@ -121,11 +121,6 @@ pub fn group_id(name: &str) -> Option<u32> {
     entry
         .map(|entry| entry.gid.as_raw())
         .or_else(|| name.parse().ok())
-}
-
-/// Returns the user name of an S3 access id, which may be a Kerberos principal (`user/host@REALM`).
-pub fn short_name(access_id: &str) -> &str {
-    access_id.split(['@', '/']).next().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use ozone_proto::om::{OmRequest, Status};
 use crate::error::{OmError, Result};
 use crate::namespace;
 use crate::operation::Access;
+use crate::ops::s3_keys;
 use crate::replica::Replica;
 
 /// Config key that turns the enforcement of ACLs on.
@@ -71,27 +72,43 @@ impl Admins {
         self.ozone.iter().any(|name| name == user)
     }
 
-    /// Returns whether the user may manage the S3 secrets of other users.
+    /// Returns whether the user may manage the S3 secrets of ordinary users.
     fn is_s3_admin(&self, user: &str) -> bool {
-        self.is_admin(user) || self.s3.iter().any(|name| name == user)
+        self.s3.iter().any(|name| name == user)
     }
 
-    /// Refuses access to another user's secret. `owner` is `None` for the secrets of all users.
-    fn check_secret(&self, user: &str, owner: Option<&str>) -> Result<()> {
-        if owner.is_some_and(|owner| owner == user) || self.is_s3_admin(user) {
+    /// Returns whether the user is an administrator of any kind, or has the uid of root.
+    fn is_privileged(&self, user: &str, account: Option<&Caller>) -> bool {
+        let groups = account.map_or(&[][..], |account| &account.groups);
+        self.is_admin_with(user, groups)
+            || self.is_reader(user, groups)
+            || self.is_s3_admin(user)
+            || account.is_some_and(Caller::is_root)
+    }
+}
+
+/// Refuses `user`, which is no cluster administrator, the keys of `owner` unless it may manage them.
+async fn check_secret(user: &str, owner: &str, replica: &Replica) -> Result<()> {
+    let admins = &replica.admins;
+    let message = if s3_keys::is_generated(owner) {
+        format!("'{owner}' is a key, not a user: use `ozone s3 deletekey`")
+    } else if owner == user {
+        return Ok(());
+    } else if !admins.is_s3_admin(user) {
+        format!(
+            "Requested accessId '{owner}' doesn't belong to current user '{user}', nor does current user \
+             have Ozone or S3 administrator privilege"
+        )
+    } else {
+        crate::limits::check_label(owner)?;
+        if !admins.is_privileged(owner, replica.users.find(owner).await?.as_deref()) {
             return Ok(());
         }
-        let message = match owner {
-            Some(owner) => format!(
-                "Requested accessId '{owner}' doesn't belong to current user '{user}', nor does current user \
-                 have Ozone or S3 administrator privilege"
-            ),
-            None => {
-                format!("User '{user}' is not an S3 administrator ({ADMINS_KEY}, {S3_ADMINS_KEY})")
-            }
-        };
-        Err(OmError::refused(Status::PermissionDenied, message))
-    }
+        format!(
+            "'{owner}' is an administrator: to manage its keys, '{user}' must be in {ADMINS_KEY}"
+        )
+    };
+    Err(OmError::refused(Status::PermissionDenied, message))
 }
 
 fn user_of(request: &OmRequest) -> &str {
@@ -124,9 +141,8 @@ pub(crate) async fn authorize(
         Access::VolumeOwner { volume, action } => {
             check_volume_owner(user, volume, action, replica).await
         }
-        Access::SecretOwner(owner) => replica.admins.check_secret(user, Some(owner)),
-        Access::S3Admin => replica.admins.check_secret(user, None),
-        Access::Admin => {
+        Access::SecretOwner(owner) => check_secret(user, owner, replica).await,
+        Access::Admin | Access::AllSecrets => {
             let message = format!("user '{user}' is not an administrator: see {ADMINS_KEY}");
             Err(OmError::refused(Status::PermissionDenied, message))
         }
@@ -186,29 +202,33 @@ async fn check_bucket_owner(
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use ozone_proto::om::om_request::Body;
-    use ozone_proto::om::*;
+    use ozone_proto::om::LookupS3SecretRequest;
 
     use super::*;
     use crate::operation::Operation;
 
     #[test]
-    fn only_the_owner_and_administrators_access_a_secret() {
-        let config = Config::from_pairs([("ozone.s3.administrators", "gandalf, elrond")]).unwrap();
-        let admins = Admins::from_config(&config);
-        let get = Body::GetS3SecretRequest(GetS3SecretRequest {
-            kerberos_id: "bilbo".to_owned(),
-            ..Default::default()
-        });
-        let lookup = Body::LookupS3Secret(LookupS3SecretRequest {
-            access_id: "bilbo".to_owned(),
-        });
-        assert_eq!(get.access(), Access::SecretOwner("bilbo"));
-        assert_eq!(lookup.access(), Access::S3Admin);
-        let (own, any) = (Some("bilbo"), None);
-        let check = |user: &str, owner| admins.check_secret(user, owner).is_ok();
-        assert!(check("bilbo", own) && check("elrond", own) && check("root", own));
-        assert!(!check("frodo", own) && !check("", own));
-        assert!(check("gandalf", any) && !check("bilbo", any));
+    fn the_secrets_of_all_kinds_of_administrators_are_protected() {
+        let config = Config::from_pairs([
+            (S3_ADMINS_KEY, "gandalf, elrond"),
+            ("ozone.readonly.administrators", "galadriel"),
+            ("ozone.administrators.groups", "wizards"),
+        ]);
+        let admins = Admins::from_config(&config.unwrap());
+        for user in ["root", "elrond", "galadriel"] {
+            assert!(admins.is_privileged(user, None), "{user}");
+        }
+        let account = |uid, group: &str| Caller {
+            uid,
+            groups: vec![group.to_owned()],
+            ..Caller::anonymous()
+        };
+        assert!(admins.is_privileged("saruman", Some(&account(7, "wizards"))));
+        assert!(admins.is_privileged("toor", Some(&account(0, "hobbits"))));
+        assert!(!admins.is_privileged("bilbo", Some(&account(7, "hobbits"))));
+        assert_eq!(
+            LookupS3SecretRequest::default().access(),
+            Access::AllSecrets
+        );
     }
 }

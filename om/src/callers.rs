@@ -50,6 +50,7 @@ pub(crate) async fn authenticate(
             context.anonymous,
             context.session_policy,
         ) = (None, None, None);
+        (context.s3_action, context.s3_versioned) = (None, None);
         claims.remote_address = None;
     }
     if context.anonymous() {

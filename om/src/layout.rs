@@ -12,7 +12,9 @@ use uuid::Uuid;
 use crate::error::{OmError, Result};
 
 /// Layout of the data that this software reads and writes. Layout 2 added bucket ids to keys (docs/adr/0009).
-pub const LAYOUT_VERSION: u32 = UPLOAD_LAYOUT;
+pub const LAYOUT_VERSION: u32 = ACCESS_LAYOUT;
+/// The layout that has exact ACLs for new objects, and the actions for tags and versions in policies.
+pub const ACCESS_LAYOUT: u32 = 8;
 /// The layout that reserves quota for uploads.
 pub const UPLOAD_LAYOUT: u32 = 7;
 /// The layout that has GDPR buckets, whose block extents hold secrets.

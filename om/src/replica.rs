@@ -86,11 +86,8 @@ impl Replica {
                 return ops::read(&prepared, rows);
             };
             let rows = Remembered::new(rows);
-            let listing = principal.check(&*prepared, &rows)?;
-            ops::read(
-                &prepared,
-                &Visible::new(&rows, Some(principal).zip(listing)),
-            )
+            let filter = principal.check(&*prepared, &rows)?;
+            ops::read(&prepared, &Visible::new(&rows, Some((principal, filter))))
         };
         let mut reply = match body.row_bound() {
             RowBound::Few => self.read_cached(read).await?,

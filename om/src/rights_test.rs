@@ -22,6 +22,8 @@ const CONTEXT: CallContext = CallContext {
     kernel_checked: None,
     anonymous: None,
     session_policy: None,
+    s3_action: None,
+    s3_versioned: None,
 };
 
 fn create(kind: InodeKind) -> CreateRequest {

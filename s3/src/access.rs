@@ -25,15 +25,18 @@ struct Target<'a> {
 impl Target<'_> {
     async fn get(&self) -> S3Result<(Option<Grants>, Option<Owner>)> {
         let (entries, name) = self.objects.acl(self.acl).await.map_err(to_s3_error)?;
-        Ok((
-            Some(self.holder.grants(&entries, &name)),
-            Some(owner(&name)),
-        ))
+        Ok((Some(self.holder.grants(&entries)), Some(owner(&name))))
     }
 
-    /// Replaces the entries that S3 shows. Those of addresses, and DEFAULT entries, stay. `private` closes to groups too.
+    /// Replaces the entries that S3 shows. DEFAULT entries stay. A canned ACL closes to groups and addresses too.
     async fn put(&self, headers: &HeaderMap, body: Option<&AccessControlPolicy>) -> S3Result<()> {
         let entries = match (self.holder.requested(headers)?, body) {
+            (Some(_), Some(body)) if body.grants.is_some() => {
+                return Err(s3_error!(
+                    UnexpectedContent,
+                    "send the ACL either in headers or in the body"
+                ));
+            }
             (Some(requested), _) => requested,
             (None, Some(body)) => self
                 .holder
@@ -45,6 +48,15 @@ impl Target<'_> {
                 ));
             }
         };
+        if let Some(named) = body.and_then(|body| body.owner.as_ref()?.id.as_ref()) {
+            let found = self.objects.as_process().acl(self.acl).await;
+            if found.map_err(to_s3_error)?.1 != *named {
+                return Err(s3_error!(
+                    AccessDenied,
+                    "Owner names another user, but an ACL cannot change the owner"
+                ));
+            }
+        }
         let is_canned = headers.contains_key("x-amz-acl");
         let changed = self.objects.set_grants(self.acl, entries, is_canned).await;
         changed.map_err(to_s3_error)
@@ -156,6 +168,7 @@ impl Gateway {
     async fn policy<T>(
         &self,
         request: &S3Request<T>,
+        action: &'static str,
         bucket_and_owner: fn(&T) -> (&str, &Option<String>),
     ) -> S3Result<GetBucketPolicyResponse> {
         let (bucket, owner) = bucket_and_owner(&request.input);
@@ -163,6 +176,7 @@ impl Gateway {
             .objects_for_bucket(request, bucket, owner.as_ref())
             .await?;
         let found = objects
+            .for_s3_action(action)
             .bucket_policy(&self.volume, bucket)
             .await
             .map_err(to_s3_error)?;
@@ -179,7 +193,9 @@ impl Gateway {
         &self,
         request: S3Request<GetBucketPolicyInput>,
     ) -> HandlerResult<GetBucketPolicyOutput> {
-        let found = self.policy(&request, |it| (&it.bucket, &it.expected_bucket_owner));
+        let found = self.policy(&request, "getbucketpolicy", |it| {
+            (&it.bucket, &it.expected_bucket_owner)
+        });
         Ok(S3Response::new(GetBucketPolicyOutput {
             policy: found.await?.document,
         }))
@@ -189,7 +205,9 @@ impl Gateway {
         &self,
         request: S3Request<GetBucketPolicyStatusInput>,
     ) -> HandlerResult<GetBucketPolicyStatusOutput> {
-        let found = self.policy(&request, |it| (&it.bucket, &it.expected_bucket_owner));
+        let found = self.policy(&request, "getbucketpolicystatus", |it| {
+            (&it.bucket, &it.expected_bucket_owner)
+        });
         let policy_status = Some(PolicyStatus {
             is_public: found.await?.is_public,
         });

@@ -11,12 +11,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use http::HeaderMap;
 use ozone_client::wire::om::LookupS3SecretResponse;
 use ozone_client::{Claims, Client, Objects};
-use ozone_common::caller::{Caller, short_name};
+use ozone_common::caller::Caller;
 use parking_lot::Mutex;
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::{S3Request, S3Result, s3_error};
 
 use crate::error::to_s3_error;
+use crate::preflight::parameters;
 
 const SECRET_TTL: Duration = Duration::from_secs(2);
 const MAX_CACHED_USERS: usize = 10_000;
@@ -56,7 +57,11 @@ impl Users {
     /// Returns a client that acts as the signing user, or as an anonymous one.
     pub(crate) async fn objects<T>(&self, request: &S3Request<T>) -> S3Result<Objects> {
         crate::query_params::Admission::grant(&request.extensions);
-        let mut claims = Claims::default();
+        let query = parameters(request.uri.query().unwrap_or_default());
+        let mut claims = Claims {
+            s3_versioned: query.iter().any(|(name, _)| name == "versionId"),
+            ..Claims::default()
+        };
         let mut caller = match &request.credentials {
             Some(signed) => {
                 let user = self.find(&signed.access_key).await?;
@@ -140,10 +145,10 @@ fn check_session(key: &LookupS3SecretResponse, headers: &HeaderMap) -> S3Result<
     }
 }
 
-/// Resolves an access id to a user. The user database lookup blocks.
-async fn caller(access_id: &str) -> S3Result<Caller> {
-    let short = short_name(access_id).to_owned();
-    let named = tokio::task::spawn_blocking(move || Caller::named(&short)).await;
+/// Resolves the whole name of a user. The user database lookup blocks.
+async fn caller(user: &str) -> S3Result<Caller> {
+    let user = user.to_owned();
+    let named = tokio::task::spawn_blocking(move || Caller::named(&user)).await;
     named.map_err(|error| s3_error!(error, InternalError))
 }
 

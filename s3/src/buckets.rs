@@ -5,7 +5,6 @@ use ozone_client::objects::{NewBucket, Page};
 use ozone_client::proto::{AclEntry, AclType};
 use ozone_client::wire::om::{Status, VolumeInfo};
 use ozone_client::{ClientError, Objects};
-use ozone_common::caller::short_name;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
@@ -15,17 +14,20 @@ use crate::gateway::{Gateway, HandlerResult};
 use crate::grants::Holder;
 use crate::region::REGION;
 
-/// The canonical owner id in all listings, the same constant as in Ozone.
-pub(crate) const OWNER_ID: &str =
-    "bb2bd7ca4a327f84e6cd3979f8fa3828a50a08893c1b68f9d6715352c8d07b93";
 /// Buckets per OM request.
 const PAGE_SIZE: u32 = 1000;
 
+/// The canonical id of a user is its name.
 pub(crate) fn owner(name: &str) -> Owner {
     Owner {
         display_name: Some(name.to_owned()),
-        id: Some(OWNER_ID.to_owned()),
+        id: Some(name.to_owned()),
     }
+}
+
+pub(crate) fn initiator(name: &str) -> Initiator {
+    let Owner { display_name, id } = owner(name);
+    Initiator { display_name, id }
 }
 
 /// Converts milliseconds since the epoch.
@@ -79,7 +81,7 @@ impl Gateway {
         Ok(S3Response::new(ListBucketsOutput {
             buckets: Some(found.into_iter().map(bucket).collect()),
             continuation_token: last.filter(|_| more),
-            owner: Some(owner(&self.users.gateway_client().caller().user)),
+            owner: Some(owner(objects.user())),
             prefix: request.input.prefix,
         }))
     }
@@ -94,8 +96,19 @@ impl Gateway {
         if request.input.object_lock_enabled_for_bucket == Some(true) {
             return Err(s3_error!(NotImplemented, "object lock is not implemented"));
         }
+        let settings = request.input.create_bucket_configuration.as_ref();
+        if settings.is_some_and(|it| it.bucket.is_some() || it.location.is_some()) {
+            return Err(s3_error!(
+                NotImplemented,
+                "directory buckets are not implemented"
+            ));
+        }
         match self
-            .create_with_volume(&objects, bucket, Holder::Bucket.initial(&request.headers)?)
+            .create_with_volume(
+                &objects,
+                bucket,
+                Holder::Bucket.requested(&request.headers)?,
+            )
             .await
         {
             Err(error) if has_status(&error, Status::BucketAlreadyExists) => {
@@ -112,7 +125,7 @@ impl Gateway {
         &self,
         objects: &Objects,
         bucket: &str,
-        acls: Vec<AclEntry>,
+        acls: Option<Vec<AclEntry>>,
     ) -> Result<(), ClientError> {
         let new = || NewBucket {
             layout: Some(self.layout),
@@ -148,7 +161,7 @@ impl Gateway {
             .info_bucket(&self.volume, bucket)
             .await
             .map_err(to_s3_error)?;
-        match info.owner.as_deref().map(short_name) == Some(objects.user()) {
+        match info.owner.as_deref() == Some(objects.user()) {
             true => Err(s3_error!(
                 BucketAlreadyOwnedByYou,
                 "Your previous request to create the named bucket succeeded and you already own it"
@@ -201,7 +214,7 @@ impl Gateway {
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
         let info = objects
-            .as_process()
+            .for_s3_action("getbucketlocation")
             .info_bucket(&self.volume, &input.bucket)
             .await;
         info.map_err(to_s3_error)?;
@@ -220,7 +233,7 @@ impl Gateway {
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
         let info = objects
-            .as_process()
+            .for_s3_action("getbucketversioning")
             .info_bucket(&self.volume, &input.bucket)
             .await;
         info.map_err(to_s3_error)?;

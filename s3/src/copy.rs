@@ -65,10 +65,17 @@ impl Gateway {
     pub(crate) async fn source_key(
         &self,
         objects: &Objects,
-        name: KeyName<'_>,
+        (name, source): (KeyName<'_>, &CopySource),
         (conditions, owner): (&Conditions, Option<&String>),
     ) -> S3Result<Key> {
         self.check_owner(objects, name.bucket, owner).await?;
+        let objects = objects.for_s3_version(matches!(
+            source,
+            CopySource::Bucket {
+                version_id: Some(_),
+                ..
+            }
+        ));
         let info = objects.head_object(name).await.map_err(to_s3_error)?;
         let key = Key::new(info, name.key)?;
         conditions.check_source(&key.state())?;
@@ -116,12 +123,12 @@ impl Gateway {
         let conditions = source_conditions!(input);
         let owner = input.expected_source_bucket_owner.as_ref();
         let found = self
-            .source_key(&objects, from, (&conditions, owner))
+            .source_key(&objects, (from, &input.copy_source), (&conditions, owner))
             .await?;
         let mut new = S3Key {
             metadata: new_metadata,
             tags: tags_from_header(input.tagging.as_deref())?,
-            acls: Holder::Key.initial(&request.headers)?,
+            acls: Holder::Key.requested(&request.headers)?,
             if_absent,
             if_match,
             ..Default::default()

@@ -54,12 +54,9 @@ impl Gateway {
         if info.map_err(to_s3_error)?.owner.as_ref() == Some(owner) {
             return Ok(());
         }
-        let message = "the bucket owner does not match x-amz-expected-bucket-owner";
-        let status = http::StatusCode::FORBIDDEN;
-        Err(crate::error::custom(
-            "Access Denied",
-            status,
-            message.to_owned(),
+        Err(s3s::s3_error!(
+            AccessDenied,
+            "the bucket owner does not match x-amz-expected-bucket-owner"
         ))
     }
 }

@@ -43,9 +43,11 @@ pub(crate) struct GetRequest {
 }
 
 /// Joins all values of a header with commas.
-fn text(headers: &HeaderMap, name: impl http::header::AsHeaderName) -> Option<String> {
+pub(crate) fn text(headers: &HeaderMap, name: impl http::header::AsHeaderName) -> Option<String> {
     let lines = headers.get_all(name).iter();
-    let lines: Vec<_> = lines.filter_map(|line| line.to_str().ok()).collect();
+    let lines: Vec<_> = lines
+        .map(|line| String::from_utf8_lossy(line.as_bytes()))
+        .collect();
     (!lines.is_empty()).then(|| lines.join(", "))
 }
 

@@ -9,9 +9,10 @@ use ozone_client::proto::{AclEntry, AclType};
 use s3s::dto::{Grant, Grantee, Permission, Type};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
-use crate::buckets::OWNER_ID;
 use crate::error::error_with_message;
 
+/// The canonical id that Ozone and earlier releases show for every user.
+const SHARED_ID: &str = "bb2bd7ca4a327f84e6cd3979f8fa3828a50a08893c1b68f9d6715352c8d07b93";
 const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 const AUTHENTICATED_USERS: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
 
@@ -72,9 +73,7 @@ impl Holder {
             {
                 let (kind, value) = grantee.trim().split_once('=').unwrap_or_default();
                 let value = value.trim_matches('"');
-                if (value, permission) != (OWNER_ID, Permission::FULL_CONTROL) {
-                    granted.push(self.entry(grantee_of(kind, value)?, permission)?);
-                }
+                granted.push(self.entry(grantee_of(kind, value)?, permission)?);
             }
         }
         match headers.get("x-amz-acl").filter(|canned| !canned.is_empty()) {
@@ -93,11 +92,6 @@ impl Holder {
         }
     }
 
-    /// Like [`requested`](Self::requested), for a new bucket or key.
-    pub(crate) fn initial(self, headers: &HeaderMap) -> S3Result<Vec<AclEntry>> {
-        Ok(self.requested(headers)?.unwrap_or_default())
-    }
-
     fn canned(self, name: &str) -> S3Result<Vec<AclEntry>> {
         canned_acl(name, self == Self::Key).ok_or_else(|| {
             invalid(format!(
@@ -106,7 +100,7 @@ impl Holder {
         })
     }
 
-    /// Converts the grants in a request's body. Those to the owner change nothing.
+    /// Converts the grants in a request's body.
     pub(crate) fn of_grants(self, grants: &[Grant]) -> S3Result<Vec<AclEntry>> {
         let mut entries = Vec::new();
         for grant in grants {
@@ -115,7 +109,6 @@ impl Holder {
                 .as_ref()
                 .map(|it| (it.id.as_deref(), it.uri.as_deref()))
             {
-                Some((Some(OWNER_ID), _)) => continue,
                 Some((Some(id), _)) => grantee_of("id", id)?,
                 Some((None, Some(uri))) => grantee_of("uri", uri)?,
                 _ => grantee_of("", "")?,
@@ -129,7 +122,7 @@ impl Holder {
     }
 
     /// Returns the grants that an ACL amounts to. S3 has no form for the entries of groups and addresses.
-    pub(crate) fn grants(self, entries: &[AclEntry], owner: &str) -> Vec<Grant> {
+    pub(crate) fn grants(self, entries: &[AclEntry]) -> Vec<Grant> {
         let mut grants = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_default) {
             let is_granted = |(_, _, rights): &&(_, _, [u32; 2])| {
@@ -141,7 +134,7 @@ impl Holder {
                 PERMISSIONS.len()
             };
             for (permission, ..) in PERMISSIONS[..count].iter().filter(is_granted) {
-                grants.extend(grantee(entry, owner).map(|grantee| Grant {
+                grants.extend(grantee(entry).map(|grantee| Grant {
                     grantee: Some(grantee),
                     permission: Some(Permission::from_static(permission)),
                 }));
@@ -154,8 +147,8 @@ impl Holder {
 /// A user's id is its name.
 fn grantee_of<'v>(kind: &str, value: &'v str) -> S3Result<(AclType, &'v str)> {
     match (&*kind.to_ascii_lowercase(), value) {
-        ("id", OWNER_ID) => Err(invalid(
-            "all owners have this canonical id: use id=USER".to_owned(),
+        ("id", SHARED_ID) => Err(invalid(
+            "this canonical id names no user: use id=USER".to_owned(),
         )),
         ("id", name) => Ok((AclType::User, name)),
         ("uri", ALL_USERS) => Ok((AclType::Anonymous, "")),
@@ -166,9 +159,8 @@ fn grantee_of<'v>(kind: &str, value: &'v str) -> S3Result<(AclType, &'v str)> {
     }
 }
 
-fn grantee(entry: &AclEntry, owner: &str) -> Option<Grantee> {
+fn grantee(entry: &AclEntry) -> Option<Grantee> {
     let (kind, id, uri) = match entry.r#type() {
-        AclType::User if entry.name == owner => (Type::CANONICAL_USER, Some(OWNER_ID), None),
         AclType::User => (Type::CANONICAL_USER, Some(&*entry.name), None),
         AclType::World => (Type::GROUP, None, Some(AUTHENTICATED_USERS)),
         AclType::Anonymous => (Type::GROUP, None, Some(ALL_USERS)),

@@ -5,11 +5,12 @@
 //! 1. [`server`] accepts the connection.
 //! 2. [`preflight`] checks the URI and headers.
 //! 3. `s3s` verifies the signature with the secret from [`auth`].
-//! 4. [`query_params`] rejects unsupported operations and parameters.
+//! 4. [`query_params`] rejects unsupported operations and parameters, and [`allowed_headers`] all other headers.
 //! 5. `s3s` parses the request, except for GetObject and HeadObject, which go to [`read`].
 //! 6. [`gateway`] dispatches to a handler, which calls the cluster as the signing user.
 
 mod access;
+mod allowed_headers;
 mod attributes;
 mod audit;
 mod auth;

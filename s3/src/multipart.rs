@@ -9,7 +9,7 @@ use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 use crate::attributes::{headers, tags_from_header};
 use crate::body::{self, Declared, hex};
 use crate::body_digests;
-use crate::buckets::{owner, timestamp};
+use crate::buckets::{initiator, owner, timestamp};
 use crate::conditions::{self, Conditions};
 use crate::copy::{source, source_conditions};
 use crate::error::to_s3_error;
@@ -92,7 +92,7 @@ impl Gateway {
         let key = S3Key {
             metadata: headers!(input).into_pairs()?,
             tags: tags_from_header(input.tagging.as_deref())?,
-            acls: Holder::Key.initial(&request.headers)?,
+            acls: Holder::Key.requested(&request.headers)?,
             ..Default::default()
         };
         let name = self.name(&objects, &input.bucket, &input.key).await?;
@@ -150,7 +150,7 @@ impl Gateway {
         let conditions = source_conditions!(input);
         let owner = input.expected_source_bucket_owner.as_ref();
         let found = self
-            .source_key(&objects, from, (&conditions, owner))
+            .source_key(&objects, (from, &input.copy_source), (&conditions, owner))
             .await?;
         let range = copied_range(input.copy_source_range.as_ref(), found.size())?;
         let etag = copied_part_etag(&found.etag, range.as_ref());
@@ -287,6 +287,7 @@ impl Gateway {
             max_parts: i32::try_from(limit).ok(),
             is_truncated: Some(more),
             parts: Some(page.parts_list.iter().map(part).collect()),
+            initiator: Some(initiator(page.owner())),
             owner: Some(owner(page.owner())),
             storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
             ..Default::default()

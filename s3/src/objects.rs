@@ -73,7 +73,7 @@ impl Gateway {
             .objects_for_bucket(&request, &bucket, owner.as_ref())
             .await?;
         let declared = declared!(request, request.input);
-        let acls = Holder::Key.initial(&request.headers)?;
+        let acls = Holder::Key.requested(&request.headers)?;
         let input = &mut request.input;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         let (if_absent, if_match) =
@@ -169,10 +169,10 @@ impl Gateway {
             let (key, etag) = (item.key.clone(), item.e_tag.as_ref());
             let etag = etag.map(|etag| etag.value().to_owned());
             let refused = reject_versions(item.version_id.as_ref()).and(reject_conditions(item));
-            let objects = &objects;
+            let objects = objects.for_s3_version(item.version_id.is_some());
             async move {
                 refused.map_err(|error| (key.clone(), error))?;
-                let deleted = self.delete(objects, (&input.bucket, &key), etag).await;
+                let deleted = self.delete(&objects, (&input.bucket, &key), etag).await;
                 deleted.map(|()| key.clone()).map_err(|error| (key, error))
             }
         };

@@ -10,12 +10,12 @@ use http::{Extensions, Uri};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
-use crate::body_digests;
 use crate::error::error_with_message;
 use crate::gateway::OPERATIONS;
 use crate::memory::Memory;
 use crate::preflight::parameters;
 use crate::signature::{self, Presigned};
+use crate::{allowed_headers, body_digests};
 
 /// The operations that an ACL or a policy can open to unsigned requests, besides GetObject and HeadObject.
 const PUBLIC_OPERATIONS: [&str; 12] = [
@@ -73,6 +73,7 @@ impl S3Access for AccessCheck {
             return Err(unsigned());
         }
         check(operation, request.uri())?;
+        allowed_headers::check(operation, request.method(), request.headers())?;
         if bytes > 0 {
             let reservation = self.0.reservation(bytes).await?;
             request.extensions_mut().insert(reservation);

@@ -25,7 +25,7 @@ use crate::error::{custom, to_s3_error};
 use crate::gateway::Gateway;
 use crate::get_request::GetRequest;
 use crate::preflight::{bucket_and_key, parameters};
-use crate::{names, query_params, response_headers, sts, unconfigured};
+use crate::{allowed_headers, names, query_params, response_headers, sts, unconfigured};
 
 /// The ETag of empty content, also used for directories.
 pub(crate) const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
@@ -228,6 +228,7 @@ impl S3Route for ReadRoute {
             false => "GetObject",
         };
         query_params::check(operation, &request.uri)?;
+        allowed_headers::check(operation, &request.method, &request.headers)?;
         self.0.object_read(&request).await
     }
 }

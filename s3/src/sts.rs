@@ -121,6 +121,13 @@ impl Gateway {
                 format!("{name} is not supported: use {}", FIELDS.join(", ")),
             ));
         }
+        let is_repeated = |name: &&str| form.iter().filter(|(key, _)| key == name).count() > 1;
+        if let Some(name) = FIELDS.into_iter().find(is_repeated) {
+            return Err(refusal(
+                "ValidationError",
+                format!("{name} is given twice: send it once"),
+            ));
+        }
         let seconds =
             field("DurationSeconds").map_or(Some(DEFAULT_SECONDS), |text| text.parse().ok());
         let seconds = seconds.filter(|seconds| SECONDS.contains(seconds));

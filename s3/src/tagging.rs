@@ -25,6 +25,7 @@ impl Gateway {
             .await?;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         let tags = tags_from_set(&input.tagging.tag_set)?;
+        let objects = objects.for_s3_action("putobjecttagging");
         objects.set_tags(name, &tags).await.map_err(to_s3_error)?;
         Ok(S3Response::new(PutObjectTaggingOutput::default()))
     }
@@ -40,6 +41,7 @@ impl Gateway {
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
+        let objects = objects.for_s3_action("getobjecttagging");
         let info = objects.head_object(name).await.map_err(to_s3_error)?;
         let key = Key::new(info, &input.key)?;
         let tags = key.info.tags.into_iter();

@@ -8,7 +8,7 @@ use crate::error::{custom, to_s3_error};
 use crate::gateway::Gateway;
 use crate::preflight::{bucket_and_key, parameters};
 use crate::read::Key;
-use crate::{names, query_params};
+use crate::{allowed_headers, get_request, names, query_params};
 
 /// The response to a GET of an unconfigured subresource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,17 +21,26 @@ enum DefaultResponse {
 
 use DefaultResponse::{Document, Missing};
 
+/// The actions in policies for reading a subresource, and for deleting it if that is possible.
+type Actions = (&'static str, Option<&'static str>);
+
 const NO_LOCK: &str = "Object Lock configuration does not exist for this bucket";
 const ONE_PAGE: &str = "<IsTruncated>false</IsTruncated>";
 
-const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 17] = [
-    ("accelerate", Document("AccelerateConfiguration", "")),
+const BUCKET_SUBRESOURCES: [(&str, Actions, DefaultResponse); 17] = [
+    (
+        "accelerate",
+        ("getaccelerateconfiguration", None),
+        Document("AccelerateConfiguration", ""),
+    ),
     (
         "analytics",
+        ("getanalyticsconfiguration", None),
         Document("ListBucketAnalyticsConfigurationResult", ONE_PAGE),
     ),
     (
         "cors",
+        ("getbucketcors", Some("putbucketcors")),
         Missing(
             "NoSuchCORSConfiguration",
             "The CORS configuration does not exist",
@@ -39,6 +48,10 @@ const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 17] = [
     ),
     (
         "encryption",
+        (
+            "getencryptionconfiguration",
+            Some("putencryptionconfiguration"),
+        ),
         Missing(
             "ServerSideEncryptionConfigurationNotFoundError",
             "The server side encryption configuration was not found",
@@ -46,31 +59,51 @@ const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 17] = [
     ),
     (
         "intelligent-tiering",
+        ("getintelligenttieringconfiguration", None),
         Document("ListBucketIntelligentTieringConfigurationsOutput", ONE_PAGE),
     ),
     (
         "inventory",
+        ("getinventoryconfiguration", None),
         Document("ListInventoryConfigurationsResult", ONE_PAGE),
     ),
     (
         "lifecycle",
+        (
+            "getlifecycleconfiguration",
+            Some("putlifecycleconfiguration"),
+        ),
         Missing(
             "NoSuchLifecycleConfiguration",
             "The lifecycle configuration does not exist",
         ),
     ),
-    ("logging", Document("BucketLoggingStatus", "")),
+    (
+        "logging",
+        ("getbucketlogging", None),
+        Document("BucketLoggingStatus", ""),
+    ),
     (
         "metrics",
+        ("getmetricsconfiguration", None),
         Document("ListMetricsConfigurationsResult", ONE_PAGE),
     ),
-    ("notification", Document("NotificationConfiguration", "")),
+    (
+        "notification",
+        ("getbucketnotification", None),
+        Document("NotificationConfiguration", ""),
+    ),
     (
         "object-lock",
+        ("getbucketobjectlockconfiguration", None),
         Missing("ObjectLockConfigurationNotFoundError", NO_LOCK),
     ),
     (
         "ownershipControls",
+        (
+            "getbucketownershipcontrols",
+            Some("putbucketownershipcontrols"),
+        ),
         Missing(
             "OwnershipControlsNotFoundError",
             "The bucket ownership controls were not found",
@@ -78,6 +111,10 @@ const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 17] = [
     ),
     (
         "publicAccessBlock",
+        (
+            "getbucketpublicaccessblock",
+            Some("putbucketpublicaccessblock"),
+        ),
         Missing(
             "NoSuchPublicAccessBlockConfiguration",
             "The public access block configuration was not found",
@@ -85,6 +122,10 @@ const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 17] = [
     ),
     (
         "replication",
+        (
+            "getreplicationconfiguration",
+            Some("putreplicationconfiguration"),
+        ),
         Missing(
             "ReplicationConfigurationNotFoundError",
             "The replication configuration was not found",
@@ -92,35 +133,40 @@ const BUCKET_SUBRESOURCES: [(&str, DefaultResponse); 17] = [
     ),
     (
         "requestPayment",
+        ("getbucketrequestpayment", None),
         Document("RequestPaymentConfiguration", "<Payer>BucketOwner</Payer>"),
     ),
     (
         "tagging",
+        ("getbuckettagging", Some("putbuckettagging")),
         Missing("NoSuchTagSet", "The TagSet does not exist"),
     ),
     (
         "website",
+        ("getbucketwebsite", Some("deletebucketwebsite")),
         Missing(
             "NoSuchWebsiteConfiguration",
             "The specified bucket does not have a website configuration",
         ),
     ),
 ];
-const OBJECT_SUBRESOURCES: [(&str, DefaultResponse); 2] = [
+const OBJECT_SUBRESOURCES: [(&str, Actions, DefaultResponse); 2] = [
     (
         "legal-hold",
+        ("getobjectlegalhold", None),
         Missing("NoSuchObjectLockConfiguration", NO_LOCK),
     ),
     (
         "retention",
+        ("getobjectretention", None),
         Missing("NoSuchObjectLockConfiguration", NO_LOCK),
     ),
 ];
 /// Subresources where an `id` parameter selects one of several configurations.
 const WITH_IDS: [&str; 4] = ["analytics", "intelligent-tiering", "inventory", "metrics"];
 
-/// Returns the unconfigured subresource that a request reads or deletes, if any.
-fn find(method: &Method, uri: &Uri) -> Option<(&'static str, DefaultResponse)> {
+/// Returns the unconfigured subresource that a request reads or deletes, if any, and the action.
+fn find(method: &Method, uri: &Uri) -> Option<(&'static str, &'static str, DefaultResponse)> {
     let query = parameters(uri.query()?);
     let has = |wanted: &str| query.iter().any(|(name, _)| name == wanted);
     let is_object = bucket_and_key(uri.path()).is_some();
@@ -130,18 +176,15 @@ fn find(method: &Method, uri: &Uri) -> Option<(&'static str, DefaultResponse)> {
         false if uri.path().len() > 1 => &BUCKET_SUBRESOURCES[..],
         false => &[],
     };
-    let (name, default) = *known.iter().find(|(name, _)| has(name))?;
+    let (name, (get, delete), default) = *known.iter().find(|(name, ..)| has(name))?;
     let has_ids = WITH_IDS.contains(&name);
     match *method {
         Method::GET if has_ids && has("id") => {
             let message = "The specified configuration does not exist.";
-            Some((name, Missing("NoSuchConfiguration", message)))
+            Some((name, get, Missing("NoSuchConfiguration", message)))
         }
-        Method::GET => Some((name, default)),
-        Method::DELETE if matches!(default, Missing(..)) && !is_object => {
-            let deletable = name != "object-lock";
-            deletable.then_some((name, default))
-        }
+        Method::GET => Some((name, get, default)),
+        Method::DELETE => Some((name, delete?, default)),
         _ => None,
     }
 }
@@ -164,19 +207,18 @@ impl Gateway {
         &self,
         request: &S3Request<Body>,
     ) -> S3Result<S3Response<Body>> {
-        let Some((name, default)) = find(&request.method, &request.uri) else {
+        let Some((name, action, default)) = find(&request.method, &request.uri) else {
             return Err(s3s::s3_error!(NotImplemented, "Unknown operation"));
         };
         query_params::check_parameters(name, &[name, "id", "versionId"], &request.uri)?;
-        let owner = request.headers.get("x-amz-expected-bucket-owner");
-        let owner = owner
-            .and_then(|owner| owner.to_str().ok())
-            .map(str::to_owned);
+        allowed_headers::check(name, &request.method, &request.headers)?;
+        let owner = get_request::text(&request.headers, "x-amz-expected-bucket-owner");
         let key = bucket_and_key(request.uri.path());
         let path = crate::preflight::bucket_of(request.uri.path());
         let objects = self
             .objects_for_bucket(request, &path, owner.as_ref())
-            .await?;
+            .await?
+            .for_s3_action(action);
         match &key {
             Some((bucket, key)) => {
                 let name = names::key(&objects, &self.volume, bucket, key).await?;
@@ -213,7 +255,7 @@ mod tests {
     use super::*;
 
     fn found(method: Method, target: &str) -> Option<DefaultResponse> {
-        find(&method, &target.parse().unwrap()).map(|(_, default)| default)
+        find(&method, &target.parse().unwrap()).map(|(.., default)| default)
     }
 
     #[test]

@@ -8,7 +8,7 @@ use ozone_client::wire::om::MultipartUploadInfo;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result};
 
-use crate::buckets::{owner, timestamp};
+use crate::buckets::{initiator, owner, timestamp};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::list::Encoding;
@@ -175,6 +175,7 @@ impl Gateway {
         };
         let upload = |upload: MultipartUploadInfo| MultipartUpload {
             initiated: Some(timestamp(upload.creation_time)),
+            initiator: Some(initiator(upload.owner())),
             owner: Some(owner(upload.owner())),
             key: Some(encoding.text(upload.key_name)),
             storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),

@@ -130,5 +130,117 @@ def temporary_keys():
     assert status_of(connect(**keys).generate_presigned_url("get_object", {"Key": "in/data", **bucket})) in (400, 403)
 
 
-for case in (bucket_policies, grants_and_links, copies_and_uploads, errors_of_unsigned_requests, temporary_keys):
+def statement(effect, action, resource, **more):
+    return {"Effect": effect, "Principal": {"AWS": OTHER}, "Action": action, "Resource": f"arn:aws:s3:::{resource}", **more}
+
+
+def every_denied_action_is_refused():
+    bucket = bucket_with("actions")
+    key = {"Key": "key", **bucket}
+    version = {"VersionId": "null", **key}
+    copy = {"Key": "copy", **bucket}
+    owner.put_object(Body=b"content", Tagging="a=b", **key)
+    everything = statement("Allow", "s3:*", "actions*")
+    for action, call, arguments in (
+        ("*Tagging", other.get_object_tagging, key),
+        ("GetObject", other.get_object_tagging, key),
+        ("GetObjectTagging", other.copy_object, {"CopySource": key, **copy}),
+        ("PutObjectTagging", other.copy_object, {"CopySource": key, **copy}),
+        ("PutObjectTagging", other.put_object, {"Tagging": "a=b", **copy}),
+        ("PutObjectTagging", other.create_multipart_upload, {"Tagging": "a=b", **copy}),
+        ("PutObjectTagging", other.put_object_tagging, {"Tagging": {"TagSet": []}, **copy}),
+        ("GetObject", other.get_object, version),
+        ("GetObjectVersion", other.get_object, version),
+        ("GetObjectVersion", other.copy_object, {"CopySource": version, **copy}),
+        ("GetObjectVersionAcl", other.get_object_acl, version),
+        ("DeleteObjectVersionTagging", other.delete_object_tagging, version),
+        ("GetBucketLocation", other.get_bucket_location, bucket),
+        ("GetBucketVersioning", other.get_bucket_versioning, bucket),
+        ("GetBucketLogging", other.get_bucket_logging, bucket),
+        ("PutBucketCORS", other.delete_bucket_cors, bucket),
+        ("DeleteObjectVersion", other.delete_object, {"VersionId": "null", **copy}),
+    ):
+        print(action, call.__name__)
+        owner.put_bucket_policy(Policy=policy(everything), **bucket)
+        call(**arguments)
+        owner.put_bucket_policy(Policy=policy(everything, statement("Deny", f"s3:{action}", "actions*")), **bucket)
+        denied(call, **arguments)
+    reply = other.delete_objects(Delete={"Objects": [{"Key": "key", "VersionId": "null"}, {"Key": "copy"}]}, **bucket)
+    assert [(error["Key"], error["Code"]) for error in reply["Errors"]] == [("key", "AccessDenied")], reply
+    owner.put_bucket_policy(Policy=policy(statement("Allow", "s3:GetObjectTagging", "actions/*")), **bucket)
+    other.get_object_tagging(**key)
+    other.get_bucket_location(**bucket)
+    denied(other.get_object, **key)
+
+
+def ineffective_restrictions_are_refused():
+    bucket = bucket_with("ineffective")
+    for wrong in (
+        statement("Deny", "s3:DeleteObjects", "ineffective/*"),
+        statement("Deny", "s3:GetObject", "ineffective"),
+        statement("Deny", "s3:GetObject", "ineffective/*", Principal={"AWS": "root"}),
+    ):
+        refused(400, "MalformedPolicy", owner.put_bucket_policy, Policy=policy(wrong), **bucket)
+    refused(501, "NotImplemented", owner.create_bucket, Bucket="enforced", ObjectOwnership="BucketOwnerEnforced")
+    owner.create_bucket(Bucket="enforced", ObjectOwnership="ObjectWriter")
+    for networks, public in (("0.0.0.0/0", True), (["10.0.0.0/8", "::/0"], True), ("128.0.0.0/1", True), ("10.0.0.0/8", False)):
+        reads = statement("Allow", "s3:GetObject", "ineffective/*", Principal="*", Condition={"IpAddress": {"aws:SourceIp": networks}})
+        owner.put_bucket_policy(Policy=policy(reads), **bucket)
+        assert owner.get_bucket_policy_status(**bucket)["PolicyStatus"]["IsPublic"] == public, networks
+
+
+def an_explicit_acl_replaces_the_old_one():
+    bucket = bucket_with("replaced", "source")
+    key, content = {"Key": "key", **bucket}, os.urandom(100_000)
+    owner.put_bucket_acl(GrantRead=f"id={OTHER}", **bucket)
+
+    def in_parts(**acl):
+        upload = {"UploadId": owner.create_multipart_upload(**acl)["UploadId"], **key}
+        part = {"PartNumber": 1, "ETag": owner.upload_part(PartNumber=1, Body=b"new", **upload)["ETag"]}
+        owner.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
+
+    for call, arguments in (
+        (owner.put_object, {}),
+        (in_parts, {}),
+        (owner.copy_object, {"CopySource": "replaced/source"}),
+        (owner.copy_object, {"CopySource": key, "MetadataDirective": "REPLACE"}),
+    ):
+        for grant in ({"GrantRead": f"id={OTHER}"}, {"ACL": "authenticated-read"}):
+            owner.put_object(Body=content, **grant, **key)
+            other.head_object(**key)
+            call(ACL="private", **arguments, **key)
+            denied(other.get_object, **key)
+    assert owner.get_object(**key)["Body"].read() == content
+    owner.put_object_acl(GrantWrite=f"id={OTHER}", **key)
+    other.put_object(**key)
+    denied(other.put_object, ACL="private", **key)
+
+
+def each_user_has_one_canonical_id():
+    bucket = bucket_with("ids", "key")
+    me, you = (user.list_buckets()["Owner"]["ID"] for user in (owner, other))
+    assert me != you
+    owner.create_multipart_upload(Key="parts", ExpectedBucketOwner=me, **bucket)
+    denied(owner.list_objects, ExpectedBucketOwner=you, **bucket)
+    upload = owner.list_multipart_uploads(**bucket)["Uploads"][0]
+    acl = owner.get_bucket_acl(**bucket)
+    grants = acl["Grants"] + [{"Grantee": {"Type": "CanonicalUser", "ID": you}, "Permission": "READ"}]
+    denied(owner.put_bucket_acl, AccessControlPolicy={"Owner": {"ID": you}, "Grants": grants}, **bucket)
+    owner.put_bucket_acl(AccessControlPolicy={"Owner": acl["Owner"], "Grants": grants}, **bucket)
+    listed = other.list_objects(**bucket)["Contents"][0]
+    shown = (upload["Owner"], upload["Initiator"], acl["Owner"], grants[0]["Grantee"], listed["Owner"])
+    assert {user["ID"] for user in shown} == {me}, shown
+
+
+for case in (
+    bucket_policies,
+    grants_and_links,
+    copies_and_uploads,
+    errors_of_unsigned_requests,
+    temporary_keys,
+    every_denied_action_is_refused,
+    ineffective_restrictions_are_refused,
+    an_explicit_acl_replaces_the_old_one,
+    each_user_has_one_canonical_id,
+):
     case()

@@ -28,7 +28,7 @@ def buckets():
     refused(404, "NoSuchBucket", s3.put_object, Bucket="nothing", Key="k", Body=b"x")
     error = refused(400, "InvalidBucketName", s3.create_bucket, Bucket="Bad_Name")
     assert "upper-case" in str(error), error
-    refused(403, "Access Denied", s3.list_objects_v2, Bucket="round", ExpectedBucketOwner="somebody")
+    refused(403, "AccessDenied", s3.list_objects_v2, Bucket="round", ExpectedBucketOwner="somebody")
 
 
 def contents():

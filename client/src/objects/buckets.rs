@@ -25,8 +25,8 @@ pub struct NewBucket {
     pub replication: Option<Replication>,
     /// Defaults to the caller.
     pub owner: Option<String>,
-    /// Entries in addition to the default ACL.
-    pub acls: Vec<AclEntry>,
+    /// The whole ACL besides the owner, instead of the default one.
+    pub acls: Option<Vec<AclEntry>>,
 }
 
 impl Objects {
@@ -41,7 +41,8 @@ impl Objects {
             storage_type: StorageTypeProto::Disk.into(),
             bucket_layout: new.layout.map(Into::into),
             owner: Some(owner),
-            acls: new.acls.into_iter().map(Into::into).collect(),
+            exact_acl: new.acls.is_some().then_some(true),
+            acls: new.acls.into_iter().flatten().map(Into::into).collect(),
             default_replication_config: new.replication.map(|replication| {
                 DefaultReplicationConfig {
                     r#type: replication.r#type,

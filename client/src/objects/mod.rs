@@ -100,7 +100,28 @@ impl Objects {
 
     /// Returns the interface for the user of this process. A gateway thus looks up what its own work needs.
     pub fn as_process(&self) -> Self {
-        let namespace = Namespace::new(self.namespace.om().as_process());
+        self.with_om(self.namespace.om().as_process())
+    }
+
+    /// Returns an interface whose requests count as `action` in policies.
+    pub fn for_s3_action(&self, action: &'static str) -> Self {
+        self.claiming(|claims| claims.s3_action = Some(action))
+    }
+
+    /// Returns an interface whose requests count in policies as those for a version, if `is_versioned`.
+    pub fn for_s3_version(&self, is_versioned: bool) -> Self {
+        self.claiming(|claims| claims.s3_versioned = is_versioned)
+    }
+
+    fn claiming(&self, change: impl FnOnce(&mut crate::Claims)) -> Self {
+        let om = self.namespace.om();
+        let mut claims = om.claims().clone();
+        change(&mut claims);
+        self.with_om(om.clone().with_claims(claims))
+    }
+
+    fn with_om(&self, om: crate::om::OmClient) -> Self {
+        let namespace = Namespace::new(om);
         Self {
             data: self.data.with(namespace.clone()),
             namespace,

@@ -71,7 +71,7 @@ pub fn canned_acl(name: &str, is_key: bool) -> Option<Vec<AclEntry>> {
 }
 
 impl Objects {
-    /// Replaces the entries that S3 shows as grants. A canned ACL also removes those of groups.
+    /// Replaces the entries that S3 shows as grants. A canned ACL also removes those of groups and addresses.
     pub async fn set_grants(
         &self,
         target: AclTarget<'_>,
@@ -81,11 +81,13 @@ impl Objects {
         let stays = |entry: &AclEntry| match entry.r#type() {
             _ if entry.is_default => true,
             AclType::User | AclType::World | AclType::Anonymous => false,
-            AclType::Group => !is_canned,
-            AclType::ClientIp | AclType::Unknown => true,
+            AclType::Group | AclType::ClientIp => !is_canned,
+            AclType::Unknown => true,
         };
         // The caller of a gateway may have the right to write the ACL, but not to read it.
-        let (old, _) = self.as_process().acl(target).await?;
+        let (old, owner) = self.as_process().acl(target).await?;
+        // An entry for the owner would outlast a change of the owner.
+        entries.retain(|entry| entry.r#type() != AclType::User || entry.name != owner);
         entries.extend(old.into_iter().filter(stays));
         self.edit_acl(target, AclEdit::Set(&entries))
             .await

@@ -31,8 +31,8 @@ pub struct S3Key {
     pub metadata: Vec<(String, String)>,
     /// Tags as name-value pairs.
     pub tags: Vec<(String, String)>,
-    /// Entries in addition to the default ACL.
-    pub acls: Vec<AclEntry>,
+    /// The whole ACL besides the owner. With `None`, the key inherits one, or keeps that of the key that it replaces.
+    pub acls: Option<Vec<AclEntry>>,
     /// Write only if the key does not exist.
     pub if_absent: bool,
     /// Write only if the key exists with this ETag. `*` matches any.
@@ -86,7 +86,14 @@ impl S3Key {
         KeyArgs {
             metadata,
             tags: pairs(&self.tags),
-            acls: self.acls.iter().cloned().map(Into::into).collect(),
+            acls: self
+                .acls
+                .iter()
+                .flatten()
+                .cloned()
+                .map(Into::into)
+                .collect(),
+            exact_acl: self.acls.is_some().then_some(true),
             expected_data_generation: self.if_absent.then_some(GENERATION_ABSENT),
             expected_e_tag: self.if_match.clone(),
             ..args

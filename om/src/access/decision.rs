@@ -6,7 +6,7 @@ use ozone_proto::om::{Standing, Status};
 
 use super::place::{Depth, Place};
 use super::policy::{self, Effect, Question};
-use super::{Principal, rules};
+use super::{Principal, actions, rules};
 use crate::error::{OmError, Result};
 use crate::namespace;
 use crate::operation::Right;
@@ -79,7 +79,9 @@ impl Principal {
         action: Option<&str>,
         place: &Place,
     ) -> Result<Ground> {
+        let action = self.s3_action.as_deref().or(action);
         let ground = match self.by_policies(right, action, place) {
+            Ok(false) if action.is_some_and(actions::needs_no_grant) => Ok(Ground::Authority),
             Ok(true) => Ok(Ground::Authority),
             Ok(false) => self.by_acls(right, place),
             Err(rule) => Err(Refusal::of(right, place, rule)),
@@ -128,6 +130,7 @@ impl Principal {
         let question = |resource| Question {
             caller: &self.identity,
             action,
+            is_versioned: self.is_versioned,
             resource,
             prefix: (right == Right::List).then_some(&*place.key),
         };
@@ -145,6 +148,7 @@ impl Principal {
                 return Err(format!("statement {name} of the session policy denies it"));
             }
             Some(Effect::Silent) => {
+                let action = question(&whole).exact_action();
                 return Err(format!("the session policy does not allow s3:{action}"));
             }
         }
@@ -173,6 +177,29 @@ impl Principal {
             }
             Some(Effect::Allow) => Ok(!(place.is_detached || right.reaches_below(place))),
         }
+    }
+
+    /// Returns whether the bucket's policy denies the tags of the key, or for a listing those of any key.
+    pub(super) fn is_denied_tags(&self, right: Right, place: &Place) -> bool {
+        let Some(policy) = place
+            .rules
+            .policy
+            .as_ref()
+            .filter(|_| self.is_bound_by_acls())
+        else {
+            return false;
+        };
+        let question = Question {
+            caller: &self.identity,
+            action: actions::READ_TAGS,
+            is_versioned: false,
+            resource: &format!("/{}", place.key),
+            prefix: None,
+        };
+        if right == Right::List {
+            return policy::denies_anywhere(policy, &question);
+        }
+        matches!(policy::evaluate(policy, &question), Effect::Deny(_))
     }
 
     /// Refuses to delete or move keys in a way that no statement about their own names would see.

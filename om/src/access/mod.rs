@@ -4,10 +4,12 @@
 //! checked when it is applied, so that it cannot race with a change of names or rights. The leader checks most writes
 //! earlier too, so that a refused one disturbs no other user.
 
+mod actions;
 mod decision;
 pub(crate) mod new_objects;
 mod place;
 pub(crate) mod policy;
+mod policy_checks;
 pub(crate) mod policy_document;
 pub(crate) mod rules;
 mod views;
@@ -21,6 +23,7 @@ use self::decision::Ground;
 use self::place::Place;
 pub(crate) use self::views::{AsOf, Remembered, Visible};
 use crate::error::{OmError, Result};
+use crate::layout::ACCESS_LAYOUT;
 use crate::leader::session_of;
 use crate::operation::{Operation, Right, Target};
 use crate::rows::Rows;
@@ -34,13 +37,20 @@ pub struct Principal {
     /// Whether the caller holds block tokens itself, and must not reach the bytes of other files in the same block.
     pub(crate) is_confined: bool,
     session_policy: Option<Policy>,
+    /// The action that a gateway names in place of the request's own.
+    s3_action: Option<String>,
+    /// Whether the request to the gateway names a version.
+    is_versioned: bool,
     session: u64,
 }
 
-/// A recursive listing that must not descend into the directories that its caller may not list.
-pub(crate) struct Listing {
-    /// The directory in which it starts, and its ancestors.
-    start: Vec<u64>,
+/// The rows and fields that a permitted read must still not show.
+#[derive(Default)]
+pub(crate) struct Filter {
+    /// Set for a recursive listing that must not descend into the directories that its caller may not list: the
+    /// directory in which it starts, and its ancestors.
+    start: Option<Vec<u64>>,
+    hides_tags: bool,
 }
 
 impl Principal {
@@ -53,6 +63,10 @@ impl Principal {
         let is_mapped = |id: &u32| *id != UNMAPPED;
         // An undecodable policy allows nothing.
         let decode = |bytes: &bytes::Bytes| Policy::decode(&**bytes).unwrap_or_default();
+        // Older members would apply the command without these claims.
+        let has_actions = decided
+            .layout_version
+            .is_none_or(|layout| layout >= ACCESS_LAYOUT);
         Some(Self {
             identity: Identity {
                 user: user.user_name().to_owned(),
@@ -65,18 +79,16 @@ impl Principal {
             standing: decided.standing(),
             is_confined: decided.confined(),
             session_policy: context.session_policy.as_ref().map(decode),
+            s3_action: context.s3_action.clone().filter(|_| has_actions),
+            is_versioned: context.s3_versioned() && has_actions,
             session: session_of(request),
         })
     }
 
     /// Refuses with `PERMISSION_DENIED` unless the caller has all rights that `request` needs. A request for something
     /// that does not exist passes if the caller may see that, and then fails by itself.
-    pub(crate) fn check(
-        &self,
-        request: &impl Operation,
-        rows: &dyn Rows,
-    ) -> Result<Option<Listing>> {
-        let mut outcome = Ok(None);
+    pub(crate) fn check(&self, request: &impl Operation, rows: &dyn Rows) -> Result<Filter> {
+        let mut outcome = Ok(Filter::default());
         request.needs(&mut |right, target| {
             if outcome.is_ok() {
                 outcome = self.check_need(right, target, request.s3_action(), rows);
@@ -95,7 +107,7 @@ impl Principal {
         target: Target<'_>,
         action: Option<&str>,
         rows: &dyn Rows,
-    ) -> Result<Option<Listing>> {
+    ) -> Result<Filter> {
         let target = match target {
             Target::Key(volume, bucket, key) if rows.snapshot() != 0 => Target::Key(
                 volume,
@@ -105,11 +117,14 @@ impl Principal {
             target => target,
         };
         let Some(place) = Place::find(&rows, right, target, self)? else {
-            return Ok(None);
+            return Ok(Filter::default());
         };
         let ground = self.decide(right, action, &place)?;
         let is_recursive = right == Right::List && matches!(target, Target::Key(..));
-        Ok((is_recursive && ground == Ground::Acl).then(|| Listing { start: place.ids() }))
+        Ok(Filter {
+            start: (is_recursive && ground == Ground::Acl).then(|| place.ids()),
+            hides_tags: self.is_denied_tags(right, &place),
+        })
     }
 
     pub(crate) fn is_anonymous(&self) -> bool {

@@ -4,10 +4,10 @@ use ozone_proto::namespace::{AclEntry, AclType, BucketRow, DirRef, InodeRow};
 use ozone_proto::native_acl::AclEdit;
 use ozone_proto::om::{KeyArgs, OzoneAclInfo};
 
-use super::rules;
+use super::{actions, rules};
 use crate::apply::{Apply, CommandContext};
 use crate::error::{Result, refuse};
-use crate::layout::{ACL_LAYOUT, FIRST_LAYOUT};
+use crate::layout::{ACCESS_LAYOUT, ACL_LAYOUT, FIRST_LAYOUT};
 use crate::namespace;
 use crate::operation::{NeedVisitor, Right, Target};
 
@@ -47,6 +47,53 @@ pub(crate) fn since_layout(entries: &[OzoneAclInfo]) -> u32 {
     } else {
         ACL_LAYOUT
     }
+}
+
+/// Returns the layout that a request for a new key needs.
+pub(crate) fn key_layout(args: &KeyArgs) -> u32 {
+    if args.exact_acl() {
+        ACCESS_LAYOUT
+    } else {
+        since_layout(&args.acls)
+    }
+}
+
+/// Makes `entries` the whole ACL of the new inode. While ACLs are off, its group and other users keep their mode bits.
+pub(crate) fn set_exact(apply: &Apply<'_>, row: &mut InodeRow, entries: &[AclEntry]) -> Result<()> {
+    if apply.command.private {
+        row.edit_native_acl(AclEdit::Set(&[]));
+    }
+    let stands_for_mode =
+        |entry: &AclEntry| entry.name.is_empty() || entry.r#type() == AclType::World;
+    for old in row.acls.clone().iter().filter(|old| !stands_for_mode(old)) {
+        row.edit_native_acl(AclEdit::Remove(old));
+    }
+    add_requested(row, entries)
+}
+
+/// Refuses to set the tags of the key `args` while it is written, unless policies allow that too.
+pub(crate) fn check_tagging(apply: &Apply<'_>, args: &KeyArgs) -> Result<()> {
+    check_action(apply, Right::Put, args, actions::WRITE_TAGS)
+}
+
+/// Refuses to copy the tags of the key `args`, unless policies allow reading them.
+pub(crate) fn check_tag_source(apply: &Apply<'_>, args: &KeyArgs) -> Result<()> {
+    check_action(apply, Right::Read, args, actions::READ_TAGS)
+}
+
+/// Refuses to replace another user's key by one of the caller, if the caller may only write its content.
+pub(crate) fn check_takeover(apply: &Apply<'_>, args: &KeyArgs) -> Result<()> {
+    check_action(apply, Right::Create, args, "putobject")?;
+    check_action(apply, Right::Delete, args, "putobject")
+}
+
+fn check_action(apply: &Apply<'_>, right: Right, args: &KeyArgs, action: &str) -> Result<()> {
+    if let Some(principal) = &apply.command.principal
+        && apply.command.layout >= ACCESS_LAYOUT
+    {
+        principal.check_need(right, Target::key(args), Some(action), apply)?;
+    }
+    Ok(())
 }
 
 /// Adds the entries of a request to the ACL of the new inode. Only a directory can have DEFAULT entries.

@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 
 use ozone_proto::namespace::{Condition, ConditionKey, Policy, Statement};
-use ozone_proto::native_acl::{Identity, is_in_network};
+use ozone_proto::native_acl::{Identity, is_in_network, network};
+
+use super::actions;
 
 /// The policy variable for the caller's name.
 pub(super) const USER_VARIABLE: &str = "${aws:username}";
@@ -15,10 +17,23 @@ pub(super) struct Question<'a> {
     pub(super) caller: &'a Identity,
     /// In lower case, without `s3:`.
     pub(super) action: &'a str,
+    /// Whether the request names a version of the key.
+    pub(super) is_versioned: bool,
     /// In the form of [`Statement::resources`].
     pub(super) resource: &'a str,
     /// The prefix of a listing.
     pub(super) prefix: Option<&'a str>,
+}
+
+impl<'a> Question<'a> {
+    /// Returns the action that an Allow must name.
+    pub(super) fn exact_action(&self) -> &'a str {
+        if self.is_versioned {
+            actions::of_version(self.action)
+        } else {
+            self.action
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -63,9 +78,26 @@ fn names_caller(statement: &Statement, caller: &Identity) -> bool {
         .any(|user| user == EVERYONE || (!caller.is_anonymous && *user == caller.user))
 }
 
-/// Returns whether the policy allows anything to everyone, from any address.
+/// Returns whether a statement denies the caller the action in `question` on any resource.
+pub(super) fn denies_anywhere(policy: &Policy, question: &Question<'_>) -> bool {
+    let mut statements = policy.statements.iter();
+    statements.any(|it| it.deny && applies_somewhere(it, question))
+}
+
+/// As in AWS, only fixed names and networks of at most /8 (IPv4) or /32 (IPv6) keep a statement from being public.
+fn limits_callers(condition: &Condition) -> bool {
+    let is_narrow = |value: &String| match condition.key() {
+        ConditionKey::Prefix => false,
+        ConditionKey::User => !(value.contains('*') || value.contains(USER_VARIABLE)),
+        ConditionKey::SourceIp => {
+            network(value).is_some_and(|it| it.prefix_len() >= it.max_prefix_len() / 4)
+        }
+    };
+    !condition.negated && condition.values.iter().all(is_narrow)
+}
+
+/// Returns whether the policy allows anything to callers that it does not limit by name or address.
 pub(crate) fn is_public(policy: &Policy) -> bool {
-    let limits_callers = |it: &Condition| it.key() != ConditionKey::Prefix && !it.negated;
     let mut open = policy
         .statements
         .iter()
@@ -74,15 +106,27 @@ pub(crate) fn is_public(policy: &Policy) -> bool {
 }
 
 fn applies(statement: &Statement, question: &Question<'_>) -> bool {
-    let caller = question.caller;
-    let any_matches = |patterns: &[String], text| {
-        patterns
-            .iter()
-            .any(|pattern| matches(pattern, text, caller))
+    let is_named = |pattern: &String| matches(pattern, question.resource, question.caller);
+    applies_somewhere(statement, question)
+        && statement.resources.iter().any(is_named) != statement.except_resources
+}
+
+/// Returns whether the statement's `Action` or `NotAction` covers `action`.
+pub(super) fn covers(statement: &Statement, action: &str, caller: &Identity) -> bool {
+    let mut patterns = statement.actions.iter();
+    patterns.any(|pattern| matches(pattern, action, caller)) != statement.except_actions
+}
+
+/// Like [`applies`], whatever the resource.
+fn applies_somewhere(statement: &Statement, question: &Question<'_>) -> bool {
+    let is_covered = |action| covers(statement, action, question.caller);
+    // The only version is the key itself, and a key that must not be read shows no tags.
+    let is_implied = || {
+        (question.is_versioned && is_covered(question.action))
+            || (question.action == actions::READ_TAGS && is_covered("getobject"))
     };
-    names_caller(statement, caller)
-        && any_matches(&statement.actions, question.action) != statement.except_actions
-        && any_matches(&statement.resources, question.resource) != statement.except_resources
+    names_caller(statement, question.caller)
+        && (is_covered(question.exact_action()) || (statement.deny && is_implied()))
         && statement
             .conditions
             .iter()
@@ -112,7 +156,7 @@ fn expand<'t>(text: &'t str, caller: &Identity) -> Option<Cow<'t, str>> {
 }
 
 /// `*` matches any text, but not within the caller's name. Takes linear time.
-fn matches(pattern: &str, text: &str, caller: &Identity) -> bool {
+pub(super) fn matches(pattern: &str, text: &str, caller: &Identity) -> bool {
     let parts: Option<Vec<_>> = pattern
         .split('*')
         .map(|part| expand(part, caller))

@@ -6,6 +6,7 @@ use ozone_proto::om::Status;
 use serde_json::{Map, Value};
 
 use super::policy::{EVERYONE, USER_VARIABLE};
+use super::policy_checks;
 use crate::error::{OmError, Result};
 
 /// Maximum bytes of a bucket policy and of a session policy, as in AWS.
@@ -23,12 +24,7 @@ const FIELDS: [&str; 8] = [
     "NotResource",
     "Condition",
 ];
-/// Actions that need the right of another one, so that a Deny of them alone would have no effect.
-const IMPLIED_ACTIONS: [&str; 3] = [
-    "getobjecttagging",
-    "getobjectattributes",
-    "getbucketlocation",
-];
+const VERSIONS: [&str; 2] = ["2012-10-17", "2008-10-17"];
 
 type Parsed<T> = Result<T, String>;
 
@@ -47,7 +43,18 @@ fn policy(document: &str, bucket: Option<&str>) -> Parsed<Policy> {
     }
     let root: Value = serde_json::from_str(document)
         .map_err(|error| format!("the policy is not valid JSON: {error}"))?;
+    if written_members(document) != members(&root) {
+        return Err("an object of the policy has two members with one name: merge them".to_owned());
+    }
     let root = object(&root, &["Version", "Id", "Statement"])?;
+    if let Some(version) = root.get("Version")
+        && !VERSIONS.contains(&version.as_str().unwrap_or_default())
+    {
+        return Err(format!(
+            "the Version {version} is unknown: use {}",
+            VERSIONS[0]
+        ));
+    }
     let listed = root
         .get("Statement")
         .map(one_or_many)
@@ -72,6 +79,21 @@ fn policy(document: &str, bucket: Option<&str>) -> Parsed<Policy> {
         _ => Err(format!(
             "a policy may have {MAX_PATTERNS} resources and condition values"
         )),
+    }
+}
+
+/// Counts the members of all objects in valid JSON. The parser keeps only the last of those with one name.
+fn written_members(document: &str) -> usize {
+    let unescaped = document.replace(r"\\", "").replace("\\\"", "");
+    let outside_strings = unescaped.split('"').step_by(2);
+    outside_strings.map(|text| text.matches(':').count()).sum()
+}
+
+fn members(value: &Value) -> usize {
+    match value {
+        Value::Object(fields) => fields.values().map(|it| 1 + members(it)).sum(),
+        Value::Array(items) => items.iter().map(members).sum(),
+        _ => 0,
     }
 }
 
@@ -138,20 +160,11 @@ fn statement(value: &Value, number: usize, bucket: Option<&str>) -> Parsed<State
     let ((actions, except_actions), (resources, except_resources)) =
         (either(fields, "Action")?, either(fields, "Resource")?);
     let actions = texts(actions, |text| action(text, bucket.is_some()))?;
-    let is_ineffective =
-        |action: &&String| deny && !except_actions && IMPLIED_ACTIONS.contains(&action.as_str());
-    if let Some(action) = actions
-        .iter()
-        .find(is_ineffective)
-        .filter(|_| !actions.iter().any(|it| it == "getobject"))
-    {
-        return Err(format!("s3:{action} cannot be denied without s3:GetObject"));
-    }
     let sid = fields
         .get("Sid")
         .and_then(Value::as_str)
         .filter(|sid| !sid.is_empty());
-    Ok(Statement {
+    let statement = Statement {
         name: sid.map_or_else(|| number.to_string(), str::to_owned),
         deny,
         users,
@@ -160,19 +173,25 @@ fn statement(value: &Value, number: usize, bucket: Option<&str>) -> Parsed<State
         resources: texts(resources, |text| resource(text, bucket))?,
         except_resources,
         conditions: fields.get("Condition").map_or(Ok(Vec::new()), conditions)?,
-    })
+    };
+    policy_checks::check(&statement, bucket.is_some())?;
+    Ok(statement)
 }
 
-/// Takes a name, or the ARN of a user in any account.
+/// Takes a name, or the ARN of a user in any account. Patterns, accounts, roles and paths would match no user.
 fn user(text: &str) -> Parsed<String> {
     let name = match text.strip_prefix("arn:aws:iam::") {
         Some(arn) => arn
             .split_once(":user/")
             .map(|(_, name)| name)
-            .filter(|name| *name != EVERYONE),
+            .filter(|name| !name.contains('/')),
+        None if text == EVERYONE => return Ok(text.to_owned()),
+        None if text.len() == 12 && text.bytes().all(|it| it.is_ascii_digit()) => None,
         None => Some(text),
     };
-    let name = name.filter(|name| !name.is_empty()).map(str::to_owned);
+    let is_name =
+        |name: &&str| !name.is_empty() && name.trim() == *name && !name.contains(['*', '?', ':']);
+    let name = name.filter(is_name).map(str::to_owned);
     name.ok_or_else(|| {
         format!("{text:?} is no principal: use *, a user name or arn:aws:iam:::user/NAME")
     })
@@ -224,7 +243,8 @@ fn conditions(value: &Value) -> Parsed<Vec<Condition>> {
     for (operator, tests) in object(value, &operators)? {
         for (key, values) in tests
             .as_object()
-            .ok_or_else(|| format!("{operator} must be an object"))?
+            .filter(|tests| !tests.is_empty())
+            .ok_or_else(|| format!("{operator} must be an object with a condition key"))?
         {
             let key = match (&*key.to_ascii_lowercase(), operator.ends_with("IpAddress")) {
                 ("aws:sourceip", true) => ConditionKey::SourceIp,
@@ -239,6 +259,11 @@ fn conditions(value: &Value) -> Parsed<Vec<Condition>> {
             let value = |text: &str| match key {
                 ConditionKey::SourceIp if network(text).is_none() => {
                     Err(format!("{text:?} is no address or network"))
+                }
+                ConditionKey::SourceIp
+                    if network(text).is_some_and(|it| it.addr().to_canonical() != it.addr()) =>
+                {
+                    Err(format!("{text:?} matches no caller: write it as IPv4"))
                 }
                 _ => pattern(text),
             };
@@ -268,9 +293,29 @@ mod tests {
         };
         assert!(parse(&document(""), Some("b")).is_ok() && parse(&document(""), None).is_err());
         for more in [
+            r#""Action": "s3:*Tagging", "Sid": "a\":\\""#,
+            r#""Action": "s3:ListBucket", "Resource": "*", "Condition": {"StringLike": {"s3:prefix": "a/*"}}"#,
+        ] {
+            assert_ne!(document(more), document(""));
+            assert!(parse(&document(more), Some("b")).is_ok(), "{more}");
+        }
+        let twice = document("").replace(r#""Deny""#, r#""Deny","Effect":"Allow""#);
+        assert!(parse(&twice, Some("b")).is_err());
+        for more in [
             r#""NotPrincipal": "*""#,
             r#""Principal": {"AWS": "arn:aws:iam::1:root"}"#,
-            r#""Action": "s3:GetObjectTagging""#,
+            r#""Principal": {"AWS": "guest-*"}"#,
+            r#""Principal": {"AWS": "123456789012"}"#,
+            r#""Principal": {"AWS": "arn:aws:sts::1:assumed-role/a/b"}"#,
+            r#""Action": ["s3:GetObject", "s3:DeleteObjects"]"#,
+            r#""Action": "s3:Remove*""#,
+            r#""Action": "s3:ListBucket""#,
+            r#""Action": "s3:GetObject", "Resource": "arn:aws:s3:::b""#,
+            r#""Action": "s3:GetObject", "Resource": "arn:aws:s3:::b/""#,
+            r#""Resource": "arn:aws:s3:::b/.snapshot/*""#,
+            r#""Condition": {"StringLike": {"s3:prefix": "a/*"}}"#,
+            r#""Condition": {"IpAddress": {}}"#,
+            r#""Condition": {"IpAddress": {"aws:SourceIp": "::ffff:10.0.0.1"}}"#,
             r#""Resource": "arn:aws:s3:::bb/*""#,
             r#""Resource": "arn:aws:s3:::b/${aws:userid}""#,
             r#""Condition": {"Bool": {"aws:SecureTransport": "false"}}"#,

@@ -3,12 +3,13 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use ozone_proto::namespace::DirRef;
+use ozone_proto::namespace::{DirRef, InodeRow};
+use prost::Message;
 
-use super::{Listing, Principal};
+use super::{Filter, Principal};
 use crate::error::Result;
 use crate::namespace;
-use crate::rows::{Row, Rows};
+use crate::rows::{Row, Rows, decode};
 use crate::tables::{self, Table};
 
 /// Remembers the first few names that the check of a request resolves, because its read resolves them again.
@@ -65,17 +66,17 @@ impl Rows for Remembered<'_> {
     }
 }
 
-/// Hides the entries of the directories into which a listing must not descend.
+/// Hides the entries of the directories into which a listing must not descend, and the tags that a policy denies.
 pub(crate) struct Visible<'a> {
     rows: &'a dyn Rows,
     /// `None` hides nothing.
-    filter: Option<(&'a Principal, Listing)>,
+    filter: Option<(&'a Principal, Filter)>,
     /// By directory id.
     decided: RefCell<HashMap<u64, bool>>,
 }
 
 impl<'a> Visible<'a> {
-    pub(crate) fn new(rows: &'a dyn Rows, filter: Option<(&'a Principal, Listing)>) -> Self {
+    pub(crate) fn new(rows: &'a dyn Rows, filter: Option<(&'a Principal, Filter)>) -> Self {
         Self {
             rows,
             filter,
@@ -83,21 +84,47 @@ impl<'a> Visible<'a> {
         }
     }
 
+    fn redact(&self, table: Table, value: &mut Vec<u8>) -> Result<()> {
+        if self
+            .filter
+            .as_ref()
+            .is_some_and(|(_, filter)| filter.hides_tags)
+            && [tables::FILE, tables::DIRECTORY, tables::KEY, tables::INODE].contains(&table)
+        {
+            let mut row: InodeRow = decode(table, value)?;
+            row.tags.clear();
+            *value = row.encode_to_vec();
+        }
+        Ok(())
+    }
+
+    fn redact_all(&self, table: Table, mut rows: Vec<Row>) -> Result<Vec<Row>> {
+        for (_, value) in &mut rows {
+            self.redact(table, value)?;
+        }
+        Ok(rows)
+    }
+
     fn hides(&self, table: Table, prefix: &[u8]) -> Result<bool> {
-        let Some((principal, listing)) = &self.filter else {
+        let Some((
+            principal,
+            Filter {
+                start: Some(start), ..
+            },
+        )) = &self.filter
+        else {
             return Ok(false);
         };
         let entries = tables::parse_child_key(prefix)
             .filter(|_| table == tables::FILE || table == tables::DIRECTORY);
-        let Some(entries) = entries.filter(|entries| !listing.start.contains(&entries.parent))
-        else {
+        let Some(entries) = entries.filter(|entries| !start.contains(&entries.parent)) else {
             return Ok(false);
         };
         if let Some(hidden) = self.decided.borrow().get(&entries.parent) {
             return Ok(*hidden);
         }
         let dir = DirRef {
-            volume_id: listing.start.first().copied().unwrap_or_default(),
+            volume_id: start.first().copied().unwrap_or_default(),
             bucket_id: entries.bucket,
             parent_id: entries.parent,
             snapshot: 0,
@@ -110,7 +137,11 @@ impl<'a> Visible<'a> {
 
 impl Rows for Visible<'_> {
     fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.rows.get_raw(table, key)
+        let mut found = self.rows.get_raw(table, key)?;
+        if let Some(value) = &mut found {
+            self.redact(table, value)?;
+        }
+        Ok(found)
     }
 
     fn scan(
@@ -120,14 +151,14 @@ impl Rows for Visible<'_> {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
-        match self.hides(table, prefix)? {
-            true => Ok(Vec::new()),
-            false => self.rows.scan(table, prefix, after, limit),
+        if self.hides(table, prefix)? {
+            return Ok(Vec::new());
         }
+        self.redact_all(table, self.rows.scan(table, prefix, after, limit)?)
     }
 
     fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
-        self.rows.scan_back(table, prefix, at, limit)
+        self.redact_all(table, self.rows.scan_back(table, prefix, at, limit)?)
     }
 
     fn snapshot(&self) -> u64 {

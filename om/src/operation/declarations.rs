@@ -66,9 +66,10 @@ pub(crate) enum Access<'a> {
         volume: &'a str,
         action: &'static str,
     },
-    /// The user with this S3 access id, or an S3 administrator.
+    /// The user with this name, an administrator, or an S3 administrator if that user is an ordinary one.
     SecretOwner(&'a str),
-    S3Admin,
+    /// An administrator without a delegation token: the request reveals the S3 secret of any user.
+    AllSecrets,
     /// An administrator of the cluster.
     Admin,
     /// No client: only the OM itself proposes the command.

@@ -11,7 +11,7 @@ use super::volume_create::container_inode;
 use crate::access::new_objects;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
-use crate::layout::{ACL_LAYOUT, GDPR_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
+use crate::layout::{ACCESS_LAYOUT, ACL_LAYOUT, GDPR_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
 use crate::namespace::{self, ROW_VERSION, Slot};
 use crate::operation::{
     Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
@@ -63,6 +63,9 @@ impl WriteOperation for CreateBucketRequest {
     }
 
     fn since_layout(&self) -> u32 {
+        if self.bucket_info.exact_acl() {
+            return ACCESS_LAYOUT;
+        }
         match self.bucket_info.metadata.contains(&gdpr_flag()) {
             true => GDPR_LAYOUT,
             false => new_objects::since_layout(&self.bucket_info.acls),
@@ -126,6 +129,9 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
     let parent = volume.inode.clone().unwrap_or_default();
     let mut row = create(apply, volume, new)?;
     new_objects::init_container(apply, &mut row, &parent, &info.acls)?;
+    if info.exact_acl() {
+        new_objects::set_exact(apply, &mut row, &new_objects::entries(&info.acls))?;
+    }
     let slot = Slot::Bucket {
         volume: info.volume_name.clone(),
         bucket: info.bucket_name.clone(),

@@ -15,6 +15,7 @@ use crate::operation::{
     Access, LeaseEffects, Operation, Prepare, ReadOperation, Right, RowBound, Space, Target,
     Visitor, WriteOperation,
 };
+use crate::replica::Replica;
 use crate::rows::Rows;
 
 impl Operation for SetBucketPolicyRequest {
@@ -54,14 +55,11 @@ impl WriteOperation for SetBucketPolicyRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let parse = || policy_document::parse(&self.document, Some(&self.bucket_name));
         self.policy = (!self.document.is_empty()).then(parse).transpose()?;
-        let denies = self
-            .policy
-            .iter()
-            .flat_map(|it| &it.statements)
-            .any(|statement| statement.deny);
-        if denies && !ctx.leader.admins.enforces_acls {
-            let message = format!("a Deny would not be enforced: set {ACL_KEY} to true on the OMs");
-            return Err(OmError::refused(Status::MalformedPolicy, message));
+        let statements = self.policy.as_ref().map_or(&[][..], |it| &it.statements);
+        for statement in statements {
+            if statement.deny {
+                check_denial(&statement.users, ctx.leader).await?;
+            }
         }
         Ok(())
     }
@@ -77,6 +75,26 @@ impl WriteOperation for SetBucketPolicyRequest {
         rules::store(apply, bucket, rules)?;
         Ok(SetBucketPolicyResponse {})
     }
+}
+
+/// Refuses a Deny that would not bind the users that it names.
+async fn check_denial(users: &[String], replica: &Replica) -> Result<()> {
+    let refuse = |message: String| Err(OmError::refused(Status::MalformedPolicy, message));
+    if !replica.admins.enforces_acls {
+        return refuse(format!(
+            "a Deny would not be enforced: set {ACL_KEY} to true on the OMs"
+        ));
+    }
+    for user in users {
+        let account = replica.users.find(user).await?;
+        let groups = account.as_ref().map_or(&[][..], |it| &it.groups);
+        if replica.admins.is_admin_with(user, groups) {
+            return refuse(format!(
+                "a Deny does not bind the administrator {user}: give it a key with a session policy"
+            ));
+        }
+    }
+    Ok(())
 }
 
 impl Operation for GetBucketPolicyRequest {

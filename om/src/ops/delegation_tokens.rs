@@ -63,7 +63,7 @@ fn find(rows: &impl Rows, id: u64, now_ms: i64) -> Result<DelegationToken> {
 /// outlast the token.
 pub(crate) async fn admit(leader: &Leader, holder: &Subject, request: &OmRequest) -> Result<()> {
     let access = request.body.as_ref().map(Operation::access);
-    if let Some(Access::OwnCredentials | Access::SecretOwner(_) | Access::S3Admin) = access {
+    if let Some(Access::OwnCredentials | Access::SecretOwner(_) | Access::AllSecrets) = access {
         let message = "Delegation tokens and S3 secrets are issued and renewed only with kerberos or a client \
                        certificate, not with a delegation token: unset HADOOP_TOKEN_FILE_LOCATION";
         return Err(refused(message.to_owned()));

@@ -16,7 +16,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::file_id::FileId;
 use crate::file_map::{self, Change};
 use crate::key_path;
-use crate::layout::{FIRST_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
+use crate::layout::{ACCESS_LAYOUT, FIRST_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
 use crate::namespace;
 use crate::operation::{
     Access, ContentAccess, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
@@ -159,10 +159,17 @@ pub fn put(
     let inherit = |row: &mut InodeRow| {
         new_objects::inherit(apply, row, (&dir, &key), args.mode.unwrap_or(0o777))
     };
+    let is_exact = args.exact_acl() && apply.command.layout >= ACCESS_LAYOUT;
     match old
         .as_ref()
         .filter(|old| principal.is_none_or(|principal| principal.may_write(&old.row)))
     {
+        Some(old) if is_exact && apply.command.private => {
+            if old.row.owner != row.owner {
+                new_objects::check_takeover(apply, args)?;
+            }
+            inherit(&mut row)?;
+        }
         Some(old) => {
             let keeps_owner =
                 principal.is_some() || old.row.owner == row.owner || apply.command.caller.is_root();
@@ -171,7 +178,11 @@ pub fn put(
         }
         None => inherit(&mut row)?,
     }
-    new_objects::add_requested(&mut row, &requested)?;
+    if is_exact {
+        new_objects::set_exact(apply, &mut row, &requested)?;
+    } else {
+        new_objects::add_requested(&mut row, &requested)?;
+    }
     let overwritten = old
         .as_ref()
         .filter(|_| apply.command.layout >= OWNER_LAYOUT);

@@ -63,7 +63,7 @@ impl WriteOperation for CopyKeyRequest {
     }
 
     fn since_layout(&self) -> u32 {
-        new_objects::since_layout(&self.key_args.acls)
+        new_objects::key_layout(&self.key_args)
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
@@ -98,9 +98,11 @@ pub fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyR
             etag: None,
         });
     }
-    let etag = match is_same(from, to, apply)? {
-        true => update_metadata(request, source, apply)?,
-        false => copy(request, (file, &source.row), apply)?,
+    // With its own ACL, the copy is a new key like any other.
+    let etag = if is_same(from, to, apply)? && !to.exact_acl() {
+        update_metadata(request, source, apply)?
+    } else {
+        copy(request, (file, &source.row), apply)?
     };
     Ok(CopyKeyResponse {
         modification_time,
@@ -156,6 +158,9 @@ fn update_metadata(
     let mut row = found.row;
     let source = row.clone();
     attributes(request, &source, &mut row);
+    if row.tags != source.tags {
+        new_objects::check_tagging(apply, &request.key_args)?;
+    }
     etag::bind(&mut row);
     row.mtime_ns = apply.time_ns;
     row.ctime_ns = apply.time_ns;
@@ -173,6 +178,10 @@ fn copy(
     let root = namespace::bucket_root(&bucket);
     let path = key_path::split(&root, &args.key_name)?;
     check_path(apply, &root, &path)?;
+    if !request.replace_tags() && !source.tags.is_empty() {
+        new_objects::check_tag_source(apply, &request.source)?;
+        new_objects::check_tagging(apply, args)?;
+    }
     let mut new = new_inode(args, &bucket, apply)?;
     // Shared blocks keep their replication.
     new.replication = source.replication;

@@ -120,6 +120,9 @@ pub(super) fn replication_of(
 
 /// Builds the inode of a new key, without content.
 pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> Result<InodeRow> {
+    if !args.tags.is_empty() {
+        new_objects::check_tagging(apply, args)?;
+    }
     let replication = replication_of(args, bucket, apply)?;
     Ok(InodeRow {
         object_id: apply.next_id()?,

@@ -52,7 +52,7 @@ impl WriteOperation for PutKeyRequest {
     }
 
     fn since_layout(&self) -> u32 {
-        new_objects::since_layout(&self.key_args.acls)
+        new_objects::key_layout(&self.key_args)
     }
 
     fn needs_early_check(&self) -> bool {
@@ -129,6 +129,9 @@ fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()>
     created.row.implied = false;
     created.row.metadata = args.metadata.clone();
     created.row.metadata.retain(|pair| pair.key != etag::KEY);
+    if created.row.tags != args.tags {
+        new_objects::check_tagging(apply, args)?;
+    }
     created.row.tags = args.tags.clone();
     apply.store(&created.slot, &created.row)
 }

@@ -46,7 +46,7 @@ pub mod purge;
 mod read_dir;
 pub mod rename;
 mod reserve_upload;
-mod s3_keys;
+pub(crate) mod s3_keys;
 pub mod s3_secret;
 mod secret_key;
 pub mod session;

@@ -60,6 +60,7 @@ pub fn initiate(
         inode: Some(inode),
         volume: bucket.volume.clone(),
         bucket: bucket.name.clone(),
+        exact_acl: args.exact_acl(),
     };
     let key = tables::multipart_key(&bucket.volume, &bucket.name, &args.key_name, &id);
     apply.put(tables::MULTIPART_INFO, &key, &row);
@@ -246,6 +247,10 @@ pub fn complete(
     }
     let row = with_content(args, new, (size, extents), &upload.root, apply)?;
     let hash = etag::of(&row);
+    let args = &KeyArgs {
+        exact_acl: Some(upload.row.exact_acl),
+        ..args.clone()
+    };
     put(args, &upload.root, &path, row, apply)?;
     end(&upload, apply)?;
     Ok(completed(args, hash))

@@ -48,7 +48,7 @@ impl WriteOperation for MultipartInfoInitiateRequest {
     }
 
     fn since_layout(&self) -> u32 {
-        new_objects::since_layout(&self.key_args.acls)
+        new_objects::key_layout(&self.key_args)
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {

@@ -25,6 +25,18 @@ const MAX_KEYS: usize = 100;
 const LIFETIMES: std::ops::RangeInclusive<u32> = 1..=12 * 3600;
 /// Expired keys that each new temporary key removes.
 const EXPIRED_PER_KEY: usize = 8;
+/// The prefixes of generated access ids, and the number of random bytes that follow in hexadecimal.
+const PERMANENT: &str = "OZAK";
+const TEMPORARY: &str = "OZTK";
+const ID_BYTES: usize = 10;
+
+/// Returns whether the access id is that of a further or temporary key, and not the name of a user.
+pub(crate) fn is_generated(access_id: &str) -> bool {
+    let mut digits = [PERMANENT, TEMPORARY]
+        .into_iter()
+        .filter_map(|prefix| access_id.strip_prefix(prefix));
+    digits.any(|digits| digits.len() == 2 * ID_BYTES)
+}
 
 impl Operation for CreateS3KeyRequest {
     type Reply = CreateS3KeyResponse;
@@ -69,9 +81,9 @@ impl WriteOperation for CreateS3KeyRequest {
         let (rng, is_temporary) = (&*ctx.leader.rng, self.lifetime_seconds.is_some());
         let parse = |document: &String| policy_document::parse(document, None);
         self.policy = self.document.take().as_ref().map(parse).transpose()?;
-        let kind = if is_temporary { "OZTK" } else { "OZAK" };
+        let kind = if is_temporary { TEMPORARY } else { PERMANENT };
         self.key = Some(S3Key {
-            access_id: format!("{kind}{}", random_hex::<10>(rng).to_uppercase()),
+            access_id: format!("{kind}{}", random_hex::<ID_BYTES>(rng).to_uppercase()),
             secret: Some(random_hex::<32>(rng)),
             session_token: is_temporary.then(|| random_hex::<32>(rng)),
             ..Default::default()

@@ -112,7 +112,7 @@ impl Operation for LookupS3SecretRequest {
     type Reply = LookupS3SecretResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::S3Admin
+        Access::AllSecrets
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -207,13 +207,7 @@ pub fn revoke(
 /// The secret of an access id, if it has one.
 pub fn lookup(request: &LookupS3SecretRequest, rows: &impl Rows) -> Result<LookupS3SecretResponse> {
     let row = match find(rows, &request.access_id)? {
-        Some(row)
-            if row.parent.is_empty()
-                || find(rows, &row.parent)?
-                    .is_some_and(|parent| parent.secret == row.parent_secret) =>
-        {
-            row
-        }
+        Some(row) if has_valid_parent(rows, &row)? => row,
         _ => return Ok(LookupS3SecretResponse::default()),
     };
     Ok(LookupS3SecretResponse {
@@ -225,6 +219,22 @@ pub fn lookup(request: &LookupS3SecretRequest, rows: &impl Rows) -> Result<Looku
             .policy
             .map(|policy| prost::Message::encode_to_vec(&policy).into()),
     })
+}
+
+/// A temporary key needs the key that has obtained it, with the same secret and user. Earlier releases issued keys of
+/// `ann` to `ann@example.org`.
+fn has_valid_parent(rows: &impl Rows, key: &S3SecretRow) -> Result<bool> {
+    if key.parent.is_empty() {
+        return Ok(true);
+    }
+    Ok(find(rows, &key.parent)?.is_some_and(|parent| {
+        let user = if parent.user.is_empty() {
+            &key.parent
+        } else {
+            &parent.user
+        };
+        parent.secret == key.parent_secret && *user == key.user
+    }))
 }
 
 pub(super) fn find(rows: &impl Rows, id: &str) -> Result<Option<S3SecretRow>> {

@@ -9,7 +9,7 @@ use ozone_proto::om::om_request::Body;
 use super::Runner;
 use crate::access::{Principal, new_objects};
 use crate::error::Result;
-use crate::layout::ACL_LAYOUT;
+use crate::layout::ACCESS_LAYOUT;
 use crate::operation::{Kind, Operation, WriteOperation};
 use crate::ops;
 use crate::store::View;
@@ -26,8 +26,8 @@ pub(super) fn wants_delegations(request: &mut OmRequest) -> bool {
 }
 
 impl Runner {
-    /// An anonymous caller or a lent key must not be able to fill the log, and apply checks nothing under a layout
-    /// without ACLs.
+    /// An anonymous caller or a lent key must not be able to fill the log, and apply checks less under an older
+    /// layout.
     pub(super) fn needs_early_check(&self, principal: &Principal, body: &Body) -> bool {
         match ops::kind(body) {
             Kind::Read => body.content_access().is_some_and(|it| it.writes()),
@@ -36,7 +36,7 @@ impl Runner {
                 body.needs_early_check()
                     || principal.is_anonymous()
                     || principal.has_session_policy()
-                    || self.leader.common_layout() < ACL_LAYOUT
+                    || self.leader.common_layout() < ACCESS_LAYOUT
             }
         }
     }

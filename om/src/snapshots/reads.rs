@@ -100,14 +100,13 @@ pub(crate) async fn serve(
             let checkpoint = state.checkpoints.open(&row)?;
             // The snapshot's own bucket: a link may have pointed elsewhere at that time.
             let names = (&*row.volume, &*row.bucket);
-            let listing = check(&AsOf {
+            let filter = check(&AsOf {
                 snapshot: &checkpoint,
                 live: &live,
-            })?
-            .flatten();
+            })?;
             original.read_snapshot(
                 names,
-                &Visible::new(&checkpoint, principal.as_deref().zip(listing)),
+                &Visible::new(&checkpoint, principal.as_deref().zip(filter)),
             )
         })
         .await

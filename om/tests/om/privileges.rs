@@ -133,3 +133,32 @@ fn setting_the_same_uid_does_not_take_over_a_bucket() {
     let now = namespace::bucket(&*store, "vol", "bucket").unwrap();
     assert_eq!(now.owner, before.owner);
 }
+
+#[test]
+fn a_stored_temporary_key_is_void_if_another_user_has_obtained_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    for (parent, is_valid) in [("root", true), ("root@partner.example", false)] {
+        let access_id = format!("of-{parent}");
+        let secret = SetS3SecretRequest {
+            access_id: parent.to_owned(),
+            secret_key: "long enough".to_owned(),
+        };
+        let key = CreateS3KeyRequest {
+            user: "root".to_owned(),
+            parent: Some(parent.to_owned()),
+            lifetime_seconds: Some(900),
+            key: Some(S3Key {
+                access_id: access_id.clone(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        for body in [Body::SetS3SecretRequest(secret), Body::CreateS3Key(key)] {
+            assert_eq!(om.call(body).status(), Status::Ok);
+        }
+        let store = om.state.store().unwrap();
+        let found = ozone_om::ops::s3_secret::lookup(&LookupS3SecretRequest { access_id }, &*store);
+        assert_eq!(found.unwrap().secret_key.is_some(), is_valid, "{parent}");
+    }
+}

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use futures::future::OptionFuture;
 use ozone_common::audit::Event;
-use ozone_common::caller::{Caller, short_name};
+use ozone_common::caller::Caller;
 use ozone_common::http::json_response;
 use ozone_proto::monitor::StandingRequest;
 use parking_lot::Mutex;
@@ -79,7 +79,7 @@ async fn verify(app: &App, key: &Key) -> Result<Option<User>> {
     if !is_valid || found.expires_ms.is_some() || found.policy.is_some() {
         return Ok(None);
     }
-    let user = short_name(found.user.as_deref().unwrap_or(&key.access_key)).to_owned();
+    let user = found.user.unwrap_or_else(|| key.access_key.clone());
     let request = StandingRequest { user: user.clone() };
     let standing = within_deadline(
         app.recon

@@ -90,6 +90,11 @@ fn without_security_a_guest_only_reads_and_no_other_site_acts_for_a_user() {
         401
     );
 
+    let partner = sign_in(&guest, &cluster.create_key("root@partner.example"));
+    let session = json(&partner.send("GET", "session", ""));
+    assert_eq!(session["user"], "root@partner.example");
+    assert_eq!(session["administrator"], false);
+
     let key = cluster.create_key("root");
     let wrong = json!({ "accessKey": key[0], "secret": "wrong" }).to_string();
     assert_eq!(

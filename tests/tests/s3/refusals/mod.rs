@@ -143,6 +143,11 @@ fn unsupported_headers_are_refused_without_side_effects() {
     let copy = ("x-amz-copy-source", "/unsupported/key");
     for header in [
         ("x-amz-write-offset-bytes", "4"),
+        ("x-amz-future-restriction", "on"),
+        ("x-amz-copy-source-range", "bytes=0-1"),
+        ("if-unmodified-since", "Thu, 01 Jan 2026 00:00:00 GMT"),
+        ("if-match", ""),
+        ("content-range", "bytes 1-3/4"),
         ("x-amz-website-redirect-location", "/elsewhere"),
         ("x-amz-checksum-md5", "XUFAKrxLKna5cZ2REBfFkg=="),
         ("x-amz-checksum-xxhash64", "AAAAAAAAAAA="),
@@ -184,6 +189,7 @@ fn a_delete_with_an_unsupported_precondition_deletes_nothing() {
     store.put("/deletions/key", b"then");
     for header in [
         ("x-amz-if-match-size", "4"),
+        ("if-none-match", "*"),
         (
             "x-amz-if-match-last-modified-time",
             "Thu, 01 Jan 2026 00:00:00 GMT",

@@ -1,0 +1,69 @@
+//! The actions that a policy may name, in lower case and without `s3:`. They come from AWS's Service Authorization
+//! Reference. The gateway refuses the operations that it does not implement, so a Deny of their actions holds too.
+
+const ON_KEYS: &str = "\
+    abortmultipartupload bypassgovernanceretention deleteobject deleteobjecttagging deleteobjectversion \
+    deleteobjectversiontagging getobject getobjectacl getobjectattributes getobjectlegalhold getobjectretention \
+    getobjecttagging getobjecttorrent getobjectversion getobjectversionacl getobjectversionattributes \
+    getobjectversionforreplication getobjectversiontagging getobjectversiontorrent initiatereplication \
+    listmultipartuploadparts objectowneroverridetobucketowner putobject putobjectacl putobjectlegalhold \
+    putobjectretention putobjecttagging putobjectversionacl putobjectversiontagging replicatedelete replicateobject \
+    replicatetags restoreobject";
+const ON_BUCKETS: &str = "\
+    createbucket deletebucket deletebucketpolicy deletebucketwebsite getaccelerateconfiguration \
+    getanalyticsconfiguration getbucketacl getbucketcors getbucketlocation getbucketlogging getbucketnotification \
+    getbucketobjectlockconfiguration getbucketownershipcontrols getbucketpolicy getbucketpolicystatus \
+    getbucketpublicaccessblock getbucketrequestpayment getbuckettagging getbucketversioning getbucketwebsite \
+    getencryptionconfiguration getintelligenttieringconfiguration getinventoryconfiguration \
+    getlifecycleconfiguration getmetricsconfiguration getreplicationconfiguration listbucket \
+    listbucketmultipartuploads listbucketversions putaccelerateconfiguration putanalyticsconfiguration putbucketacl \
+    putbucketcors putbucketlogging putbucketnotification putbucketobjectlockconfiguration putbucketownershipcontrols \
+    putbucketpolicy putbucketpublicaccessblock putbucketrequestpayment putbuckettagging putbucketversioning \
+    putbucketwebsite putencryptionconfiguration putintelligenttieringconfiguration putinventoryconfiguration \
+    putlifecycleconfiguration putmetricsconfiguration putreplicationconfiguration";
+
+pub(super) const READ_TAGS: &str = "getobjecttagging";
+pub(super) const WRITE_TAGS: &str = "putobjecttagging";
+
+/// The kind of resource to which an action applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Account,
+    Bucket,
+    Key,
+}
+
+pub(super) fn all() -> impl Iterator<Item = (&'static str, Scope)> {
+    let lists = [
+        ("listallmybuckets", Scope::Account),
+        (ON_BUCKETS, Scope::Bucket),
+        (ON_KEYS, Scope::Key),
+    ];
+    lists
+        .into_iter()
+        .flat_map(|(names, scope)| names.split(' ').map(move |name| (name, scope)))
+}
+
+/// Returns the action that takes the place of `action` in a request that names a version.
+pub(super) fn of_version(action: &str) -> &str {
+    match action {
+        "getobject" => "getobjectversion",
+        "deleteobject" => "deleteobjectversion",
+        "getobjectacl" => "getobjectversionacl",
+        "putobjectacl" => "putobjectversionacl",
+        READ_TAGS => "getobjectversiontagging",
+        WRITE_TAGS => "putobjectversiontagging",
+        "deleteobjecttagging" => "deleteobjectversiontagging",
+        other => other,
+    }
+}
+
+/// Returns whether only a policy can refuse the action. Clients ask for these constants before any other request.
+pub(super) fn needs_no_grant(action: &str) -> bool {
+    matches!(action, "getbucketlocation" | "getbucketversioning")
+}
+
+/// Returns whether requests for the action have the condition key `s3:prefix`.
+pub(super) fn has_prefix(action: &str) -> bool {
+    action.starts_with("listbucket")
+}

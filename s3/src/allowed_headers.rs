@@ -1,0 +1,79 @@
+//! The `x-amz-*` headers and the preconditions that each operation accepts. Any other one may be a restriction that no
+//! handler reads, and yields `NotImplemented`.
+
+use http::{HeaderMap, Method};
+use s3s::{S3ErrorCode, S3Result};
+
+use crate::error::error_with_message;
+
+/// The headers that all operations accept, after `x-amz-`. Each is either enforced wherever it has a meaning, or
+/// restricts nothing. A name that ends with a dash is a prefix.
+#[rustfmt::skip]
+const GENERAL: &[&str] = &[
+    // Signature and transfer.
+    "content-sha256", "date", "decoded-content-length", "security-token", "te", "trailer", "checksum-",
+    // Attributes, which clients repeat in the later requests of an upload.
+    "meta-", "metadata-directive", "storage-class", "tagging", "tagging-directive",
+    // Remarks of clients and proxies.
+    "api-version", "cf-id", "optional-object-attributes", "sdk-", "user-agent",
+    // Consent to something that no bucket demands.
+    "bypass-governance-retention", "mfa", "request-payer",
+];
+const WITH_ACL: &[&str] = &[
+    "CreateBucket",
+    "PutBucketAcl",
+    "PutObject",
+    "PutObjectAcl",
+    "CopyObject",
+    "CreateMultipartUpload",
+];
+const COPIES: &[&str] = &["CopyObject", "UploadPartCopy"];
+const PUBLISHING: &[&str] = &["PutObject", "CopyObject", "CompleteMultipartUpload"];
+
+/// Rejects a header that `operation` would ignore.
+pub(crate) fn check(operation: &str, method: &Method, headers: &HeaderMap) -> S3Result<()> {
+    for (name, value) in headers {
+        let is_allowed = match name.as_str().strip_prefix("x-amz-") {
+            Some(name) => allows_extension(operation, name, method.is_safe()),
+            // A read that ignores a precondition changes nothing, and caches send them with any GET.
+            None => method.is_safe() || allows_on_write(operation, name.as_str(), value.is_empty()),
+        };
+        if !is_allowed {
+            let empty = if value.is_empty() { "empty " } else { "" };
+            let message = format!("{operation} with the {empty}header {name} is not implemented");
+            return Err(error_with_message(S3ErrorCode::NotImplemented, message));
+        }
+    }
+    Ok(())
+}
+
+fn allows_extension(operation: &str, name: &str, is_read: bool) -> bool {
+    match name {
+        "acl" | "grant-full-control" | "grant-read" | "grant-read-acp" | "grant-write"
+        | "grant-write-acp" => is_read || WITH_ACL.contains(&operation),
+        "copy-source"
+        | "copy-source-if-match"
+        | "copy-source-if-none-match"
+        | "copy-source-if-modified-since"
+        | "copy-source-if-unmodified-since"
+        | "source-expected-bucket-owner" => COPIES.contains(&operation),
+        "copy-source-range" => operation == "UploadPartCopy",
+        "expected-bucket-owner" => operation != "CreateBucket",
+        "bucket-object-lock-enabled" | "object-ownership" => operation == "CreateBucket",
+        "confirm-remove-self-bucket-access" => operation == "PutBucketPolicy",
+        "mp-object-size" => operation == "CompleteMultipartUpload",
+        _ => GENERAL
+            .iter()
+            .any(|known| name == *known || (known.ends_with('-') && name.starts_with(known))),
+    }
+}
+
+/// `s3s` takes an empty precondition for none.
+fn allows_on_write(operation: &str, name: &str, is_empty: bool) -> bool {
+    match name {
+        "if-match" => !is_empty && (PUBLISHING.contains(&operation) || operation == "DeleteObject"),
+        "if-none-match" => !is_empty && PUBLISHING.contains(&operation),
+        "content-range" => false,
+        _ => !name.starts_with("if-"),
+    }
+}

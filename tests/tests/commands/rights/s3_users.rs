@@ -1,0 +1,70 @@
+//! Users and their restrictions are the same in S3 as in the shell.
+
+use ozone_tests::ClusterOptions;
+
+use super::{ADMIN, Login, MEMBER, OTHER, OWNER, Secure, value_of};
+
+#[test]
+fn neither_a_similar_name_nor_an_s3_administrator_gets_the_rights_of_root() {
+    let mut options = ClusterOptions::with_fso_buckets();
+    options
+        .sets
+        .push("ozone.s3.administrators=keeper,deputy".into());
+    options
+        .sets
+        .push(format!("ozone.administrators.groups={OTHER}"));
+    let secure = Secure::start_with(options, Login::Certificate);
+    let owner = secure.s3(OWNER);
+    for path in ["/own", "/own/key"] {
+        assert_eq!(owner.call("PUT", path, b"").status, 200);
+    }
+    for user in [ADMIN, OWNER] {
+        let partner = secure.s3(&format!("{user}@partner.example"));
+        assert_eq!(partner.call("GET", "/own/key", b"").status, 403, "{user}");
+        assert_eq!(partner.call("GET", "/", b"").element("ID"), partner.id);
+    }
+    for verb in [
+        "getsecret",
+        "setsecret -s long-enough",
+        "createkey",
+        "revokesecret -y",
+    ] {
+        for (user, expected) in [
+            (ADMIN, false),
+            (OTHER, false),
+            ("deputy", false),
+            ("keeper", true),
+            ("ann", true),
+        ] {
+            let line = format!("s3 {verb} -u {user}");
+            assert_eq!(secure.may("keeper", &line), expected, "{line}");
+        }
+    }
+    let id = value_of(&secure.ok(ADMIN, "s3 createkey"), "awsAccessKey");
+    assert!(!secure.may("keeper", &format!("s3 setsecret -s long-enough -u {id}")));
+}
+
+#[test]
+fn private_acls_and_denied_tags_hold_in_the_shell() {
+    let secure = Secure::start();
+    let owner = secure.s3(OWNER);
+    let put = |path, headers: &[(&str, &str)]| {
+        let response = owner.call_with_headers(("PUT", path, &[]), headers, b"");
+        assert_eq!(response.status, 200, "{}", response.text);
+    };
+    put("/closed", &[("x-amz-acl", "private")]);
+    assert!(!secure.may(MEMBER, "sh key list s3v/closed"));
+    put("/team", &[]);
+    secure.ok(OWNER, "sh bucket addacl -a world::r[DEFAULT] s3v/team");
+    put("/team/private", &[("x-amz-acl", "private")]);
+    assert!(!secure.may(MEMBER, "sh key cat s3v/team/private"));
+
+    put("/team/key", &[("x-amz-tagging", "kind=classified")]);
+    let lines = ["sh key info s3v/team/key", "sh key list s3v/team"];
+    let shows_tags = |line| secure.ok(MEMBER, line).contains("classified");
+    assert!(shows_tags(lines[0]));
+    let policy = br#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"s3:*Tagging","Resource":"arn:aws:s3:::team/k*"}}"#;
+    let response = owner.call_with_query("PUT", ("/team", &[("policy", "")]), policy);
+    assert_eq!(response.status, 204, "{}", response.text);
+    assert_eq!(lines.map(shows_tags), [false; 2]);
+}
