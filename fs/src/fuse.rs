@@ -334,10 +334,10 @@ impl Filesystem for Fuse {
         data: &[u8],
         write_flags: WriteFlags,
         flags: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let write = write::decode(fh, offset, data, write_flags, flags);
+        let write = write::decode(fh, offset, data, write_flags, flags, owner);
         self.write_file(req, (ino, write), data, reply);
     }
 

@@ -5,8 +5,11 @@ use std::collections::HashSet;
 use std::fs;
 
 /// Whether a mount namespace that is visible in `/proc` has a mount inside the filesystem `device` (`major:minor`).
-/// True if `/proc` cannot be listed. Blocks.
+/// True if `/proc` cannot be listed, or may lack a user of the mount. Blocks.
 pub(crate) fn exist(device: &str) -> bool {
+    if !crate::processes::are_all_visible() {
+        return true;
+    }
     let Ok(entries) = fs::read_dir("/proc") else {
         return true;
     };

@@ -28,6 +28,7 @@ mod name_cache;
 mod objects;
 mod options;
 mod passthrough;
+mod processes;
 pub mod profile;
 mod quotas;
 mod snapshot_inodes;

@@ -202,6 +202,8 @@ pub(crate) struct Objects {
     next: AtomicU64,
     /// Unpublished uploads, by bucket id and path.
     uploads: DashMap<(u64, String), Arc<ObjectWriter>>,
+    /// The write handles, by inode number.
+    writers: DashMap<u64, Vec<Arc<ObjectWriter>>>,
     /// Number of read handles, by object id.
     opens: DashMap<u64, u64>,
 }
@@ -303,6 +305,12 @@ impl Objects {
     /// Returns the number of the new handle.
     pub(crate) fn open(&self, handle: Handle) -> u64 {
         let number = OBJECT_HANDLES | self.next.fetch_add(1, Ordering::Relaxed);
+        if let Handle::Writing(writer) = &handle {
+            self.writers
+                .entry(writer.ino)
+                .or_default()
+                .push(writer.clone());
+        }
         self.handles.insert(number, Arc::new(handle));
         number
     }
@@ -315,17 +323,19 @@ impl Objects {
 
     /// Returns the uploads of all write handles of a file.
     pub(crate) fn writers(&self, ino: u64) -> Vec<Arc<ObjectWriter>> {
-        let writer = |handle: &Handle| match handle {
-            Handle::Writing(writer) if writer.ino == ino => Some(writer.clone()),
-            _ => None,
-        };
-        let all = self.handles.iter();
-        all.filter_map(|entry| writer(entry.value())).collect()
+        let found = self.writers.get(&ino);
+        found.map(|all| all.value().clone()).unwrap_or_default()
     }
 
     /// Removes a handle. Also returns the object id if this was the object's last read handle.
     pub(crate) fn close(&self, number: u64) -> Option<(Arc<Handle>, Option<u64>)> {
         let (_, handle) = self.handles.remove(&number)?;
+        if let Handle::Writing(writer) = &*handle {
+            self.writers.remove_if_mut(&writer.ino, |_, all| {
+                all.retain(|other| !Arc::ptr_eq(other, writer));
+                all.is_empty()
+            });
+        }
         let Handle::Reading(_, _, Some(id)) = &*handle else {
             return Some((handle, None));
         };

@@ -15,7 +15,7 @@ const BUCKET: u64 = 7;
 const CALLER: Caller = Caller {
     uid: 1,
     gid: 1,
-    pid: 1,
+    pid: None,
 };
 
 struct Fixture {

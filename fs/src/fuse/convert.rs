@@ -1,6 +1,7 @@
 //! Conversions between FUSE types and those of the filesystem.
 
 use std::ffi::OsStr;
+use std::num::NonZeroU32;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -25,7 +26,7 @@ pub(super) fn caller_of(req: &Request) -> Caller {
     Caller {
         uid: req.uid().unwrap_or(NO_ID),
         gid: req.gid().unwrap_or(NO_ID),
-        pid: req.pid(),
+        pid: NonZeroU32::new(req.pid()),
     }
 }
 

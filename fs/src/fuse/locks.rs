@@ -136,7 +136,7 @@ impl Fuse {
     ) {
         let (vfs, caller) = (self.vfs.clone(), caller_of(request));
         let work = async move {
-            let flushed = vfs.flush(&caller, open.handle).await;
+            let flushed = vfs.flush(&caller, open.handle, owner.0).await;
             flushed.and(vfs.close_locks(open, owner.0).await)
         };
         self.run(request, ("flush", open.ino), reply, work, done);

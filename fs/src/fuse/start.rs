@@ -16,6 +16,7 @@ use ozone_common::request;
 use tokio::runtime::Handle;
 
 use super::Fuse;
+use super::convert::caller_of;
 use super::reply::{self, Refuse};
 use crate::errno::Result;
 use crate::profile::Profiler;
@@ -39,7 +40,7 @@ impl Fuse {
     {
         // The future takes kilobytes. Boxing avoids copying it on each move.
         let work = Box::pin(work);
-        let (retries, thread) = (self.vfs.stale_retries.clone(), req.pid());
+        let (retries, thread) = (self.vfs.stale_retries.clone(), caller_of(req).pid);
         let task = async move {
             match work.await {
                 Ok(done) => respond(reply, done),

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use fuser::{FileHandle, OpenFlags, ReplyWrite, Request, WriteFlags};
+use fuser::{FileHandle, LockOwner, OpenFlags, ReplyWrite, Request, WriteFlags};
 
 use super::convert::caller_of;
 use super::{Fuse, reply};
@@ -15,6 +15,7 @@ pub(super) fn decode(
     data: &[u8],
     write_flags: WriteFlags,
     flags: OpenFlags,
+    owner: Option<LockOwner>,
 ) -> Write {
     Write {
         handle: fh.0,
@@ -25,6 +26,7 @@ pub(super) fn decode(
             && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE),
         durable: flags.0 & nix::libc::O_DSYNC != 0,
         unbuffered: flags.0 & nix::libc::O_DIRECT != 0,
+        lock_owner: owner.map(|owner| owner.0),
     }
 }
 

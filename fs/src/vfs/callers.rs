@@ -5,9 +5,10 @@ use std::future::Future;
 use dashmap::DashMap;
 use nix::errno::Errno;
 use ozone_client::{Client, ClientError, Namespace, Objects};
-use ozone_common::caller::{group_name, user_name};
+use ozone_common::caller::{group_name, groups_of, user_name};
 
 use crate::errno::{FsError, Result};
+use crate::processes::Process;
 use crate::vfs::{Caller, Vfs};
 
 /// Caches clients by uid and gid, and user names by uid.
@@ -118,22 +119,21 @@ async fn resolve_identity(caller: &Caller, gids: Vec<u32>) -> Option<ozone_commo
 }
 
 impl Caller {
-    /// Returns the supplementary groups of the process; empty if it has exited.
-    pub(crate) async fn groups(&self) -> Vec<u32> {
-        let status = tokio::fs::read_to_string(format!("/proc/{}/status", self.pid)).await;
-        status.map_or_else(|_| Vec::new(), |status| groups_of(&status))
+    /// Returns the supplementary groups of the process, or `None` if the mount cannot see it.
+    pub(crate) async fn process_groups(&self) -> Option<Vec<u32>> {
+        Some(Process::of(self.pid).await?.groups)
     }
-}
 
-/// Parses the supplementary groups in `/proc/<pid>/status`.
-fn groups_of(status: &str) -> Vec<u32> {
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("Groups:"))
-        .unwrap_or_default();
-    line.split_whitespace()
-        .filter_map(|gid| gid.parse().ok())
-        .collect()
+    /// Returns the supplementary groups of the process, or else those of its user in the user database.
+    pub(crate) async fn groups(&self) -> Vec<u32> {
+        if let Some(groups) = self.process_groups().await {
+            return groups;
+        }
+        let Self { uid, gid, .. } = *self;
+        // The lookups may block on a directory service.
+        let listed = tokio::task::spawn_blocking(move || groups_of(&user_name(uid), gid));
+        listed.await.unwrap_or_default()
+    }
 }
 
 impl Vfs {
@@ -165,19 +165,5 @@ impl Vfs {
             Some(namespace) => Ok(call(namespace).await?),
             None => Err(error),
         }
-    }
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn groups_come_from_the_process() {
-        let status = "Name:\tcat\nUid:\t5\t5\t5\t5\nGroups:\t4 24 1000 \nVmPeak:\t1 kB\n";
-        assert_eq!(groups_of(status), [4, 24, 1000]);
-        assert_eq!(groups_of("Name:\tcat\nGroups:\t \n"), [0u32; 0]);
-        assert_eq!(groups_of(""), [0u32; 0]);
     }
 }

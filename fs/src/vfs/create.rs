@@ -178,8 +178,16 @@ impl Vfs {
     ) -> Result<Opened> {
         let (wanted, row) = (wanted_access(flags), inode.with_row(Clone::clone));
         self.authorize_open(caller, ino, flags).await?;
-        if !self.asks_om && !may_access(&row, caller, &caller.groups().await, wanted) {
-            return Err(Errno::EACCES.into());
+        if !self.asks_om {
+            let groups = match caller.process_groups().await {
+                Some(groups) => groups,
+                None if [0, row.uid].contains(&caller.uid) => Vec::new(),
+                // The kernel then looks the name up again, and checks by itself.
+                None => return Err(Errno::ESTALE.into()),
+            };
+            if !may_access(&row, caller, &groups, wanted) {
+                return Err(Errno::EACCES.into());
+            }
         }
         let opened = self.live_open(caller, ino, flags, None).await?;
         if flags & libc::O_TRUNC != 0 {
@@ -318,7 +326,7 @@ mod tests {
     const CALLER: Caller = Caller {
         uid: 5,
         gid: 6,
-        pid: 1,
+        pid: None,
     };
 
     #[test]
@@ -353,12 +361,12 @@ mod tests {
         let other = Caller {
             uid: 7,
             gid: 7,
-            pid: 1,
+            pid: None,
         };
         let group = Caller {
             uid: 7,
             gid: 6,
-            pid: 1,
+            pid: None,
         };
         assert!(may_access(
             &row(0o600),
@@ -393,7 +401,7 @@ mod tests {
         let root = Caller {
             uid: 0,
             gid: 0,
-            pid: 1,
+            pid: None,
         };
         assert!(may_access(&row(0), &root, &[], 6));
         let read = wanted_access(libc::O_RDONLY);

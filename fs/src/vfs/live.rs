@@ -218,7 +218,7 @@ impl Tree for LiveTree<'_> {
         self.vfs.live_fallocate(caller, range, mode).await
     }
 
-    async fn flush(&self, _: &Caller, handle: u64) -> Result<()> {
+    async fn flush(&self, _: &Caller, handle: u64, _: u64) -> Result<()> {
         self.vfs.live_flush(handle).await
     }
 

@@ -59,6 +59,7 @@ mod write_back;
 mod write_through;
 pub mod xattr;
 
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -95,8 +96,8 @@ pub struct Caller {
     pub uid: u32,
     /// Primary group id.
     pub gid: u32,
-    /// Id of the calling thread, used to look up supplementary groups on demand.
-    pub pid: u32,
+    /// Id of the calling thread; `None` for the kernel itself, and outside of the mount's PID namespace.
+    pub pid: Option<NonZeroU32>,
 }
 
 impl Caller {

@@ -33,6 +33,9 @@ impl Vfs {
         parent: u64,
         name: &[u8],
     ) -> Result<LookupReply> {
+        if caller.pid.is_none() {
+            crate::processes::note_outside_caller();
+        }
         if !self.asks_om {
             return self.find_node(caller, parent, name).await;
         }

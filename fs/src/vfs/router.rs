@@ -464,9 +464,16 @@ impl Vfs {
     }
 
     /// Handles close(2) of one descriptor, and reports failed writes.
-    pub async fn flush(self: &Arc<Self>, caller: &Caller, handle: u64) -> Result<()> {
+    pub async fn flush(
+        self: &Arc<Self>,
+        caller: &Caller,
+        handle: u64,
+        lock_owner: u64,
+    ) -> Result<()> {
         let kind = TreeKind::of_handle(handle);
-        route!(self, kind, |tree| tree.flush(caller, handle).await)
+        route!(self, kind, |tree| {
+            tree.flush(caller, handle, lock_owner).await
+        })
     }
 
     /// Makes all earlier writes durable.

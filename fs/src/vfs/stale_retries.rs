@@ -4,6 +4,7 @@
 //! up again, but only once. So the second lookup pins the file that it finds, and the second open accepts an
 //! [alias](crate::alias).
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -24,9 +25,12 @@ const MAX_PINS: usize = 4;
 /// How long a retry is awaited, and its file stays pinned if no open follows. Longer than a failover.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// Callers without a thread id share one retry. If another of them takes it, the call may fail with ESTALE again.
+type Thread = Option<NonZeroU32>;
+
 /// An expected retry. Dropping it releases its pins.
 pub(super) struct Retry {
-    thread: u32,
+    thread: Thread,
     since: Instant,
     pins: Vec<oneshot::Sender<()>>,
 }
@@ -41,11 +45,11 @@ pub(crate) struct StaleRetries {
 
 impl StaleRetries {
     /// Records that a call of `thread` fails with ESTALE.
-    pub(crate) fn expect(&self, thread: u32) {
+    pub(crate) fn expect(&self, thread: Thread) {
         self.insert(thread, Vec::new());
     }
 
-    fn insert(&self, thread: u32, pins: Vec<oneshot::Sender<()>>) {
+    fn insert(&self, thread: Thread, pins: Vec<oneshot::Sender<()>>) {
         let mut retries = self.retries.lock();
         retries.retain(|retry| retry.thread != thread);
         if retries.len() == MAX_THREADS {
@@ -59,7 +63,11 @@ impl StaleRetries {
         self.any.store(true, Ordering::Release);
     }
 
-    fn with<T>(&self, thread: u32, action: impl FnOnce(&mut Vec<Retry>, usize) -> T) -> Option<T> {
+    fn with<T>(
+        &self,
+        thread: Thread,
+        action: impl FnOnce(&mut Vec<Retry>, usize) -> T,
+    ) -> Option<T> {
         if !self.any.load(Ordering::Acquire) {
             return None;
         }
@@ -70,11 +78,11 @@ impl StaleRetries {
         Some(action(&mut retries, at))
     }
 
-    pub(super) fn needs_pin(&self, thread: u32) -> bool {
+    pub(super) fn needs_pin(&self, thread: Thread) -> bool {
         self.with(thread, |retries, at| retries[at].pins.len() < MAX_PINS) == Some(true)
     }
 
-    pub(super) fn take(&self, thread: u32) -> Option<Retry> {
+    pub(super) fn take(&self, thread: Thread) -> Option<Retry> {
         self.with(thread, Vec::remove)
     }
 }
@@ -133,10 +141,11 @@ mod tests {
     #[test]
     fn only_the_thread_that_got_estale_has_a_retry_and_only_once() {
         let retries = StaleRetries::default();
-        assert!(retries.take(1).is_none());
-        retries.expect(1);
-        assert!(retries.needs_pin(1) && !retries.needs_pin(2));
-        assert!(retries.take(2).is_none() && retries.take(1).is_some());
-        assert!(retries.take(1).is_none());
+        let [one, two] = [1, 2].map(NonZeroU32::new);
+        assert!(retries.take(one).is_none());
+        retries.expect(one);
+        assert!(retries.needs_pin(one) && !retries.needs_pin(two));
+        assert!(retries.take(two).is_none() && retries.take(one).is_some());
+        assert!(retries.take(one).is_none());
     }
 }

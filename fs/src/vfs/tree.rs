@@ -178,7 +178,7 @@ pub(super) trait Tree {
         Err(Errno::EBADF.into())
     }
 
-    async fn flush(&self, _caller: &Caller, _handle: u64) -> Result<()> {
+    async fn flush(&self, _caller: &Caller, _handle: u64, _lock_owner: u64) -> Result<()> {
         Ok(())
     }
 

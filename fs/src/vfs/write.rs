@@ -43,6 +43,8 @@ pub struct Write {
     pub durable: bool,
     /// Whether O_DIRECT is set.
     pub unbuffered: bool,
+    /// Identifies the caller's descriptor table. A write from the page cache has none.
+    pub lock_owner: Option<u64>,
 }
 
 impl Write {

@@ -88,7 +88,11 @@ impl Vfs {
         let parsed = Acl::parse(&xattr.value).ok_or(Errno::EINVAL)?;
         self.revalidate(inode).await?;
         let mut special = inode.with_row(|row| row.mode & !0o777);
-        if self.is_outside_sgid_group(caller, inode).await {
+        // A process that the mount cannot see may have more groups than its user. Only a program loses the bit in doubt.
+        let is_program = !inode.is_directory() && parsed.mode() & libc::S_IXGRP != 0;
+        if self.is_outside_sgid_group(caller, inode).await
+            && (is_program || caller.process_groups().await.is_some())
+        {
             special &= !libc::S_ISGID;
         }
         let mut request = SetAttrRequest {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
 
+use super::owners::Closer;
 use super::{ObjectTree, read};
 use crate::alias::KernelView;
 use crate::attr::AttrReply;
@@ -237,14 +238,17 @@ impl Tree for ObjectTree<'_> {
         Err(Errno::EOPNOTSUPP.into())
     }
 
-    async fn flush(&self, caller: &Caller, handle: u64) -> Result<()> {
+    async fn flush(&self, caller: &Caller, handle: u64, lock_owner: u64) -> Result<()> {
         let handle = self.objects.handle(handle)?;
-        if let Handle::Writing(writer) = &*handle
-            && writer.owners.may_include(caller.pid).await
-        {
-            self.publish(writer).await?;
+        let Handle::Writing(writer) = &*handle else {
+            return Ok(());
+        };
+        match writer.owners.close(caller.pid, lock_owner).await {
+            Closer::Owner => self.publish(writer).await,
+            // `touch` never writes, and close(2) does not wait for the release.
+            Closer::Unknown => self.publish_if(writer, |upload| upload.size() == 0).await,
+            Closer::Other => Ok(()),
         }
-        Ok(())
     }
 
     async fn fsync(&self, handle: u64) -> Result<()> {

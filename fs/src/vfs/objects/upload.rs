@@ -168,7 +168,7 @@ impl ObjectTree<'_> {
         };
         let mut state = writer.state.lock().await;
         // Under the lock, so that a later write cannot overtake this one.
-        writer.owners.add(caller.pid).await;
+        writer.owners.add_writer(caller.pid, write.lock_owner).await;
         let existing = match &*state {
             State::Uploading(..) => None,
             State::Untouched(found) => Some(Some((**found).clone())),
@@ -226,11 +226,20 @@ impl ObjectTree<'_> {
 
     /// Commits the upload as the object. Idempotent.
     pub(super) async fn publish(&self, writer: &Arc<ObjectWriter>) -> Result<()> {
+        self.publish_if(writer, |_| true).await
+    }
+
+    /// Like [`publish`](Self::publish), if the upload `is_ready`. No write comes between the test and the commit.
+    pub(super) async fn publish_if(
+        &self,
+        writer: &Arc<ObjectWriter>,
+        is_ready: fn(&Upload) -> bool,
+    ) -> Result<()> {
         let mut state = writer.state.lock().await;
         match &*state {
-            State::Uploading(..) => {}
+            State::Uploading(upload, _) if is_ready(upload) => {}
             State::Lost(error) => return Err(error.clone()),
-            State::Untouched(_) | State::Published => return Ok(()),
+            State::Uploading(..) | State::Untouched(_) | State::Published => return Ok(()),
         }
         let State::Uploading(upload, digest) = std::mem::replace(&mut *state, State::Published)
         else {

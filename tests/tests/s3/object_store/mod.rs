@@ -2,6 +2,7 @@
 
 mod fixture;
 mod mount;
+mod pid_namespace;
 
 use std::fs;
 use std::io::{BufRead, BufReader};
