@@ -14,6 +14,7 @@ use crate::error::{OmError, Result};
 /// Layout of the data that this software reads and writes. Layout 2 added bucket ids to keys (docs/adr/0009).
 pub const LAYOUT_VERSION: u32 = ACCESS_LAYOUT;
 /// The layout that has exact ACLs for new objects, and the actions for tags and versions in policies.
+/// Its trash is private, its hard links stay within their quota, and its keys follow set-gid directories.
 pub const ACCESS_LAYOUT: u32 = 8;
 /// The layout that reserves quota for uploads.
 pub const UPLOAD_LAYOUT: u32 = 7;

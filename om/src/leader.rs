@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use crate::comparisons::Comparisons;
 use crate::delegations::Delegations;
 use crate::error::{OmError, Result};
-use crate::layout::OWNER_LAYOUT;
+use crate::layout::ACCESS_LAYOUT;
 use crate::leases::{Leases, Notice};
 use crate::locks::Locks;
 use crate::members::check_layout;
@@ -133,7 +133,7 @@ impl Leader {
                 .await?;
         }
         let reply = self.tenure.propose(request.encode_to_vec().into()).await?;
-        if layout < OWNER_LAYOUT {
+        if layout < ACCESS_LAYOUT {
             // The command may have created a bucket without counters.
             self.recount_due.notify_one();
         }

@@ -5,6 +5,7 @@
 //! ([`locations`]), unless it is a key of an object store.
 
 pub mod flat;
+pub(crate) mod implied;
 pub mod layout;
 pub mod locations;
 pub mod tree;

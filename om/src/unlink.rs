@@ -33,6 +33,7 @@ pub fn drop_name(
     let file = FileId::of(dir, &row);
     if is_shared(&found.slot) {
         links::remove(apply, file, dir, name)?;
+        links::account_nlink(apply, file, dir, -1)?;
     } else {
         apply.account(dir, -row.content_usage());
     }
@@ -135,7 +136,7 @@ pub fn session_orphans(rows: &impl Rows, session: u64, object: u64) -> Result<Ve
 }
 
 /// Returns whether the inode is stored in `inodeTable`, apart from its names.
-fn is_shared(slot: &Slot) -> bool {
+pub(crate) fn is_shared(slot: &Slot) -> bool {
     matches!(
         slot,
         Slot::Row {

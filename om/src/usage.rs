@@ -3,6 +3,7 @@
 //! An operation records its changes by directory. When it has succeeded, [`settle`] adds them to all ancestors and
 //! checks their quotas, so only the net effect counts: replacing a key in a full bucket is allowed.
 
+pub(crate) mod boundaries;
 pub(crate) mod limits;
 pub mod owners;
 pub mod recount;
@@ -143,7 +144,7 @@ fn settle_directories(
         };
         for _ in 0..limit {
             if id == root.bucket_id {
-                total += change;
+                total += change.without_link_balance();
                 break;
             }
             if !ancestors.contains_key(&id) {

@@ -19,6 +19,7 @@ impl Add for Usage {
             directories: self.directories + other.directories,
             size: self.size.wrapping_add(other.size),
             space: self.space.saturating_add(other.space),
+            link_balance: self.link_balance.wrapping_add(other.link_balance),
         }
     }
 }
@@ -38,6 +39,7 @@ impl Neg for Usage {
             directories: -self.directories,
             size: self.size.wrapping_neg(),
             space: self.space.saturating_neg(),
+            link_balance: self.link_balance.wrapping_neg(),
         }
     }
 }
@@ -57,6 +59,14 @@ impl Sum for Usage {
 }
 
 impl Usage {
+    /// Returns the counts alone. The link balance matters only between the directories of a bucket.
+    pub fn without_link_balance(self) -> Self {
+        Self {
+            link_balance: 0,
+            ..self
+        }
+    }
+
     /// Returns the part that quotas limit. Negative values count as 0.
     pub fn amount(self) -> Amount {
         Amount {
@@ -188,6 +198,7 @@ impl BucketRow {
             space: signed(self.used_bytes),
             directories: state.map_or(0, |state| state.directories),
             size: state.map_or(0, |state| state.size),
+            link_balance: 0,
         }
     }
 
@@ -211,7 +222,9 @@ impl BucketRow {
 
     pub fn is_recount_due(&self) -> bool {
         let state = self.accounting.as_ref();
-        state.is_none_or(|state| state.recount_due || !state.counted || !state.owners_counted)
+        state.is_none_or(|state| {
+            state.recount_due || !state.counted || !state.owners_counted || !state.links_counted
+        })
     }
 
     fn reservations(&self) -> impl Iterator<Item = &Reservation> {

@@ -84,7 +84,6 @@ impl From<ClientError> for OfsError {
             S::NotADirectory => Self::NotADirectory,
             S::IsADirectory | S::NotAFile => Self::IsADirectory,
             S::ReadOnly => Self::ReadOnly,
-            S::CrossDevice => Self::OtherBucket,
             _ => Self::Client(error),
         }
     }

@@ -41,8 +41,8 @@ pub use write::{Appender, NewFile};
 
 use status::StatusBuilder;
 
-/// Permission bits of new directories.
-const DIRECTORY_MODE: u32 = 0o755;
+/// The bits that a new directory lacks, unless its parent has a default ACL.
+const UMASK: u32 = 0o022;
 /// Permission bits of `/`, which all users may list.
 const ROOT_MODE: u32 = 0o755;
 
@@ -391,7 +391,8 @@ impl Ofs {
             dir: Some(dir),
             name: name.as_bytes().to_vec().into(),
             kind: InodeKind::Directory.into(),
-            mode: if is_trash { 0o700 } else { DIRECTORY_MODE },
+            mode: if is_trash { 0o700 } else { 0o777 },
+            umask: UMASK,
             as_key: !is_trash,
             uid: caller.uid,
             gid: caller.gid,

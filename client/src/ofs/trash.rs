@@ -64,12 +64,7 @@ impl Trash {
         }
         let current = root.child(CURRENT);
         let dir = self.directory(ofs, &current, path).await?;
-        let owner = ofs.status(&root).await?.owner;
-        if ![&*self.user, "root"].contains(&&*owner) {
-            return Err(OfsError::Refused(
-                "Your trash belongs to another user: have it removed, or use -skipTrash",
-            ));
-        }
+        self.make_private(ofs, &root).await?;
         for attempt in 0..MAX_ATTEMPTS {
             let name = match attempt {
                 0 => path.name().to_owned(),
@@ -92,6 +87,21 @@ impl Trash {
             }
         }
         Err(OfsError::Exists)
+    }
+
+    /// Closes a trash that was created by other means, because a mount's kernel checks only its mode.
+    async fn make_private(&self, ofs: &Ofs, root: &OfsPath) -> Result<()> {
+        let found = ofs.status(root).await?;
+        let is_private = found.mode & 0o077 == 0;
+        if found.owner != self.user && !(found.owner == "root" && is_private) {
+            return Err(OfsError::Refused(
+                "Your trash belongs to another user: have it removed, or use -skipTrash",
+            ));
+        }
+        if !is_private {
+            ofs.set_permission(root, 0o700).await?;
+        }
+        Ok(())
     }
 
     /// Recreates the ancestors of `path` under `current`, and returns the innermost. A name that a file occupies gets a

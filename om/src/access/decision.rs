@@ -14,8 +14,10 @@ use crate::operation::Right;
 /// Why a right is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ground {
-    /// Standing, ownership or a policy, which hold for everything below too.
+    /// Standing or ownership, which hold for everything below too.
     Authority,
+    /// Holds for everything below, except the trash of other users.
+    Policy,
     Acl,
 }
 
@@ -82,7 +84,13 @@ impl Principal {
         let action = self.s3_action.as_deref().or(action);
         let ground = match self.by_policies(right, action, place) {
             Ok(false) if action.is_some_and(actions::needs_no_grant) => Ok(Ground::Authority),
-            Ok(true) => Ok(Ground::Authority),
+            Ok(true)
+                if right == Right::List
+                    && matches!(self.by_acls(right, place), Ok(Ground::Authority)) =>
+            {
+                Ok(Ground::Authority)
+            }
+            Ok(true) => Ok(Ground::Policy),
             Ok(false) => self.by_acls(right, place),
             Err(rule) => Err(Refusal::of(right, place, rule)),
         };
@@ -120,11 +128,26 @@ impl Principal {
         if self.session_policy.is_none() && place.rules.policy.is_none() {
             return Ok(false);
         }
+        let mut allows = self.by_statements(right, action, place, &place.key)?;
+        for key in self.former_keys(right, place) {
+            allows &= self.by_statements(right, action, place, &key)?;
+        }
+        Ok(allows && !self.enters_foreign_trash(right, place))
+    }
+
+    /// Like [`by_policies`](Self::by_policies), for one name of the target.
+    fn by_statements(
+        &self,
+        right: Right,
+        action: Option<&str>,
+        place: &Place,
+        key: &str,
+    ) -> Result<bool, String> {
         let Some(action) = action.or(right.action(place.depth)) else {
             return Ok(false);
         };
         let inside = match place.depth == Depth::Key && right != Right::List {
-            true => format!("/{}", place.key),
+            true => format!("/{key}"),
             false => String::new(),
         };
         let question = |resource| Question {
@@ -132,7 +155,7 @@ impl Principal {
             action,
             is_versioned: self.is_versioned,
             resource,
-            prefix: (right == Right::List).then_some(&*place.key),
+            prefix: (right == Right::List).then_some(key),
         };
         if self.standing != Standing::Exempt || self.session_policy.is_some() {
             self.check_escape(right, place, &question(&inside))?;
@@ -199,7 +222,15 @@ impl Principal {
         if right == Right::List {
             return policy::denies_anywhere(policy, &question);
         }
-        matches!(policy::evaluate(policy, &question), Effect::Deny(_))
+        let former = self.former_keys(right, place);
+        former.iter().chain([&place.key]).any(|key| {
+            let resource = &format!("/{key}");
+            let question = Question {
+                resource,
+                ..question
+            };
+            matches!(policy::evaluate(policy, &question), Effect::Deny(_))
+        })
     }
 
     /// Refuses to delete or move keys in a way that no statement about their own names would see.
@@ -269,6 +300,9 @@ impl Principal {
                     ..Refusal::of(Right::Read, place, rule)
                 });
             }
+        }
+        if self.enters_foreign_trash(right, place) {
+            return Err(Refusal::of(right, place, "each user's trash is private"));
         }
         match self.is_granted(right, place) {
             true => Ok(Ground::Acl),
@@ -371,7 +405,7 @@ fn is_public(key: &InodeRow) -> bool {
 }
 
 impl Place {
-    fn is_directory(&self) -> bool {
+    pub(super) fn is_directory(&self) -> bool {
         self.target.as_ref().is_some_and(namespace::is_dir)
     }
 }

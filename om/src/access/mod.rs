@@ -12,6 +12,7 @@ pub(crate) mod policy;
 mod policy_checks;
 pub(crate) mod policy_document;
 pub(crate) mod rules;
+mod trash;
 mod views;
 
 use ozone_proto::namespace::{BucketRow, Policy};
@@ -23,7 +24,7 @@ use self::decision::Ground;
 use self::place::Place;
 pub(crate) use self::views::{AsOf, Remembered, Visible};
 use crate::error::{OmError, Result};
-use crate::layout::ACCESS_LAYOUT;
+use crate::layout::{ACCESS_LAYOUT, LAYOUT_VERSION};
 use crate::leader::session_of;
 use crate::operation::{Operation, Right, Target};
 use crate::rows::Rows;
@@ -42,15 +43,25 @@ pub struct Principal {
     /// Whether the request to the gateway names a version.
     is_versioned: bool,
     session: u64,
+    /// The layout whose rules apply. Only a logged command has an older one.
+    layout: u32,
 }
 
 /// The rows and fields that a permitted read must still not show.
 #[derive(Default)]
 pub(crate) struct Filter {
-    /// Set for a recursive listing that must not descend into the directories that its caller may not list: the
-    /// directory in which it starts, and its ancestors.
-    start: Option<Vec<u64>>,
+    listing: Option<Listing>,
     hides_tags: bool,
+}
+
+/// A recursive listing that must not descend into the directories that its caller may not list.
+struct Listing {
+    /// The directory in which it starts, and its ancestors.
+    start: Vec<u64>,
+    /// False if a policy allows the listing.
+    follows_acls: bool,
+    /// The object id of the bucket's `.Trash`.
+    trash: Option<u64>,
 }
 
 impl Principal {
@@ -63,10 +74,9 @@ impl Principal {
         let is_mapped = |id: &u32| *id != UNMAPPED;
         // An undecodable policy allows nothing.
         let decode = |bytes: &bytes::Bytes| Policy::decode(&**bytes).unwrap_or_default();
+        let layout = decided.layout_version.unwrap_or(LAYOUT_VERSION);
         // Older members would apply the command without these claims.
-        let has_actions = decided
-            .layout_version
-            .is_none_or(|layout| layout >= ACCESS_LAYOUT);
+        let has_actions = layout >= ACCESS_LAYOUT;
         Some(Self {
             identity: Identity {
                 user: user.user_name().to_owned(),
@@ -82,6 +92,7 @@ impl Principal {
             s3_action: context.s3_action.clone().filter(|_| has_actions),
             is_versioned: context.s3_versioned() && has_actions,
             session: session_of(request),
+            layout,
         })
     }
 
@@ -121,8 +132,17 @@ impl Principal {
         };
         let ground = self.decide(right, action, &place)?;
         let is_recursive = right == Right::List && matches!(target, Target::Key(..));
+        let mut listing = None;
+        if is_recursive && ground != Ground::Authority {
+            let (follows_acls, trash) = (ground == Ground::Acl, self.find_trash(&rows, &place)?);
+            listing = (follows_acls || trash.is_some()).then(|| Listing {
+                start: place.ids(),
+                follows_acls,
+                trash,
+            });
+        }
         Ok(Filter {
-            start: (is_recursive && ground == Ground::Acl).then(|| place.ids()),
+            listing,
             hides_tags: self.is_denied_tags(right, &place),
         })
     }

@@ -1,5 +1,6 @@
 //! The first rights of the volumes, buckets, directories and keys that the object interface creates.
 
+use ozone_proto::acl;
 use ozone_proto::namespace::{AclEntry, AclType, BucketRow, DirRef, InodeRow};
 use ozone_proto::native_acl::AclEdit;
 use ozone_proto::om::{KeyArgs, OzoneAclInfo};
@@ -10,6 +11,7 @@ use crate::error::{Result, refuse};
 use crate::layout::{ACCESS_LAYOUT, ACL_LAYOUT, FIRST_LAYOUT};
 use crate::namespace;
 use crate::operation::{NeedVisitor, Right, Target};
+use crate::rights::SETGID;
 
 /// Maximum number of native entries of an inode. With them, its POSIX ACL stays within its own limit.
 const MAX_ENTRIES: usize = 250;
@@ -135,6 +137,20 @@ pub(crate) fn follow_parent(apply: &Apply<'_>, row: &mut InodeRow) {
     }
 }
 
+/// Returns whether a POSIX default ACL alone decides about the new entries of `parent`, as it does in a mount.
+pub(crate) fn follows_default_acl(apply: &Apply<'_>, parent: &InodeRow) -> bool {
+    apply.command.layout >= ACCESS_LAYOUT
+        && !parent.acls.iter().any(|entry| entry.is_default)
+        && parent.acl(acl::DEFAULT).is_some()
+}
+
+/// Gives a new key the group of its directory, if that is set-gid.
+pub(crate) fn inherit_group(apply: &Apply<'_>, row: &mut InodeRow, parent: &InodeRow) {
+    if apply.command.layout >= ACCESS_LAYOUT && parent.mode & SETGID != 0 {
+        row.gid = parent.gid;
+    }
+}
+
 /// Gives the new key `key` in `dir` the DEFAULT entries of its longest prefix, or else those of its directory. Its mode is
 /// complete, unless a POSIX default ACL changes it. `requested` limits the inherited rights.
 pub(crate) fn inherit(
@@ -150,12 +166,18 @@ pub(crate) fn inherit(
         true => bucket.inode.unwrap_or_default(),
         false => namespace::directory(apply, dir)?.row,
     };
+    inherit_group(apply, row, &parent);
     let sources = [rules::prefix_acl(&rules, key), &parent.acls];
     match sources
         .into_iter()
         .find(|list| list.iter().any(|entry| entry.is_default))
     {
         Some(inherited) => row.inherit_native_acl(inherited, requested),
+        None if follows_default_acl(apply, &parent) => {
+            // As in acl(5), the default ACL replaces the umask.
+            row.mode |= requested & 0o666;
+            row.inherit_permissions(&parent, 0);
+        }
         None if dir.is_object_store() => {}
         None => row.inherit_permissions(&parent, 0),
     }
@@ -168,7 +190,7 @@ pub(crate) fn give_to_bucket_owner(row: &mut InodeRow, bucket: &BucketRow) {
     if let Some(root) = &bucket.inode {
         row.uid = root.uid;
         // A set-gid parent has chosen the group.
-        if row.mode & 0o2000 == 0 {
+        if row.mode & SETGID == 0 {
             row.gid = root.gid;
         }
     }

@@ -6,9 +6,8 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 
 use super::{Principal, rules};
-use crate::error::{OmError, Result, refuse};
-use crate::file_id::FileId;
-use crate::namespace::{self, Level, Slot, StoredInode, locations};
+use crate::error::{Result, refuse};
+use crate::namespace::{self, Level, Slot, locations};
 use crate::operation::{Right, Target};
 use crate::rows::Rows;
 use crate::{key_path, limits, links, snapshots, tables, unlink};
@@ -308,9 +307,9 @@ impl Place {
         if dir.snapshot == snapshots::LIST {
             return Self::in_directory(rows, dir, b"", None);
         }
-        let StoredInode { slot, row } = namespace::find(rows, inode)?;
+        let found = namespace::find(rows, inode)?;
         let stale = || refuse::stale(inode.object_id);
-        let (parent_id, name) = match &slot {
+        let (parent_id, name) = match &found.slot {
             Slot::Root => return Self::of_directory(rows, &DirRef::default()),
             Slot::Volume(name) => return Self::volume_named(rows, name),
             Slot::Bucket { volume, bucket } => {
@@ -318,27 +317,14 @@ impl Place {
             }
             Slot::Key { name, .. } => (dir.bucket_id, name.clone()),
             Slot::Orphan(_)
-                if unlink::session_orphans(rows, session, row.object_id)?.is_empty() =>
+                if unlink::session_orphans(rows, session, found.row.object_id)?.is_empty() =>
             {
                 return Err(stale());
             }
-            Slot::Orphan(key) => return Self::of_orphan(rows, dir, key, row),
-            Slot::Row {
-                table: tables::INODE,
-                ..
-            } => match namespace::child(rows, dir, &inode.name)? {
-                Some(named) if named.row.object_id == row.object_id => {
-                    (dir.parent_id, inode.name.to_vec())
-                }
-                _ => links::first(rows, FileId::of(dir, &row))?.ok_or_else(stale)?,
-            },
-            Slot::Row { key, .. } => {
-                let key = tables::parse_child_key(key)
-                    .ok_or_else(|| OmError::Storage("a row has a bad key".into()))?;
-                (key.parent, key.name.to_vec())
-            }
+            Slot::Orphan(key) => return Self::of_orphan(rows, dir, key, found.row),
+            Slot::Row { .. } => links::current_name(rows, inode, &found)?.ok_or_else(stale)?,
         };
-        Self::in_directory(rows, &DirRef { parent_id, ..*dir }, &name, Some(row))
+        Self::in_directory(rows, &DirRef { parent_id, ..*dir }, &name, Some(found.row))
     }
 }
 

@@ -8,7 +8,7 @@ use prost::Message;
 
 use super::{Filter, Principal};
 use crate::error::Result;
-use crate::namespace;
+use crate::namespace::{self, Slot, StoredInode};
 use crate::rows::{Row, Rows, decode};
 use crate::tables::{self, Table};
 
@@ -109,7 +109,8 @@ impl<'a> Visible<'a> {
         let Some((
             principal,
             Filter {
-                start: Some(start), ..
+                listing: Some(listing),
+                ..
             },
         )) = &self.filter
         else {
@@ -117,19 +118,27 @@ impl<'a> Visible<'a> {
         };
         let entries = tables::parse_child_key(prefix)
             .filter(|_| table == tables::FILE || table == tables::DIRECTORY);
-        let Some(entries) = entries.filter(|entries| !start.contains(&entries.parent)) else {
+        let Some(entries) = entries.filter(|entries| !listing.start.contains(&entries.parent))
+        else {
             return Ok(false);
         };
         if let Some(hidden) = self.decided.borrow().get(&entries.parent) {
             return Ok(*hidden);
         }
         let dir = DirRef {
-            volume_id: start.first().copied().unwrap_or_default(),
+            volume_id: listing.start.first().copied().unwrap_or_default(),
             bucket_id: entries.bucket,
             parent_id: entries.parent,
             snapshot: 0,
         };
-        let hidden = !principal.may_descend(&namespace::directory(&self.rows, &dir)?.row);
+        let StoredInode { slot, row } = namespace::directory(&self.rows, &dir)?;
+        let location = match &slot {
+            Slot::Row { key, .. } => tables::parse_child_key(key),
+            _ => None,
+        };
+        let in_trash = location.filter(|it| Some(it.parent) == listing.trash);
+        let hidden = (listing.follows_acls && !principal.may_descend(&row))
+            || in_trash.is_some_and(|it| !principal.owns_trash(it.name, Some(&row)));
         self.decided.borrow_mut().insert(entries.parent, hidden);
         Ok(hidden)
     }

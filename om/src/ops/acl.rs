@@ -175,6 +175,7 @@ fn edit(apply: &mut Apply<'_>, object: &OzoneObj, edit: AclEdit<'_>) -> Result<b
 
 fn store(apply: &mut Apply<'_>, slot: &Slot, mut row: InodeRow) -> Result<()> {
     crate::fencing::check_and_stamp(&mut row.attribute_stamp, None, apply.command)?;
+    namespace::implied::make_explicit(apply, &mut row);
     row.ctime_ns = apply.time_ns;
     apply.store(slot, &row)
 }

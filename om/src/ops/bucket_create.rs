@@ -177,6 +177,7 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
         accounting: (apply.command.layout >= QUOTA_LAYOUT).then(|| Accounting {
             counted: true,
             owners_counted: apply.command.layout >= OWNER_LAYOUT,
+            links_counted: apply.command.layout >= ACCESS_LAYOUT,
             ..Default::default()
         }),
         ..Default::default()

@@ -114,6 +114,10 @@ pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitRes
             "only a regular file can be written",
         ));
     }
+    // Only an upload has content or metadata before its first commit.
+    if row.content_stamp.is_none() && (row.size > 0 || !row.metadata.is_empty()) {
+        namespace::implied::keep_parent(apply, dir, &found.slot)?;
+    }
     fencing::check_and_stamp(&mut row.content_stamp, request.fencing_token, apply.command)?;
     if request
         .expected_data_version

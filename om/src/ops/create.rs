@@ -13,14 +13,13 @@ use crate::delegations::Grantor;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leases::Leasable;
-use crate::namespace::{self, Level, ROW_VERSION, layout};
+use crate::namespace::{self, Level, ROW_VERSION, implied, layout};
 use crate::operation::{
     Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
 };
-use crate::rights::Owner;
+use crate::rights::{Owner, SETGID};
 use crate::{tables, usage};
 
-const SETGID: u32 = 0o2000;
 /// Maximum length of a symbolic link's target in bytes, as on Linux.
 const MAX_TARGET: usize = 4095;
 
@@ -105,6 +104,7 @@ pub fn apply(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<CreateRes
         }
         Level::Bucket { .. } => {
             let row = new_row(request, apply, &dir, &parent)?;
+            implied::keep(apply, &dir, &parent)?;
             let parent = insert_entry(apply, &dir, &request.name, &row)?;
             (row, parent)
         }
@@ -255,8 +255,11 @@ pub(super) fn new_row(
         row.size = row.symlink_target.len() as u64;
     }
     if inherit(request, &mut row, parent, apply) {
-        new_objects::follow_parent(apply, &mut row);
-        if dir.parent_id == dir.bucket_id && request.name == ozone_common::trash::TRASH {
+        let is_trash = dir.parent_id == dir.bucket_id && request.name == ozone_common::trash::TRASH;
+        if is_trash || !new_objects::follows_default_acl(apply, parent) {
+            new_objects::follow_parent(apply, &mut row);
+        }
+        if is_trash {
             new_objects::give_to_bucket_owner(&mut row, &bucket);
         }
     }

@@ -173,6 +173,13 @@ pub fn put(
         Some(old) => {
             let keeps_owner =
                 principal.is_some() || old.row.owner == row.owner || apply.command.caller.is_root();
+            if !keeps_owner {
+                new_objects::inherit_group(
+                    apply,
+                    &mut row,
+                    &namespace::directory(apply, &dir)?.row,
+                );
+            }
             keep_rights(&mut row, &old.row, keeps_owner);
             new_objects::unpublish(&mut row, inherit)?;
         }
@@ -334,11 +341,14 @@ fn create_directory(
         implied: true,
         ..initial_row(apply, attributes, &parent)?
     };
-    if apply.command.private && parent.owner != row.owner {
+    let is_shared = !new_objects::follows_default_acl(apply, &parent);
+    if is_shared && apply.command.private && parent.owner != row.owner {
         new_objects::give_to_bucket_owner(&mut row, &bucket);
     }
     row.inherit_permissions(&parent, apply.command.umask());
-    new_objects::follow_parent(apply, &mut row);
+    if is_shared {
+        new_objects::follow_parent(apply, &mut row);
+    }
     insert_entry(apply, dir, name, &row)?;
     Ok(row.object_id)
 }

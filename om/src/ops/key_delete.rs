@@ -9,7 +9,7 @@ use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, Status};
 use super::unlink::detach_directory;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
-use crate::namespace::{self, StoredInode, layout};
+use crate::namespace::{self, StoredInode, implied, layout};
 use crate::operation::{
     Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Visitor,
     WriteOperation, visit_key,
@@ -139,13 +139,13 @@ impl<'k> Object<'k> {
             apply.touch_directory(&dir, 0)?;
             return Ok(dir.parent_id);
         }
-        found.row.implied = true;
+        (found.row.implied, found.row.kept) = (true, false);
         apply.store(&found.slot, &found.row)?;
         Ok(found.row.object_id)
     }
 }
 
-/// Removes the directories `ids` and their ancestors while they are empty and were created implicitly. Goes up level by
+/// Removes the directories `ids` and their ancestors while they are empty and transient. Goes up level by
 /// level, because each test for emptiness skips all entries that this command has removed there.
 pub(super) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>) -> Result<()> {
     let (volume, bucket) = (root.volume_id, root.bucket_id);
@@ -154,7 +154,7 @@ pub(super) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>
         for id in std::mem::take(&mut ids) {
             if id != root.parent_id
                 && let Some(location) = namespace::directory_location(apply, volume, bucket, id)?
-                && namespace::directory(apply, &dir(id))?.row.implied
+                && implied::is_transient(&namespace::directory(apply, &dir(id))?.row)
                 && namespace::is_empty(apply, &dir(id))?
             {
                 let above = dir(location.parent_id);

@@ -7,7 +7,7 @@ use crate::apply::{Apply, without_location};
 use crate::error::{OmError, Result, refuse};
 use crate::file_id::FileId;
 use crate::leases::Leasable;
-use crate::namespace::{self, ROW_VERSION, Slot, layout};
+use crate::namespace::{self, ROW_VERSION, Slot, implied, layout};
 use crate::operation::{
     Access, LeaseEffects, NeedVisitor, Operation, Right, RowBound, Space, Target, Visitor,
     WriteOperation,
@@ -75,7 +75,8 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
         ));
     }
     layout::of(&dir).check_filesystem()?;
-    namespace::directory(apply, &dir)?;
+    let parent = namespace::directory(apply, &dir)?.row;
+    implied::keep(apply, &dir, &parent)?;
     apply.check_reachable(&dir)?;
     let found = namespace::find(apply, source)?;
     if namespace::is_dir(&found.row) {
@@ -93,6 +94,7 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
     if namespace::child(apply, &dir, &request.name)?.is_some() {
         return Err(refuse::exists(&request.name));
     }
+    usage::boundaries::check_link(apply, source, &found, &dir)?;
     let mut row = found.row;
     let file = FileId::of(&dir, &row);
     let name_row = InodeRow {
@@ -117,6 +119,7 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
                     ..dir
                 };
                 links::add(apply, file, &parent, first.name)?;
+                links::account_nlink(apply, file, &dir, 1)?;
                 // Log the first name now: purging its directory later would remove it without a change log entry.
                 apply.log_entry_change(first.bucket, first.parent, first.name);
             }
@@ -137,6 +140,7 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
     )?;
     let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, &request.name);
     apply.put(tables::FILE, &key, &name_row);
+    links::account_nlink(apply, file, &dir, 1)?;
     links::add(apply, file, &dir, &request.name)?;
     apply.name_changed(&dir, &request.name);
     apply.account(&dir, usage::of_name(false));

@@ -11,7 +11,7 @@ use crate::apply::{Apply, without_location};
 use crate::error::{OmError, Result, refuse};
 use crate::file_id::FileId;
 use crate::leases::Leasable;
-use crate::namespace::{self, ROW_VERSION, StoredInode, layout};
+use crate::namespace::{self, ROW_VERSION, StoredInode, implied, layout};
 use crate::operation::{
     Access, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
     WriteOperation,
@@ -120,11 +120,12 @@ pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameRes
             "volumes and buckets cannot be renamed",
         ));
     }
-    namespace::directory(apply, &from)?;
+    let mut new_parent = namespace::directory(apply, &from)?.row;
     if from != to {
-        namespace::directory(apply, &to)?;
+        new_parent = namespace::directory(apply, &to)?.row;
         apply.check_reachable(&to)?;
     }
+    implied::keep(apply, &to, &new_parent)?;
     if request.exchange {
         apply.check_reachable(&from)?;
     }
@@ -155,6 +156,7 @@ pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameRes
     };
     let id = source.row.object_id;
     let directory = namespace::is_dir(&source.row);
+    usage::boundaries::check_move(apply, &source.row, &from, &to)?;
     let row = detach(apply, &moves.from, moves.from_name, &source)?;
     attach(apply, &moves.to, moves.to_name, id, row)?;
     if request.whiteout {
@@ -365,6 +367,8 @@ fn exchange(
     let target = target.ok_or_else(|| refuse::not_found(moves.to_name))?;
     check_loop(apply, &moves.to, &source)?;
     check_loop(apply, &moves.from, &target)?;
+    usage::boundaries::check_move(apply, &source.row, &moves.from, &moves.to)?;
+    usage::boundaries::check_move(apply, &target.row, &moves.to, &moves.from)?;
     let (a, b) = (source.row.object_id, target.row.object_id);
     let shift =
         i32::from(namespace::is_dir(&source.row)) - i32::from(namespace::is_dir(&target.row));

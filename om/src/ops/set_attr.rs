@@ -14,7 +14,7 @@ use crate::file_map::{self, Change};
 use crate::incremental::Steps;
 use crate::leases::Leasable;
 use crate::limits;
-use crate::namespace::{self, Slot, layout};
+use crate::namespace::{self, Slot, implied, layout};
 use crate::operation::{
     Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target,
     Visitor, WriteOperation,
@@ -126,6 +126,10 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     set_xattrs(request, &mut row)?;
     if let Some(size) = request.size {
         resize(apply, dir, &found.slot, &mut row, size)?;
+        implied::keep_parent(apply, dir, &found.slot)?;
+    }
+    if request.mode.or(request.uid).or(request.gid).is_some() || item_count(request) > 0 {
+        implied::make_explicit(apply, &mut row);
     }
     let now = apply.time_ns;
     row.atime_ns = if request.atime_now {

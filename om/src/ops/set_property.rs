@@ -6,8 +6,8 @@
 use std::sync::LazyLock;
 
 use ozone_proto::namespace::{
-    BucketRow, Change, LimitBucketRequest, LimitBucketResponse, Quota, QuotaMode, Replication,
-    SetDirectoryQuotaRequest, SetDirectoryQuotaResponse, Usage,
+    BucketRow, Change, DirRef, LimitBucketRequest, LimitBucketResponse, Quota, QuotaMode,
+    Replication, SetDirectoryQuotaRequest, SetDirectoryQuotaResponse, Usage,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
@@ -19,11 +19,12 @@ use crate::apply::Apply;
 use crate::error::{OmError, Result, refuse};
 use crate::layout::QUOTA_LAYOUT;
 use crate::leader::Leader;
+use crate::namespace::implied;
 use crate::operation::{
     Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::runner::internal_request;
-use crate::usage::limits as quotas;
+use crate::usage::{boundaries, limits as quotas};
 use crate::{key_path, limits, namespace, tables};
 
 /// How long a new quota waits for mounts: less than it takes until a slow mount loses its lease.
@@ -271,10 +272,12 @@ impl WriteOperation for SetDirectoryQuotaRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         // A mistyped path must not slow down the bucket's mounts.
         let (request, wanted) = (self.clone(), [self.max_space, self.max_names]);
+        let layout = ctx.leader.common_layout();
         let check = move |rows: &crate::store::Store| {
             let bucket = namespace::bucket(rows, &request.volume, &request.bucket)?;
             let (_, row) =
                 key_path::directory(rows, &namespace::bucket_root(&bucket), &request.key)?;
+            boundaries::check_new_quota(layout, &bucket, &row, request.max_space)?;
             quotas::changed(
                 "directory",
                 Quota::default(),
@@ -295,6 +298,7 @@ impl WriteOperation for SetDirectoryQuotaRequest {
         let mut bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
         let root = namespace::bucket_root(&bucket);
         let (id, mut row) = key_path::directory(apply, &root, &self.key)?;
+        boundaries::check_new_quota(apply.command.layout, &bucket, &row, self.max_space)?;
         let (old, used) = (row.quota, row.usage.unwrap_or_default());
         let quota = quotas::changed(
             "directory",
@@ -318,6 +322,17 @@ impl WriteOperation for SetDirectoryQuotaRequest {
             i64::from(row.quota.is_some()) - i64::from(old.is_some()),
         );
         apply.put_bucket(&bucket);
+        if row.quota.is_some() {
+            let mut found = namespace::directory(
+                apply,
+                &DirRef {
+                    parent_id: id,
+                    ..root
+                },
+            )?;
+            implied::make_explicit(apply, &mut found.row);
+            apply.store_unchanged(&found.slot, found.row)?;
+        }
         Ok(SetDirectoryQuotaResponse {})
     }
 }

@@ -8,7 +8,7 @@ use ozone_proto::namespace::{
 
 use crate::apply::Apply;
 use crate::error::{Result, refuse};
-use crate::layout::{OWNER_LAYOUT, QUOTA_LAYOUT};
+use crate::layout::{ACCESS_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
 use crate::operation::{
     Access, LeaseEffects, NeedVisitor, Operation, ReadOperation, Right, RowBound, Space, Target,
     Visitor, WriteOperation,
@@ -82,7 +82,7 @@ impl ReadOperation for GetUsageRequest {
             }
         };
         Ok(GetUsageResponse {
-            usage: Some(usage),
+            usage: Some(usage.without_link_balance()),
             quota: Some(quota),
             mode: bucket.quota_mode().into(),
             recount_due: bucket.is_recount_due(),
@@ -231,7 +231,7 @@ impl WriteOperation for CorrectUsageRequest {
     }
 
     fn since_layout(&self) -> u32 {
-        OWNER_LAYOUT
+        ACCESS_LAYOUT
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -252,6 +252,7 @@ impl WriteOperation for CorrectUsageRequest {
             let state = bucket.accounting.get_or_insert_default();
             (state.counted, state.recount_due, state.corrected) = (true, false, corrected);
             state.owners_counted = apply.command.layout >= OWNER_LAYOUT;
+            state.links_counted = apply.command.layout >= ACCESS_LAYOUT;
             apply.put_bucket(&bucket);
         }
         Ok(CorrectUsageResponse {})

@@ -4,7 +4,7 @@
 //! `a/`, which follows `a-b/` and `a.b`. [`Entries`] reorders the directories and merges them with the files, starting
 //! where the page begins. The cost of a page therefore does not depend on the size of the bucket.
 //!
-//! A directory is listed as a key with a trailing slash only if it was created explicitly or is empty.
+//! A directory is listed as a key with a trailing slash only if it is empty, or would stay without its keys.
 //!
 //! An object-store bucket already stores its keys in listing order.
 
@@ -16,7 +16,7 @@ use super::order::{Entries, before};
 use super::{PAGE_BYTES, reply_size};
 use crate::error::Result;
 use crate::etag;
-use crate::namespace::{self, flat, layout};
+use crate::namespace::{self, flat, implied, layout};
 use crate::rows::{Rows, decode};
 use crate::tables;
 
@@ -270,7 +270,7 @@ impl PageBuilder<'_> {
         if inside && let Some(group) = self.common_prefix(path) {
             return self.offer_prefix(group).map(Entry::from);
         }
-        let explicit = !row.implied && inside;
+        let explicit = !implied::is_transient(&row) && inside;
         if explicit && self.offer(path, &row)? == Flow::Stop {
             return Ok(Entry::Stop);
         }

@@ -19,13 +19,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result};
 use crate::file_id::FileId;
-use crate::layout::OWNER_LAYOUT;
+use crate::layout::ACCESS_LAYOUT;
 use crate::leader::Leader;
-use crate::namespace::{self, Slot, StoredInode, layout};
+use crate::namespace::{self, StoredInode, layout};
 use crate::rows::{Rows, decode};
 use crate::runner::internal_request;
 use crate::tables::{self, Table};
-use crate::{links, usage};
+use crate::{links, unlink, usage};
 
 /// Rows read at a time, and corrections in one command.
 const PAGE: usize = 256;
@@ -43,7 +43,7 @@ impl Worker for Recount {
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
         let leader = &self.0;
-        if leader.common_layout() < OWNER_LAYOUT {
+        if leader.common_layout() < ACCESS_LAYOUT {
             return Ok(Next::After(UPGRADE_POLL));
         }
         // Commands that were stamped with the older layout come first.
@@ -121,7 +121,10 @@ pub fn compare(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<()
             parent_id: directory,
             ..*root
         };
-        let change = sum_of_entries(rows, &dir, report)? - stored;
+        let mut change = sum_of_entries(rows, &dir, report)? - stored;
+        if directory == root.bucket_id {
+            change = change.without_link_balance();
+        }
         report((change != Usage::default()).then_some(Correction {
             directory,
             change: Some(change),
@@ -168,18 +171,15 @@ fn of_entry(rows: &impl Rows, dir: &DirRef, name: &[u8], found: &StoredInode) ->
     if namespace::is_dir(row) {
         return Ok(usage::of_name(true) + usage::below(rows, dir, row.object_id)?);
     }
-    let has_content = match found.slot {
-        Slot::Row {
-            table: tables::INODE,
-            ..
-        } => {
-            let first = links::first(rows, FileId::of(dir, row))?;
-            first.is_some_and(|first| first.0 == dir.parent_id && first.1 == name)
-        }
-        _ => true,
-    };
-    let content = has_content.then(|| row.content_usage());
-    Ok(usage::of_name(false) + content.unwrap_or_default())
+    if !unlink::is_shared(&found.slot) {
+        return Ok(usage::of_name(false) + row.content_usage());
+    }
+    let file = FileId::of(dir, row);
+    let mut sum = usage::of_name(false) + links::balance(file, 1);
+    if links::first(rows, file)?.is_some_and(|first| first.0 == dir.parent_id && first.1 == name) {
+        sum += row.content_usage() - links::balance(file, row.nlink.into());
+    }
+    Ok(sum)
 }
 
 fn sum_of_parts(rows: &impl Rows, bucket: &BucketRow) -> Result<Usage> {

@@ -1,5 +1,6 @@
 //! Usage counters, quotas, reservations and recounts.
 
+use ozone_om::layout::ACCESS_LAYOUT;
 use ozone_om::namespace::{self, layout};
 use ozone_om::ops;
 use ozone_om::rows::Rows;
@@ -12,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::objects::{args, put};
+use crate::objects::{args, delete, put};
 use crate::support::{Om, extent, id, inline, rename, unlink};
 
 pub(crate) const MIB: u64 = 1 << 20;
@@ -126,6 +127,22 @@ fn assert_counted(om: &Om, root: DirRef) {
             om.log.len()
         );
     }
+    for (top, .., row) in all.iter().filter(|(.., row)| namespace::is_dir(row)) {
+        let below = ozone_om::usage::below(&*om.state.store().unwrap(), &root, row.object_id);
+        assert_eq!(
+            below.unwrap().link_balance != 0,
+            has_outside_links(&all, top),
+            "{top}"
+        );
+    }
+}
+
+/// Whether a file in the result of [`walk`] has names inside and outside of the directory `top`.
+fn has_outside_links(all: &[(String, DirRef, String, InodeRow)], top: &str) -> bool {
+    let (inside, outside): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.0.starts_with(top));
+    inside
+        .iter()
+        .any(|a| outside.iter().any(|b| a.3.object_id == b.3.object_id))
 }
 
 /// Returns a change of names or content. Many are refused.
@@ -226,10 +243,10 @@ fn the_counters_of_all_directories_follow_random_changes() {
 
 #[test]
 fn a_bucket_of_the_older_layout_is_recounted_while_it_changes() {
-    for seed in 0..10 {
+    for seed in 0..14 {
         let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(seed));
         let mut om = Om::open(dir.path());
-        om.layout = Some(2);
+        om.layout = Some(if seed < 10 { 2 } else { ACCESS_LAYOUT - 1 });
         let (root, _) = om.bucket();
         for step in 0..160 {
             om.layout = om.layout.filter(|_| step < 150);
@@ -275,7 +292,8 @@ fn a_recursive_deletion_frees_its_quota_before_the_purge() {
             names: 3,
             directories: 2,
             size: 7,
-            space: 7
+            space: 7,
+            link_balance: 0
         }
     );
 }
@@ -310,6 +328,51 @@ fn nested_directory_quotas_limit_writes_and_moves_and_move_with_their_directory(
         set_quota(&mut om, "i/a", Some(100), None),
         Status::NotADirectory
     );
+}
+
+#[test]
+fn no_random_change_puts_the_names_of_a_file_under_different_quotas() {
+    let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(2));
+    let mut om = Om::open(dir.path());
+    let (root, _) = om.bucket();
+    let (mut limited, mut refusals) = (Vec::new(), Vec::new());
+    for _ in 0..1500 {
+        refusals.push(om.call(random_change(&om, root, &mut rng)).status());
+        purge_all(&mut om);
+        let all = walk(&*om.state.store().unwrap(), root, "");
+        for (top, .., row) in all.iter().filter(|(.., row)| namespace::is_dir(row)) {
+            if limited.contains(&row.object_id) {
+                assert!(!has_outside_links(&all, top), "{top}");
+            } else if rng.random_bool(0.01) {
+                let status = set_quota(&mut om, top, Some(1 << 30), None);
+                assert_eq!(status != Status::Ok, has_outside_links(&all, top), "{top}");
+                limited.extend((status == Status::Ok).then_some(row.object_id));
+                refusals.push(status);
+            }
+        }
+    }
+    assert!(refusals.contains(&Status::CrossDevice) && refusals.contains(&Status::QuotaError));
+}
+
+#[test]
+fn commands_of_the_previous_layout_keep_its_rules_for_links_and_implicit_directories() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    om.layout = Some(ACCESS_LAYOUT - 1);
+    let (root, _) = om.bucket();
+    assert_eq!(put(&mut om, "home/key"), Status::Ok);
+    assert_eq!(set_quota(&mut om, "home", Some(100), None), Status::Ok);
+    let (_, home, name, row) = walk(&*om.state.store().unwrap(), root, "").remove(0);
+    let link = LinkRequest {
+        source: namespace::inode(&home, name.as_bytes(), row).r#ref,
+        dir: Some(root),
+        name: "link".into(),
+    };
+    assert_eq!(om.call(Body::Link(link)).status(), Status::Ok);
+    let below = ozone_om::usage::below(&*om.state.store().unwrap(), &root, home.parent_id);
+    assert_eq!(below.unwrap().link_balance, 0);
+    assert_eq!(delete(&mut om, "home/key"), Status::Ok);
+    assert_eq!(om.rows(ozone_om::tables::DIRECTORY), 0);
 }
 
 fn reserve(om: &mut Om, root: DirRef, session: u64, wants_more: bool) -> u64 {

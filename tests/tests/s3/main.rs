@@ -6,6 +6,7 @@ mod audit;
 mod clients;
 mod concurrent_replace;
 mod deletions;
+mod directories;
 mod etags;
 mod filesystem_buckets;
 mod interfaces;

@@ -8,6 +8,7 @@ mod matrix;
 mod pauses;
 mod s3_users;
 mod tokens;
+mod trash;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -1,0 +1,124 @@
+//! The rules that keep a move to the trash from widening access (docs/rights.md).
+//!
+//! A key in `.Trash/<user>/<checkpoint>/` has left the directories and prefixes that protected it. So no policy and no
+//! ACL opens a trash to other users, and a `Deny` for the former name of the key still holds.
+
+use ozone_common::trash::TRASH;
+use ozone_proto::namespace::{DirRef, InodeRow};
+
+use super::Principal;
+use super::place::Place;
+use crate::error::Result;
+use crate::layout::ACCESS_LAYOUT;
+use crate::namespace;
+use crate::operation::Right;
+use crate::rows::Rows;
+
+/// The position of a user's trash in a [`Place`]: after the volume, the bucket and `.Trash`.
+const USER_LEVEL: usize = 3;
+/// A name that is taken in the trash gets the time in milliseconds as a suffix.
+const SUFFIX_DIGITS: usize = 13;
+/// The most components of one key that are tried without a suffix. Each costs an evaluation of the policies.
+const MAX_SUFFIXES: usize = 16;
+
+impl Principal {
+    /// Returns the root of the bucket of `place`, if the rules of the trash apply in it.
+    fn bucket_with_trash(&self, place: &Place) -> Option<DirRef> {
+        let mut ids = place
+            .above
+            .iter()
+            .chain(&place.target)
+            .map(|row| row.object_id);
+        let (volume_id, bucket_id) = (ids.next()?, ids.next()?);
+        let root = DirRef {
+            volume_id,
+            bucket_id,
+            parent_id: bucket_id,
+            snapshot: 0,
+        };
+        (self.layout >= ACCESS_LAYOUT && !root.is_object_store()).then_some(root)
+    }
+
+    /// Returns the path of `place` below `.Trash/`.
+    fn path_in_trash<'p>(&self, place: &'p Place) -> Option<&'p str> {
+        let path = place.key.strip_prefix(TRASH)?.strip_prefix('/')?;
+        self.bucket_with_trash(place).map(|_| path)
+    }
+
+    /// Returns the object id of `.Trash` in the bucket of `place`.
+    pub(super) fn find_trash(&self, rows: &impl Rows, place: &Place) -> Result<Option<u64>> {
+        match self.bucket_with_trash(place) {
+            Some(root) => namespace::subdirectory_id(rows, &root, TRASH.as_bytes()),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns whether the entry `name` of `.Trash` is the caller's.
+    pub(super) fn owns_trash(&self, name: &[u8], row: Option<&InodeRow>) -> bool {
+        let caller = &self.identity;
+        (!caller.is_anonymous && name == caller.user.as_bytes())
+            || row.is_some_and(|row| row.is_owned_by(caller))
+    }
+
+    /// Returns whether the request reaches into another user's trash.
+    pub(super) fn enters_foreign_trash(&self, right: Right, place: &Place) -> bool {
+        if right == Right::Move && place.key.trim_end_matches('/') == TRASH {
+            return self.bucket_with_trash(place).is_some();
+        }
+        let Some(path) = self.path_in_trash(place) else {
+            return false;
+        };
+        let user = match path.split_once('/') {
+            Some((user, _)) => user,
+            // The entries of `.Trash` itself are no secret.
+            None if path.is_empty() || matches!(right, Right::Stat | Right::List) => return false,
+            None => path,
+        };
+        let row = place.above.iter().chain(&place.target).nth(USER_LEVEL);
+        !self.owns_trash(user.as_bytes(), row)
+    }
+
+    /// Returns the keys that `place` may have had before it moved to the trash.
+    pub(super) fn former_keys(&self, right: Right, place: &Place) -> Vec<String> {
+        // The trash creates and removes its own directories, also for keys that cannot be put.
+        if right == Right::Create || (right == Right::Delete && place.is_directory()) {
+            return Vec::new();
+        }
+        let key = self
+            .path_in_trash(place)
+            .and_then(|path| path.splitn(3, '/').nth(2));
+        key.filter(|key| !key.is_empty())
+            .map_or_else(Vec::new, spellings)
+    }
+}
+
+/// Returns `key`, and `key` without each possible suffix. The trash adds at most one, because no name is taken below it.
+fn spellings(key: &str) -> Vec<String> {
+    let ends = key.match_indices('/').map(|(at, _)| at).chain([key.len()]);
+    let shortened = ends.filter_map(|end| {
+        let (stem, suffix) = key[..end].split_at_checked(end.checked_sub(SUFFIX_DIGITS)?)?;
+        let is_suffix = suffix.bytes().all(|byte| byte.is_ascii_digit())
+            && !stem.is_empty()
+            && !stem.ends_with('/');
+        is_suffix.then(|| [stem, &key[end..]].concat())
+    });
+    std::iter::once(key.to_owned())
+        .chain(shortened.take(MAX_SUFFIXES))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suffix_may_follow_any_component_but_is_never_a_whole_name() {
+        assert_eq!(
+            spellings("a1800000000000/b71800000000000")[1..],
+            ["a/b71800000000000", "a1800000000000/b7"]
+        );
+        for key in ["a/b", "1800000000000/1800000000000", "üüüüüüü/"] {
+            assert_eq!(spellings(key), [key]);
+        }
+    }
+}

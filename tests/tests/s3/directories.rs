@@ -1,0 +1,135 @@
+//! The group, ACL and quota of a directory hold for every interface, and outlast its keys.
+
+use std::fs;
+
+use nix::errno::Errno;
+use ozone_tests::s3::S3;
+use ozone_tests::shell::{errno, run};
+use ozone_tests::{Cluster, ClusterOptions};
+
+fn start(sets: &[&str]) -> (Cluster, S3) {
+    let mut options = ClusterOptions::with_fso_buckets();
+    options.sets.extend(sets.iter().map(|set| (*set).into()));
+    let cluster = Cluster::start(options);
+    let s3 = S3::of(&cluster, "root");
+    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
+    (cluster, s3)
+}
+
+/// Runs a shell script in the bucket.
+fn script(cluster: &Cluster, text: &str) -> String {
+    run(
+        &cluster.mountpoint().join("s3v/bucket"),
+        "sh",
+        &["-ec", text],
+    )
+}
+
+#[test]
+fn a_directory_that_was_configured_or_written_into_outlasts_its_keys() {
+    let (cluster, s3) = start(&[]);
+    let kept = "acl appended created linked mode moved native owner quota truncated";
+    let each = |method, name: &str, body: &[u8]| {
+        for dir in kept.split(' ').chain(["read"]) {
+            let response = s3.call(method, &format!("/bucket/{dir}/{name}"), body);
+            assert!(response.status < 300, "{}", response.text);
+        }
+    };
+    each("PUT", "first", b"x");
+    script(
+        &cluster,
+        "setfacl -d -m u:games:rwx acl; chmod 700 mode; chown games owner; cat read/first
+         echo >>appended/first; : >truncated/first; touch created/new new; ln new linked; mv new moved",
+    );
+    cluster.sh("key addacl -a user:games:w s3v/bucket/native");
+    cluster.sh("key setquota s3v/bucket/quota --space-quota 3MB");
+    each("DELETE", "first", b"");
+    each("DELETE", "new", b"");
+    assert_eq!(script(&cluster, "echo *").trim(), kept);
+    each("DELETE", "", b"");
+    assert_eq!(script(&cluster, "ls"), "");
+}
+
+fn put_in_parts(s3: &S3, path: &str) {
+    let begun = s3.call_with_query("POST", (path, &[("uploads", "")]), b"");
+    let upload = ("uploadId", begun.element("UploadId"));
+    let part = s3.call_with_query("PUT", (path, &[("partNumber", "1"), upload]), b"x");
+    let parts = format!(
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part></CompleteMultipartUpload>",
+        part.header("etag").unwrap()
+    );
+    let done = s3.call_with_query("POST", (path, &[upload]), parts.as_bytes());
+    assert_eq!(done.status, 200, "{}", done.text);
+}
+
+#[test]
+fn uploads_get_the_group_and_the_default_acl_that_files_of_the_mount_get() {
+    for acls in ["ozone.acl.enabled=false", "ozone.acl.enabled=true"] {
+        let (cluster, s3) = start(&[acls]);
+        cluster.sh("bucket create --layout obs s3v/flat");
+        script(
+            &cluster,
+            "mkdir team; chgrp mail team ../flat; chmod 2770 team ../flat
+             setfacl -d -m g::rwx,u:games:rx,o::- team ../flat
+             cd team; mkdir dir; touch file replaced secret; chmod 600 secret",
+        );
+        for key in ["whole", "implied/deep", "marker/", "replaced", "secret"] {
+            assert_eq!(
+                s3.call("PUT", &format!("/bucket/team/{key}"), b"").status,
+                200
+            );
+        }
+        for path in ["/bucket/outside", "/flat/key"] {
+            assert_eq!(s3.call("PUT", path, b"x").status, 200);
+        }
+        let source = [("x-amz-copy-source", "bucket/outside")];
+        assert_eq!(
+            s3.call_with_headers(("PUT", "/bucket/team/copy", &[]), &source, b"")
+                .status,
+            200
+        );
+        put_in_parts(&s3, "/bucket/team/parts");
+        cluster.sh("key put s3v/bucket/team/sh /etc/passwd");
+        cluster.succeed(&["fs", "-put", "/etc/passwd", "/s3v/bucket/team/fs"]);
+        cluster.succeed(&["fs", "-mkdir", "/s3v/bucket/team/made"]);
+        let rights = |name| {
+            script(
+                &cluster,
+                &format!("cd team; stat -c '%G %a' {name}; getfacl -c {name}"),
+            )
+        };
+        let (file, dir) = (rights("file"), rights("dir"));
+        assert!(file.starts_with("mail 660") && dir.starts_with("mail 2770"));
+        for name in "whole implied/deep replaced copy parts sh fs ../../flat/key".split(' ') {
+            assert_eq!(rights(name), file, "{name} with {acls}");
+        }
+        for name in ["implied", "marker", "made"] {
+            assert_eq!(rights(name), dir, "{name} with {acls}");
+        }
+        assert!(rights("secret").starts_with("mail 600"));
+    }
+}
+
+#[test]
+fn hard_links_stay_on_one_side_of_a_space_quota() {
+    let (cluster, _) = start(&[]);
+    let at = |path| cluster.mountpoint().join("s3v/bucket").join(path);
+    script(
+        &cluster,
+        "mkdir -p pool home/all/a home/all/b; echo x >home/all/a/f; ln home/all/a/f pool",
+    );
+    let set_quota = "key setquota s3v/bucket/home --space-quota 12MB";
+    let refusal = cluster.sh_refused(set_quota);
+    assert!(refusal.contains("hard links outside"), "{refusal}");
+    script(&cluster, "rm pool/f; touch pool/other");
+    cluster.sh(set_quota);
+    for (from, to) in [("home/all/a/f", "pool/f"), ("pool/other", "home/other")] {
+        assert_eq!(errno(fs::hard_link(at(from), at(to))), Errno::EXDEV);
+    }
+    fs::hard_link(at("home/all/a/f"), at("home/f")).unwrap();
+    fs::rename(at("home/f"), at("home/all/b/f")).unwrap();
+    for part in ["home/all/b/f", "home/all/a", "home/all/b"] {
+        assert_eq!(errno(fs::rename(at(part), at("pool/new"))), Errno::EXDEV);
+    }
+    fs::rename(at("home/all"), at("pool/new")).unwrap();
+}
