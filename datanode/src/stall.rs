@@ -11,7 +11,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The threshold at which a disk counts as stalled.
 #[derive(Debug, Clone)]
-pub struct StallLimit {
+pub(crate) struct StallLimit {
     pub clock: Arc<dyn Clock>,
     /// Time without progress.
     pub after: Duration,

@@ -37,7 +37,7 @@ const EXHAUSTION_ERRORS: [i32; 3] = [12, 23, 24];
 
 /// The cluster and datanode that own the volumes.
 #[derive(Debug, Clone)]
-pub struct Owner {
+pub(crate) struct Owner {
     pub cluster_id: String,
     /// UUID of the datanode.
     pub datanode: String,
@@ -301,6 +301,7 @@ impl Volume {
                 if source
                     .raw_os_error()
                     .is_some_and(|code| EXHAUSTION_ERRORS.contains(&code)) => {}
+            Err(_) if self.fence.is_displaced() => {}
             Err(error) => self.fail(&error.to_string()),
         }
     }

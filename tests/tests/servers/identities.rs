@@ -187,6 +187,8 @@ fn disks_are_known_by_their_content_and_not_by_their_place() {
     await_log(&cluster, "no longer in hdds.datanode.dir", 1);
     await_copy(&cluster, "old");
     await_copy(&cluster, "new");
+    // The disks are unmounted before the cluster is dropped.
+    cluster.stop_all();
 }
 
 #[test]
