@@ -109,7 +109,11 @@ fn every_kind_of_file_is_named_when_its_blocks_are_lost() {
             200
         );
     }
-    let run = |options: &str, code| report(&cluster.ozone(&fsck(options)), code);
+    let site = cluster.dir().join("conf/ozone-site.xml");
+    let run = |options: &str, code| {
+        let options = format!("--conf {} {options}", site.display());
+        report(&cluster.ozone(&fsck(&options)), code)
+    };
     // The mount releases a closed file in the background.
     wait_for(TIMEOUT, || {
         let found = run("--deep --settle=2m", 0);
