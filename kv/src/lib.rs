@@ -35,6 +35,6 @@ pub use overlay::Overlay;
 pub use range::{KeyRange, key_after, prefix_end};
 pub use read_cache::ReadCache;
 pub use row_cache::{Generation, RowCache};
-pub use swap::{finish_swap, swap_in};
+pub use swap::{discard_previous, finish_swap, swap_in};
 pub use table::Table;
 pub use view::{ReadView, Row};

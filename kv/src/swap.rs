@@ -13,21 +13,24 @@ use crate::error::KvError;
 
 /// Suffix of the old database's directory during a swap.
 const OLD_SUFFIX: &str = ".replaced";
+/// Its suffix afterwards.
+const PREVIOUS_SUFFIX: &str = ".previous";
 
-/// Moves the database `copy` to `path` and removes the old one. `copy` must be durable and on the same filesystem.
+/// Moves the database `copy` to `path`, and keeps the old one until [`discard_previous`]. `copy` must be durable and
+/// on the same filesystem.
 pub fn swap_in(disk: &dyn Disk, path: &Path, copy: &Path) -> Result<(), KvError> {
     // An earlier attempt may have failed half-way.
     finish_swap(disk, path)?;
-    let old = old_name(path);
+    let old = sibling(path, OLD_SUFFIX);
     // Each rename is fsynced before the next step, because a disk may persist changes out of order.
     rename(disk, path, &old)?;
     rename(disk, copy, path)?;
-    remove(disk, &old)
+    retire(disk, path)
 }
 
 /// Recovers from an interrupted swap: rolls back unless the new database is already at `path`.
 pub fn finish_swap(disk: &dyn Disk, path: &Path) -> Result<(), KvError> {
-    let old = old_name(path);
+    let old = sibling(path, OLD_SUFFIX);
     let exists = |path: &Path| disk.exists(path).map_err(failed("stat", path));
     if !exists(&old)? {
         return Ok(());
@@ -37,12 +40,26 @@ pub fn finish_swap(disk: &dyn Disk, path: &Path) -> Result<(), KvError> {
     }
     // A killed process may not have fsynced the rename.
     sync_parent(disk, path)?;
-    remove(disk, &old)
+    retire(disk, path)
 }
 
-fn old_name(path: &Path) -> PathBuf {
+/// Removes the database that a swap has replaced, if it is still there.
+pub fn discard_previous(disk: &dyn Disk, path: &Path) -> Result<(), KvError> {
+    remove(disk, &sibling(path, PREVIOUS_SUFFIX))
+}
+
+/// Keeps the old database, unless an earlier one is still kept: then the old one was never confirmed.
+fn retire(disk: &dyn Disk, path: &Path) -> Result<(), KvError> {
+    let (old, previous) = (sibling(path, OLD_SUFFIX), sibling(path, PREVIOUS_SUFFIX));
+    if disk.exists(&previous).map_err(failed("stat", &previous))? {
+        return remove(disk, &old);
+    }
+    rename(disk, &old, &previous)
+}
+
+fn sibling(path: &Path, suffix: &str) -> PathBuf {
     let mut name = OsString::from(path);
-    name.push(OLD_SUFFIX);
+    name.push(suffix);
     PathBuf::from(name)
 }
 
@@ -87,19 +104,23 @@ mod tests {
         }
     }
 
-    /// Returns the database's content, and asserts that it is complete and has no leftovers beside it.
+    /// Returns the database's content, and asserts that it is complete and that only a new one has the old beside it.
     fn content(dir: &Path) -> String {
-        let names: Vec<_> = fs::read_dir(dir)
+        let mut names: Vec<_> = fs::read_dir(dir)
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
             .filter(|name| name.starts_with("a.db"))
             .collect();
-        assert_eq!(names, ["a.db"]);
+        names.sort();
         let [one, other] = ["CURRENT", "MANIFEST"].map(|name| {
             let path = dir.join("a.db").join(name);
             fs::read_to_string(path).unwrap()
         });
         assert_eq!(one, other);
+        assert_eq!(
+            names,
+            ["a.db", "a.db.previous"][..=usize::from(one == "new")]
+        );
         one
     }
 

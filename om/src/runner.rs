@@ -256,7 +256,7 @@ impl Runner {
         self.resolve_names(&mut request).await?;
         let mut preparation = Prepare::new(&self.leader, session);
         if let Some(body) = &mut request.body {
-            crate::disk_space::check(self.leader.group.is_disk_full(), body)?;
+            crate::disk_space::check(self.leader.group.is_out_of_space(), body)?;
             limits::check(body)?;
             body.prepare(&mut preparation).await?;
         }

@@ -95,7 +95,7 @@ impl OmState {
     pub fn store(&self) -> Result<Arc<Store>> {
         let store = self.store.read().clone();
         store.ok_or_else(|| {
-            OmError::Storage("the database is being replaced by a checkpoint".into())
+            OmError::Storage("the database is closed until a checkpoint has replaced it".into())
         })
     }
 
@@ -402,6 +402,11 @@ impl StateMachine for OmState {
         let view = store.view();
         pinned();
         crate::checksums::of_tables(&view).map_err(fault)
+    }
+
+    fn discard_previous(&self) -> Result<(), StateMachineError> {
+        ozone_kv::discard_previous(&ozone_common::disk::RealDisk, &self.dir.join(store::NAME))
+            .map_err(StateMachineError::new)
     }
 
     fn corruption(&self) -> Option<String> {

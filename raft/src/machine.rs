@@ -120,6 +120,11 @@ pub trait StateMachine: Send + Sync + 'static {
     /// either the old or the new state. The implementation may move files out of `dir`, which is removed afterwards.
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError>;
 
+    /// Removes the old state, if a [`restore`](Self::restore) has kept it.
+    fn discard_previous(&self) -> Result<(), StateMachineError> {
+        Ok(())
+    }
+
     /// Returns the directory for checkpoints in transit, on the filesystem of the state. By default they are kept
     /// beside the log.
     fn checkpoint_dir(&self) -> Option<PathBuf> {

@@ -161,6 +161,10 @@ impl StateMachine for Store {
         self.checkpoints.clone()
     }
 
+    fn discard_previous(&self) -> Result<(), StateMachineError> {
+        ozone_kv::discard_previous(&RealDisk, &self.path).map_err(StateMachineError::new)
+    }
+
     fn corruption(&self) -> Option<String> {
         self.alarm.cause()
     }

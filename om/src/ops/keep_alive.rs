@@ -97,7 +97,7 @@ impl LeaderOperation for RenewLeasesRequest {
             return Err(refuse::session(self.session));
         }
         // No bucket delegations on a nearly full disk: the buffered changes might not fit.
-        let may_delegate = !leader.group.is_disk_full();
+        let may_delegate = !leader.group.is_out_of_space();
         // Read before the session receives further notices.
         let orphans = match leader.leases.acks_reset(self) {
             true => leader.orphans_of(self.session).await?,

@@ -55,6 +55,13 @@ impl Adapter {
         Ok(found.map(|cause| cause.replace(&prefix, "")))
     }
 
+    /// Removes the state that a restore has replaced.
+    pub(crate) async fn discard_previous(&self) {
+        if let Err(cause) = self.call(|shared| shared.machine.discard_previous()).await {
+            tracing::warn!(%cause, "cannot remove the replaced state");
+        }
+    }
+
     /// Returns a number that changes whenever the state is replaced.
     pub(crate) fn generation(&self) -> u64 {
         self.0.generation.load(Ordering::SeqCst)

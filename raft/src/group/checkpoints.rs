@@ -120,8 +120,11 @@ impl Group {
             .await
             .map_err(unavailable)?;
         self.adapter.checkpoint_dir().forget_received().await?;
-        if is_damaged && generation != self.adapter.generation() {
+        if !is_damaged {
+            self.adapter.discard_previous().await;
+        } else if generation != self.adapter.generation() {
             self.damage.clear().await?;
+            self.request_scrub();
         }
         Ok(reply.vote)
     }

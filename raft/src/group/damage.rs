@@ -177,6 +177,6 @@ impl Group {
             self.resync_from(source).await
         };
         self.adapter.set_rebuilding(false);
-        restored
+        restored.inspect(|()| self.request_scrub())
     }
 }

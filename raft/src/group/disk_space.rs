@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::Group;
+use super::{Group, MemberRole};
+use crate::types::MemberId;
 
 /// Bytes to keep free: two log segments, one database flush, and the writes between two checks.
 pub const DISK_RESERVE: u64 = 64 << 20;
@@ -18,6 +20,8 @@ pub(super) struct DiskSpace {
     dirs: Vec<PathBuf>,
     full: AtomicBool,
     impaired: AtomicBool,
+    /// Whether this leader has no quorum without the followers whose disks are full.
+    quorum_full: AtomicBool,
 }
 
 impl DiskSpace {
@@ -51,6 +55,38 @@ impl Group {
     /// Returns whether a disk of this member of a service has less than [`DISK_RESERVE`] free.
     pub fn is_disk_full(&self) -> bool {
         self.space.full.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether this leader should refuse commands that need space, because they would fill its own disk or one
+    /// that its quorum depends on.
+    pub fn is_out_of_space(&self) -> bool {
+        self.is_disk_full() || self.space.quorum_full.load(Ordering::SeqCst)
+    }
+
+    /// Never returns.
+    pub(super) async fn watch_space_of_followers(&self) {
+        loop {
+            sleep(INTERVAL).await;
+            let is_full = self.is_leader() && self.depends_on_full_follower().await;
+            self.space.quorum_full.store(is_full, Ordering::SeqCst);
+        }
+    }
+
+    async fn depends_on_full_follower(&self) -> bool {
+        let mut members = self.members();
+        members.retain(|member| member.role != MemberRole::Learner);
+        let voters = members.len();
+        members.retain(|member| member.id != self.me.0 && self.is_running(MemberId(member.id)));
+        let asking = members
+            .into_iter()
+            .map(|member| async move { self.ask_condition(&member.peer()).await });
+        let replies = join_all(asking).await;
+        let full = replies
+            .iter()
+            .flatten()
+            .filter(|reply| reply.disk_full)
+            .count();
+        full > 0 && (1 + replies.len() - full) * 2 <= voters
     }
 
     /// Never returns.

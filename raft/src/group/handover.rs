@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{Group, MemberRole};
 use crate::types::MemberId;
-use crate::wire::Condition;
+use crate::wire::{Condition, ConditionReply};
 use crate::{Peer, RaftError, Result};
 
 /// How long a leader may apply nothing, although a follower has newer entries, before it steps down.
@@ -62,12 +62,16 @@ impl Group {
 
     /// Returns `None` if the member does not answer.
     pub(super) async fn condition_of(&self, member: &Peer) -> Option<Condition> {
+        Condition::try_from(self.ask_condition(member).await?.condition).ok()
+    }
+
+    pub(super) async fn ask_condition(&self, member: &Peer) -> Option<ConditionReply> {
         let mut client = self.connections.client(member).ok()?;
         let call = client.get_condition(self.request_to(member.id));
         match timeout(self.options.election_max * 2, call).await.ok()? {
-            Ok(reply) => Condition::try_from(reply.into_inner().condition).ok(),
+            Ok(reply) => Some(reply.into_inner()),
             // An older release.
-            Err(status) => (status.code() == Code::Unimplemented).then_some(Condition::Healthy),
+            Err(status) => (status.code() == Code::Unimplemented).then(ConditionReply::default),
         }
     }
 

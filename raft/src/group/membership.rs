@@ -106,7 +106,7 @@ impl Group {
     }
 
     /// Returns whether a member has recently answered this leader.
-    fn is_running(&self, id: MemberId) -> bool {
+    pub(super) fn is_running(&self, id: MemberId) -> bool {
         id == self.me
             || self
                 .last_answer(id)

@@ -14,7 +14,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(600);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Group {
-    /// Answers `Scrub`.
+    /// Starts a pass now. The first clean pass after a restore removes the old state.
     pub(crate) fn request_scrub(&self) {
         self.service.scrub_due.notify_one();
     }
@@ -38,11 +38,13 @@ impl Group {
             };
             let found = tokio::select! {
                 biased;
-                () = obsolete => continue,
-                found = self.scrub(config.bytes_per_second) => found,
+                () = obsolete => None,
+                found = self.scrub(config.bytes_per_second) => Some(found),
             };
-            if self.may_scrub(generation) {
+            if let Some(found) = found.filter(|_| self.may_scrub(generation)) {
                 self.record_scrub(found).await;
+            } else if self.is_disk_full() && !self.is_damaged() {
+                self.adapter.discard_previous().await;
             }
         }
     }
@@ -76,7 +78,7 @@ impl Group {
                     "cannot remove the mark of corruption"
                 ),
             },
-            Ok(None) => tracing::debug!("the database is intact"),
+            Ok(None) => self.adapter.discard_previous().await,
             Err(cause) => tracing::warn!(%cause, "cannot verify the database"),
         }
     }

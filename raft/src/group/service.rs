@@ -75,6 +75,7 @@ impl Group {
             tokio::join!(
                 group.step_down_when_impaired(),
                 group.watch_disk_space(),
+                group.watch_space_of_followers(),
                 group.watch_progress(),
                 group.announce_periodically(&config),
                 comparing,

@@ -225,8 +225,11 @@ impl wire::raft_service_server::RaftService for RaftService {
         request: Request<wire::MemberRequest>,
     ) -> Result<Response<wire::ConditionReply>, Status> {
         let message = request.into_inner();
-        let condition = self.group(&message.group, &message.to)?.condition().into();
-        Ok(Response::new(wire::ConditionReply { condition }))
+        let group = self.group(&message.group, &message.to)?;
+        Ok(Response::new(wire::ConditionReply {
+            condition: group.condition().into(),
+            disk_full: group.is_disk_full(),
+        }))
     }
 
     async fn transfer_leader(

@@ -287,4 +287,14 @@ async fn members_with_full_disks_yield_only_to_one_with_room() {
         freed.group(id()).is_leader().then_some(())
     })
     .await;
+    let leader = freed.group(id());
+    eventually("a full quorum", async || {
+        leader.is_out_of_space().then_some(())
+    })
+    .await;
+    cluster.members[at].limit_free_space(1 << 30);
+    eventually("a quorum with room", async || {
+        (!leader.is_out_of_space()).then_some(())
+    })
+    .await;
 }

@@ -22,7 +22,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             let (severity, effect) = match (member.service, dir.available < FULL) {
                 (Service::Om, true) => (
                     Critical,
-                    "unless an OM with free space can lead, new files fail with ENOSPC. Reading and deleting work",
+                    "unless most OMs have room, new files fail with ENOSPC. Reading and deleting work",
                 ),
                 (Service::Om, false) => (Warning, "new files will soon fail with ENOSPC"),
                 (Service::Scm, is_full) => (

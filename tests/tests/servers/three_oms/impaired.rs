@@ -21,22 +21,34 @@ fn db(cluster: &Daemons, om: usize) -> PathBuf {
     cluster.om_dir(om).join("om.db")
 }
 
+fn damage_snapshots(cluster: &Daemons, om: usize) {
+    for snapshot in fs::read_dir(db(cluster, om).join("snapshots")).unwrap() {
+        flip(&snapshot.unwrap().path().join("CURRENT"), 0);
+    }
+}
+
 fn logged(cluster: &Daemons, om: usize, words: &str) -> usize {
     cluster.log(Daemon::OmNode(om)).matches(words).count()
 }
 
-fn wait_logged(cluster: &mut Daemons, om: usize, words: &str, count: usize) {
+fn wait_logged(cluster: &mut Daemons, om: usize, words: &str) {
     wait_for(TIMEOUT, || {
         cluster.assert_running();
-        (logged(cluster, om, words) >= count)
+        (logged(cluster, om, words) > 0)
             .then_some(())
             .ok_or(format!("om{om} has not logged {words:?}"))
     });
 }
 
-fn wait_restored(cluster: &mut Daemons, om: usize, count: usize) {
-    wait_logged(cluster, om, "this replica has a new copy", count);
+fn wait_restored(cluster: &mut Daemons, om: usize) {
+    wait_logged(cluster, om, "this replica has a new copy");
     wait_for(TIMEOUT, || cluster.ready(Daemon::OmNode(om)));
+    let old = cluster.om_dir(om).join("om.db.previous");
+    wait_for(TIMEOUT, || {
+        (!old.exists())
+            .then_some(())
+            .ok_or(format!("{old:?} remains"))
+    });
 }
 
 #[test]
@@ -47,22 +59,23 @@ fn a_corrupt_om_fails_no_request_and_restores_itself() {
     transfer(&cluster, 1);
     flip_table(&db(&cluster, 1), "fileTable");
     cluster.succeed(&["sh", "key", "info", "vol1/bucket1/read/0"]);
-    wait_restored(&mut cluster, 1, 1);
+    wait_restored(&mut cluster, 1);
 
     // An apply on a follower.
     flush_key(&cluster, "apply");
     transfer(&cluster, 1);
+    // The restart empties its caches.
+    cluster.stop(Daemon::OmNode(2));
     flip_table(&db(&cluster, 2), "fileTable");
+    cluster.spawn(Daemon::OmNode(2));
     cluster.succeed(&["sh", "key", "rename", "vol1/bucket1", "apply/0", "apply/1"]);
-    wait_restored(&mut cluster, 2, 1);
+    wait_restored(&mut cluster, 2);
 
     // A read of a snapshot, whose live database is intact.
     transfer(&cluster, 3);
-    for snapshot in fs::read_dir(db(&cluster, 3).join("snapshots")).unwrap() {
-        flip(&snapshot.unwrap().path().join("CURRENT"), 0);
-    }
+    damage_snapshots(&cluster, 3);
     cluster.succeed(&["sh", "key", "info", "vol1/bucket1/.snapshot/read/read/0"]);
-    wait_restored(&mut cluster, 3, 1);
+    wait_restored(&mut cluster, 3);
     cluster.assert_equal_oms();
 }
 
@@ -73,17 +86,16 @@ fn an_om_keeps_a_database_that_it_cannot_open_until_it_has_an_intact_copy() {
         ("ozone.om.ratis.segment.size", "16KB"),
     ];
     let mut cluster = start(&purging, 3);
-    cluster.succeed(&["s3", "getsecret", "-u", "ann"]);
     cluster.succeed(&["freon", "ockg", "-n", "100", "-s", "1000"]);
     flush_key(&cluster, "key");
     (1..=3).for_each(|om| cluster.kill9(Daemon::OmNode(om)));
     let current = db(&cluster, 1).join("CURRENT");
     fs::write(&current, "damaged").unwrap();
     // The only source is corrupt too, and does not know that yet.
-    flip_table(&db(&cluster, 2), "s3SecretTable");
+    damage_snapshots(&cluster, 2);
     (1..=2).for_each(|om| cluster.spawn(Daemon::OmNode(om)));
-    wait_logged(&mut cluster, 1, "is corrupt too", 1);
-    wait_logged(&mut cluster, 2, "the database is corrupt", 1);
+    wait_logged(&mut cluster, 1, "is corrupt too");
+    wait_logged(&mut cluster, 2, "the database is corrupt");
     cluster.kill9(Daemon::OmNode(1));
     cluster.spawn(Daemon::OmNode(1));
     // This write needs the vote and the log of om1.
@@ -98,11 +110,11 @@ fn an_om_keeps_a_database_that_it_cannot_open_until_it_has_an_intact_copy() {
     assert_eq!(fs::read(&current).unwrap(), b"damaged");
 
     cluster.spawn(Daemon::OmNode(3));
-    (1..=2).for_each(|om| wait_restored(&mut cluster, om, 1));
+    (1..=2).for_each(|om| wait_restored(&mut cluster, om));
     cluster.kill9(Daemon::OmNode(3));
     fs::remove_dir_all(db(&cluster, 3)).unwrap();
     cluster.spawn(Daemon::OmNode(3));
-    wait_restored(&mut cluster, 3, 1);
+    wait_restored(&mut cluster, 3);
     assert_eq!(
         cluster.assert_equal_oms()["tables"]["volumeTable"]["rows"],
         2
@@ -123,7 +135,7 @@ fn the_scrubber_finds_damage_in_a_snapshot_that_no_request_reads() {
     let file = flip_table(&copy, "fileTable");
     fs::rename(&file, snapshot(1).join(file.file_name().unwrap())).unwrap();
     fs::remove_dir_all(snapshot(2)).unwrap();
-    (1..=2).for_each(|om| wait_restored(&mut cluster, om, 1));
+    (1..=2).for_each(|om| wait_restored(&mut cluster, om));
     assert_eq!(logged(&cluster, 3, "the database is corrupt"), 0);
     cluster.assert_equal_oms();
 }
@@ -138,7 +150,7 @@ fn a_leader_with_a_full_disk_hands_over_and_fails_no_write() {
     cluster.wait_for_voters(3);
     transfer(&cluster, 3);
     disk.fill_until_free(32 << 20);
-    wait_logged(&mut cluster, 3, "disk nearly full", 1);
+    wait_logged(&mut cluster, 3, "disk nearly full");
     cluster.succeed(&["sh", "volume", "create", "vol"]);
     assert_ne!(cluster.om_leader(), 3);
     let error = refusal(&cluster, &["admin", "om", "transfer", "-n", "om3"]);
