@@ -69,12 +69,12 @@ impl Group {
         }
     }
 
-    /// Returns whether this member soon applies all entries that were committed before the call.
+    /// Returns whether this member soon applies and stores all entries that were committed before the call.
     pub async fn catches_up(&self) -> bool {
-        matches!(
-            timeout(CATCH_UP_TIMEOUT, self.read_barrier()).await,
-            Ok(Ok(()))
-        )
+        // A follower applies committed entries from memory, even while the disk of its log hangs.
+        let caught_up =
+            async { self.read_barrier().await.is_ok() && self.log.wait_durable().await.is_ok() };
+        timeout(CATCH_UP_TIMEOUT, caught_up).await == Ok(true)
     }
 
     /// Describes this member and its filesystems. The caller adds the other fields.

@@ -45,6 +45,8 @@ pub(super) struct Log {
     writer: Mutex<Writer>,
     pub(super) pending: Mutex<Pending>,
     flusher: Arc<Flusher>,
+    /// The barrier of a cancelled [`LogStore::wait_durable`]. A disk that hangs thus queues only one.
+    barrier: tokio::sync::Mutex<Option<oneshot::Receiver<io::Result<()>>>>,
 }
 
 impl Log {
@@ -136,6 +138,7 @@ impl LogStore {
             writer: Mutex::new(writer),
             pending: Mutex::default(),
             flusher,
+            barrier: tokio::sync::Mutex::default(),
         })))
     }
 
@@ -172,6 +175,21 @@ impl LogStore {
     pub(crate) fn is_pristine(&self) -> bool {
         let state = self.0.state.lock();
         state.vote.is_none() && state.last.is_none()
+    }
+
+    /// Waits until all appended entries are durable. May be cancelled.
+    pub(crate) async fn wait_durable(&self) -> io::Result<()> {
+        let mut barrier = self.0.barrier.lock().await;
+        if let Some(earlier) = barrier.as_mut() {
+            // A failure is permanent, so the check below finds it.
+            let _ = earlier.await;
+        }
+        let (done, waiting) = oneshot::channel();
+        self.0.flusher.submit(self.0.clone(), Op::Barrier { done });
+        let outcome = barrier.insert(waiting).await;
+        *barrier = None;
+        outcome.map_err(io::Error::other)??;
+        self.0.check()
     }
 
     /// Waits for all submitted operations, including background file operations.

@@ -77,12 +77,20 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether it leads, or has applied all changes that were committed before it was asked.
-    pub fn is_current(&self) -> bool {
-        let follows = |report: &ReplicaReport| {
-            report.in_quorum && !report.lagging && !report.diverged && report.corruption.is_empty()
-        };
-        self.leads || self.report.as_ref().is_ok_and(follows)
+    /// Whether it leads, or has all changes that were committed before it was asked.
+    pub fn follows(&self) -> bool {
+        self.leads
+            || self
+                .report
+                .as_ref()
+                .is_ok_and(|it| it.in_quorum && !it.lagging)
+    }
+
+    /// Whether it reports a database that is corrupt or has diverged.
+    pub fn is_damaged(&self) -> bool {
+        self.report
+            .as_ref()
+            .is_ok_and(|it| it.diverged || !it.corruption.is_empty())
     }
 }
 

@@ -46,8 +46,9 @@ fn spare_voters(seen: &Observation, service: Service) -> Option<u64> {
         .iter()
         .filter(|it| ["LEADER", "FOLLOWER"].contains(&&*it.role));
     let current = voters.clone().filter(|voter| {
-        seen.members()
-            .any(|it| it.service == service && it.name == voter.name && it.is_current())
+        seen.members().any(|it| {
+            it.service == service && it.name == voter.name && it.follows() && !it.is_damaged()
+        })
     });
     Some(current.count().saturating_sub(voters.count() / 2 + 1) as u64)
 }

@@ -5,16 +5,13 @@ use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let lagging = seen.replicas().filter(|(member, report)| {
-        !member.is_current()
-            && !report.diverged
-            && report.corruption.is_empty()
-            && seen.leader(member.service).is_some()
+    let lagging = seen.replicas().filter(|(member, _)| {
+        !member.follows() && !member.is_damaged() && seen.leader(member.service).is_some()
     });
     lagging
         .map(|(member, report)| {
             let cause = if report.in_quorum {
-                "it has not applied the latest changes: it is catching up, or its disk or network is slow"
+                "it has not stored and applied the latest changes: it is catching up, or its disk or network is slow"
             } else {
                 "it does not hear from the leader: its Raft port is blocked, or it has just started"
             };
