@@ -4,8 +4,9 @@ use clap::{Args, Subcommand};
 use ozone_cli::json::Instant;
 use ozone_proto::hdds::{ContainerInfoProto, LifeCycleState};
 use ozone_proto::scm::{
-    CloseContainerRequest, ContainerSample, CreateContainerRequest, GetContainerReportRequest,
-    GetContainerRequest, GetContainerResponse, ListContainersRequest, ReplicaInfo,
+    AbandonContainerRequest, CloseContainerRequest, ContainerSample, CreateContainerRequest,
+    GetContainerReportRequest, GetContainerRequest, GetContainerResponse, ListContainersRequest,
+    ReplicaInfo,
 };
 use serde_json::{Value, json};
 
@@ -79,6 +80,14 @@ pub(super) enum Command {
         /// Container id.
         id: i64,
     },
+    /// Gives up a container that has lost all replicas. Its files stay unreadable, even if a disk returns.
+    Abandon {
+        /// Container id.
+        id: i64,
+        /// Confirms the loss of the data.
+        #[arg(long, required = true)]
+        force: bool,
+    },
     /// Creates an empty container. SCM does that by itself when it needs one.
     Create {
         /// The service that it is for.
@@ -123,6 +132,12 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<(), String> {
                     state.as_str_name().to_lowercase()
                 )),
             }
+        }
+        Command::Abandon { id, .. } => {
+            call!(admin.abandon_container(AbandonContainerRequest { container_id: id }))?;
+            admin.confirm(&format!(
+                "Container {id} is abandoned. Delete the files that `ozone admin fsck` names."
+            ))
         }
         Command::Create { owner, replication } => {
             let factor = replication.factor();

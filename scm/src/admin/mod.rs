@@ -2,6 +2,7 @@
 //!
 //! [`crate::service::admin`] has checked that the caller is an administrator, and that this SCM is the leader.
 
+mod abandon;
 mod containers;
 mod datanodes;
 mod fsck;

@@ -12,11 +12,9 @@ use crate::container::LifeCycleState;
 use crate::container::replicas::Replica;
 
 impl ReplicationView<'_> {
-    /// Returns the sequence id of the newest known commit.
+    /// Returns the sequence id of the newest known commit. A replica that returns after the close may be the only one
+    /// that has it.
     pub(crate) fn newest_commit(&self) -> u64 {
-        if self.container.state == LifeCycleState::Closed {
-            return self.highest_sequence_id();
-        }
         let reported = self.replicas.iter().map(|replica| replica.sequence_id);
         reported.fold(self.container.sequence_id, u64::max)
     }

@@ -235,6 +235,14 @@ impl ScmAdminService for AdminService {
         .await
     }
 
+    async fn abandon_container(
+        &self,
+        request: Request<wire::AbandonContainerRequest>,
+    ) -> Result<Response<wire::AdminDone>, Status> {
+        let work = self.0.abandon_container(request.get_ref().container_id);
+        self.change("ABANDON_CONTAINER", &request, work).await
+    }
+
     async fn create_pipeline(
         &self,
         request: Request<wire::CreatePipelineRequest>,

@@ -6,6 +6,7 @@ use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_proto::scm::{LaggingMember, Survey};
 
 use super::probe::{Confirmation, Probed};
+use crate::node::{NodeView, OperationalState};
 use crate::pipeline::Pipeline;
 use crate::replication::ReplicationView;
 use crate::replication::drain::add_to_sample;
@@ -75,14 +76,20 @@ impl Evidence {
 pub(super) struct Count {
     survey: Survey,
     stopping: HashSet<DatanodeId>,
+    /// These may be switched off without a further check.
+    in_maintenance: HashSet<DatanodeId>,
     /// The containers that SCM does not know, and those of them on `stopping` datanodes.
     unknown: BTreeSet<ContainerId>,
     unknown_stopping: BTreeSet<ContainerId>,
 }
 
 impl Count {
-    pub(super) fn new(began_ms: u64, stopping: Vec<DatanodeId>) -> Self {
+    pub(super) fn new(began_ms: u64, stopping: Vec<DatanodeId>, nodes: &[NodeView]) -> Self {
+        let in_maintenance = nodes
+            .iter()
+            .filter(|node| node.state == OperationalState::InMaintenance);
         Self {
+            in_maintenance: in_maintenance.map(|node| node.id).collect(),
             survey: Survey {
                 began_ms,
                 ..Survey::default()
@@ -96,7 +103,7 @@ impl Count {
     fn staying(&self, nodes: &[DatanodeId]) -> usize {
         nodes
             .iter()
-            .filter(|node| !self.stopping.contains(node))
+            .filter(|node| !self.stopping.contains(node) && !self.in_maintenance.contains(node))
             .count()
     }
 
@@ -167,7 +174,8 @@ impl Count {
                 pipeline_id: pipeline.id.to_string(),
                 datanode_uuid: node.to_string(),
             }));
-        let is_affected = members.len() > 1 && self.staying(members) < members.len();
+        let is_affected =
+            members.len() > 1 && members.iter().any(|node| self.stopping.contains(node));
         if is_affected && self.staying(&following) < pipeline.replication.quorum() {
             self.survey.blocking_pipelines.push(pipeline.id.to_string());
         }
@@ -247,7 +255,7 @@ mod tests {
             replicas: &reports.of(container),
             nodes: &[],
         };
-        let mut count = Count::new(0, vec![node_id(1)]);
+        let mut count = Count::new(0, vec![node_id(1)], &[]);
         count.add_container(&view, WATERMARK, &evidence);
         count.finish(&evidence)
     }

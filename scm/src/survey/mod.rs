@@ -28,6 +28,8 @@ use crate::scm::Scm;
 
 /// How long replicas may take to reach their watermark.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
+/// This long after a close, a replica that is behind needs a repair, for which a survey does not wait.
+const RECENT_CLOSE_MS: u64 = 10_000;
 /// The pause before replicas are probed again. It doubles with each round.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// At most this many containers wait for replicas to catch up. Further ones are counted at once.
@@ -139,10 +141,11 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     fn new(scm: &'a Scm, stopping: Vec<DatanodeId>) -> Self {
+        let nodes = scm.node_views();
         Self {
             scm,
-            count: Count::new(scm.clock.wall_ms(), stopping),
-            nodes: scm.node_views(),
+            count: Count::new(scm.clock.wall_ms(), stopping, &nodes),
+            nodes,
             pipelines: scm.running_pipelines(),
             evidence: Evidence::default(),
             waiting: Vec::new(),
@@ -197,7 +200,11 @@ impl<'a> Run<'a> {
         let watermark = view.newest_commit().min(limit);
         if view.has_data() {
             let behind = self.evidence.may_catch_up(&view, watermark);
-            if may_wait && !behind.is_empty() && self.waiting.len() < MAX_WAITING {
+            let is_recent = || {
+                container.accepts_commits()
+                    || self.scm.clock.wall_ms().abs_diff(container.changed_ms) < RECENT_CLOSE_MS
+            };
+            if may_wait && !behind.is_empty() && is_recent() && self.waiting.len() < MAX_WAITING {
                 self.waiting.push((container.id, watermark));
                 self.behind.extend(behind);
             } else {

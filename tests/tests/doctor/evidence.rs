@@ -109,6 +109,8 @@ fn an_open_container_that_has_lost_all_replicas_is_missing_after_a_restart_of_sc
     store_key(&cluster);
     // The second survey follows SCM's reply to the heartbeat that reports the commit.
     (0..2).for_each(|_| cluster.doctor().clears("datanode_unreachable"));
+    let abandon = "admin container abandon --force 1";
+    assert_ne!(run(&cluster, abandon).0, 0);
     cluster.kill9(Daemon::Datanode(1));
     cluster.stop(Daemon::Scm);
     wipe(&cluster.data_dir(1));
@@ -119,6 +121,8 @@ fn an_open_container_that_has_lost_all_replicas_is_missing_after_a_restart_of_sc
         .finds("containers_missing", &["1 container"]);
     let (_, report) = run(&cluster, "admin container report");
     assert_eq!(report["containerHealthState"], "MISSING");
+    assert_eq!(run(&cluster, abandon).0, 0);
+    cluster.doctor().clears("containers_missing");
     cluster.kill9(Daemon::Scm);
 }
 
@@ -161,7 +165,7 @@ fn a_datanode_whose_heartbeat_is_not_overdue_is_probed_at_its_data_port() {
 }
 
 #[test]
-fn a_datanode_whose_log_hangs_does_not_follow_and_its_replica_does_not_count() {
+fn a_datanode_whose_log_hangs_does_not_follow_and_the_others_must_not_stop() {
     let disk = PowerDisk::new();
     let mut cluster = Daemons::new(options(3));
     let logs = disk.path().join("logs");
@@ -179,9 +183,10 @@ fn a_datanode_whose_log_hangs_does_not_follow_and_its_replica_does_not_count() {
     cluster
         .doctor()
         .finds_during("pipeline_lagging", &[&datanode(&cluster, 3)], write);
-    await_tolerance(&cluster, 1, 0);
+    let stop = format!("admin datanode ok-to-stop {}", datanode(&cluster, 1));
+    assert_eq!(run(&cluster, &stop).0, 1);
     drop(frozen);
-    await_tolerance(&cluster, 2, 0);
+    until(&cluster, &stop, |it| it["okToStop"] == true);
 }
 
 #[test]

@@ -1,0 +1,60 @@
+//! Gives up a container whose replicas are all lost, so that it no longer counts as missing.
+
+use ozone_proto::scm::AdminDone;
+
+use crate::container::LifeCycleState::{Closed, Closing, Deleted, Deleting, Open, QuasiClosed};
+use crate::error::ScmError;
+use crate::node::{NodeView, is_decommission};
+use crate::ops::{Command, MoveContainer};
+use crate::scm::Scm;
+
+impl Scm {
+    /// Idempotent. A replica that returns later keeps its files, because SCM does not force its deletion.
+    pub(crate) async fn abandon_container(&self, id: i64) -> Result<AdminDone, ScmError> {
+        let container = self.known_container(id)?;
+        let steps: &[_] = match container.state {
+            Deleting | Deleted => return Ok(AdminDone {}),
+            Open => &[Closing, Deleting],
+            QuasiClosed => &[Closed, Deleting],
+            _ => &[Deleting],
+        };
+        let refusal = |reason: String| {
+            Err(ScmError::Refused(format!(
+                "container {id} is not lost: {reason}"
+            )))
+        };
+        // A new leader knows all datanodes only after its first pass.
+        self.wait_for_pass().await;
+        let may_return = |node: &NodeView| {
+            container.may_be_on(node.id) && !node.is_usable() && !is_decommission(node.state)
+        };
+        if let Some(node) = self.node_views().into_iter().find(may_return) {
+            return refusal(format!(
+                "datanode {} may have a replica. Start it, or decommission it",
+                node.id
+            ));
+        }
+        if let Some(replica) = self.replicas.of(&container).first() {
+            return refusal(format!("datanode {} has a replica", replica.node));
+        }
+        if container.state == Open && container.awaits_first_commit() {
+            return refusal("it has no data yet".to_owned());
+        }
+        for to in steps {
+            let step = MoveContainer {
+                id: container.id.get(),
+                to: *to as i32,
+                at_ms: self.clock.wall_ms(),
+                ..MoveContainer::default()
+            };
+            self.log.propose(Command::MoveContainer(step)).await?;
+        }
+        tracing::warn!(
+            container = id,
+            "an administrator has abandoned a lost container"
+        );
+        self.replicas_changed(vec![container.id]);
+        self.wait_for_pass().await;
+        Ok(AdminDone {})
+    }
+}
