@@ -32,8 +32,10 @@ use crate::layout::{HDDS, LAYOUT_VERSION, VolumeLayout, VolumeVersion};
 use crate::rows::BlockDb;
 use crate::stall::{StallLimit, Watchdog};
 
-/// `ENOMEM`, `ENFILE` and `EMFILE`, which say nothing about a disk.
-const EXHAUSTION_ERRORS: [i32; 3] = [12, 23, 24];
+/// Whether an error is `ENOMEM`, `ENFILE` or `EMFILE`, which say nothing about a disk.
+pub(crate) fn is_exhaustion(error: &std::io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(12 | 23 | 24))
+}
 
 /// The cluster and datanode that own the volumes.
 #[derive(Debug, Clone)]
@@ -239,13 +241,13 @@ impl Volume {
         }
     }
 
-    /// Returns the reason if the volume has failed. A database write failure also fails the volume.
+    /// Returns the reason if the volume has failed. A failure of its database also fails the volume.
     pub fn failure(&self) -> Option<String> {
         if self.fence.is_displaced() {
             self.fail(DISPLACED);
         }
-        if let Some(reason) = self.db.write_failure() {
-            self.fail(reason);
+        if let Some(reason) = self.db.failure() {
+            self.fail(&reason);
         }
         self.failure.lock().clone()
     }
@@ -297,10 +299,7 @@ impl Volume {
         match VolumeVersion::read(&*self.disk, &self.dir) {
             Ok(Some(version)) if version.storage_id == self.storage_id => {}
             Ok(_) | Err(StartError::BadFile { .. }) => self.fence.mark_displaced(),
-            Err(StartError::Io { source, .. })
-                if source
-                    .raw_os_error()
-                    .is_some_and(|code| EXHAUSTION_ERRORS.contains(&code)) => {}
+            Err(StartError::Io { source, .. }) if is_exhaustion(&source) => {}
             Err(_) if self.fence.is_displaced() => {}
             Err(error) => self.fail(&error.to_string()),
         }

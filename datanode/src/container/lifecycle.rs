@@ -96,6 +96,13 @@ impl Container {
         self.change_descriptor(|descriptor| descriptor.state = descriptor.state.max(state))
     }
 
+    /// Advances the state of a container whose block directory is gone, in memory only.
+    pub(super) fn mark_vanished(&self, state: State) {
+        tracing::error!(dir = %self.dir.display(), "the block directory of a container is gone");
+        let mut descriptor = self.descriptor.lock();
+        descriptor.state = descriptor.state.max(state);
+    }
+
     /// Records a clean data scan at `ms`, in milliseconds since the Unix epoch.
     pub fn set_scanned(&self, ms: u64) -> OpResult<()> {
         self.change_descriptor(|descriptor| descriptor.data_scan_ms = Some(ms))

@@ -5,6 +5,7 @@ use super::{Container, State};
 use crate::chunk::Chunk;
 use crate::error::OpResult;
 use crate::rows::Change;
+use crate::volume::is_exhaustion;
 
 /// Stands for the commit of lost or damaged data, because rows record only the latest commit of a block.
 pub(super) const ANY_COMMIT: u64 = 1;
@@ -110,13 +111,15 @@ impl Container {
 impl Container {
     /// Returns why a chunk cannot be read from the block's path. A cached descriptor would hide a deleted file.
     fn find_damage(&self, local: i64, chunk: &Chunk) -> OpResult<Option<String>> {
-        let file = self.layout.open_block(local);
-        Ok(
-            match file.map_err(|error| self.io_failed("open block in", &error))? {
-                Some(file) => self.verify_stored(&*file, chunk).err(),
-                None => Some("the block file is missing".to_owned()),
-            },
-        )
+        match self.layout.open_block(local) {
+            Ok(Some(file)) => Ok(self.verify_stored(&*file, chunk).err()),
+            Ok(None) => Ok(Some("the block file is missing".to_owned())),
+            Err(error) if is_exhaustion(&error) => Err(self.io_failed("open block in", &error)),
+            Err(error) => {
+                self.volume.check_healthy()?;
+                Ok(Some(self.io_failed("open block in", &error).message))
+            }
+        }
     }
 
     /// Closes the descriptors of a damaged block that may belong to a deleted file, so that the repair uses its path.

@@ -1,6 +1,7 @@
 //! All containers of a datanode.
 
 use std::collections::{HashMap, HashSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use dashmap::DashMap;
@@ -11,6 +12,7 @@ use tokio::sync::watch;
 
 use super::{Container, NewContainer, State};
 use crate::error::{OpError, OpResult};
+use crate::layout::chunks_dir;
 use crate::volume::{Volume, VolumeSet};
 
 /// All containers, by id.
@@ -120,8 +122,8 @@ impl ContainerSet {
         })
     }
 
-    /// Adds a loaded or imported container. Of two replicas with the same id, a closed replica wins, then the higher
-    /// commit sequence id. The other is erased if the winner has all its data. Blocking.
+    /// Adds a loaded or imported container. Of two replicas with the same id, the higher commit sequence id wins, then a
+    /// closed replica. The other is erased if the winner has all its data. Blocking.
     pub fn adopt(&self, container: Container) {
         let is_whole =
             |c: &Container| c.check_readable().is_ok() && c.incomplete_blocks().is_empty();
@@ -129,8 +131,8 @@ impl ContainerSet {
             let (counters, is_closed) = (c.counters(), c.state() == State::Closed);
             (
                 c.check_readable().is_ok(),
-                is_closed,
                 counters.bcsid,
+                is_closed,
                 is_whole(c),
                 counters.delete_tx,
             )
@@ -177,13 +179,17 @@ impl ContainerSet {
             .into_iter()
             .filter(|container| container.id >= start);
         for container in rest.by_ref().take(count) {
-            if matches!(volume.disk().exists(&container.dir), Ok(false))
-                && container.state() != State::Deleted
-            {
-                tracing::error!(dir = %container.dir.display(), "the directory of a container is gone");
+            let is_gone = |dir: &Path| matches!(volume.disk().exists(dir), Ok(false));
+            if !is_gone(&chunks_dir(&container.dir)) || container.state() == State::Deleted {
+                continue;
+            }
+            if is_gone(&container.dir) {
                 // Its paths and rows may soon belong to a new replica.
-                container.descriptor.lock().state = State::Deleted;
+                container.mark_vanished(State::Deleted);
                 self.remove_lost(&container);
+            } else if container.state() != State::Unhealthy {
+                container.mark_vanished(State::Unhealthy);
+                self.mark_changed(container.id);
             }
         }
         rest.next().map_or(0, |container| container.id)

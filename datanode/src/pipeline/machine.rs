@@ -171,7 +171,7 @@ impl PipelineStateMachine {
             None => Err(OpError::malformed("entry without a command")),
         };
         if let Err(error) = &outcome
-            && is_fault(node, container, error)
+            && is_fault(node, self.id, container, error)
         {
             // Do not skip the entry: it is applied after a restart, once the cause is fixed.
             *self.fault.lock() = Some(error.to_string());
@@ -243,15 +243,22 @@ fn container_of(entry: &PipelineEntry) -> i64 {
 /// Whether `error` is a local fault that must stop the pipeline. Skipping the entry would leave a hole in the replica,
 /// which later entries would hide by raising its sequence id. Only a container on a failed volume may miss entries: no
 /// later entry is applied to it, SCM sees it as unhealthy, and the pipeline continues for other containers.
-fn is_fault(node: &Node, container: i64, error: &OpError) -> bool {
+fn is_fault(node: &Node, pipeline: Uuid, container: i64, error: &OpError) -> bool {
     let faulty = [
         Code::IoException,
         Code::DiskOutOfSpace,
         Code::ContainerInternalError,
     ]
     .contains(&error.code);
-    let found = node.containers.find(container);
-    let has_failed = found.is_some_and(|container| container.volume().failure().is_some());
+    let has_failed = match node.containers.find(container) {
+        Some(container) => container.volume().failure().is_some(),
+        // It has left with its volume since the error, and is never created again.
+        None => node
+            .pipelines
+            .store()
+            .has_created(&pipeline.to_string(), container)
+            .unwrap_or(false),
+    };
     faulty && !has_failed
 }
 

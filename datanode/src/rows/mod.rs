@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use ozone_kv::{Batch, BlockCache, Db, DbOptions, KeyRange, KvError, Raw, ReadView, Table};
+use ozone_kv::{
+    Batch, BlockCache, CorruptionAlarm, Db, DbOptions, KeyRange, KvError, Raw, ReadView, Table,
+};
 use uuid::Uuid;
 
 pub(crate) use self::change::Change;
@@ -98,6 +100,7 @@ pub struct BlockDb {
     db: Db,
     path: PathBuf,
     write_failure: OnceLock<String>,
+    alarm: CorruptionAlarm,
 }
 
 impl std::fmt::Debug for BlockDb {
@@ -121,6 +124,7 @@ impl BlockDb {
             cache: cache.clone(),
             ..DbOptions::default()
         };
+        let alarm = options.alarm.clone();
         let db = Db::open(path, &tables, options)?;
         if let Some(damage) = db.wal_recovery_error() {
             tracing::warn!(
@@ -134,6 +138,7 @@ impl BlockDb {
             db,
             path: path.to_path_buf(),
             write_failure: OnceLock::new(),
+            alarm,
         })
     }
 
@@ -301,9 +306,12 @@ impl BlockDb {
             .collect())
     }
 
-    /// Returns the error that has made the database read-only until it is reopened.
-    pub fn write_failure(&self) -> Option<&str> {
-        self.write_failure.get().map(String::as_str)
+    /// Returns the error that has made the database read-only until it is reopened, or has shown it to be corrupt.
+    pub fn failure(&self) -> Option<String> {
+        self.write_failure
+            .get()
+            .cloned()
+            .or_else(|| self.alarm.cause())
     }
 
     fn write_batch(&self, batch: &Batch, durable: bool) -> OpResult<()> {

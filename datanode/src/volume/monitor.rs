@@ -18,7 +18,7 @@ use crate::node::Node;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a directory without a usable disk is inspected.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Container directories that one check looks for.
+/// Container directories that a periodic check looks for.
 const CONTAINERS_PER_CHECK: usize = 64;
 
 /// Checks all volumes now. Afterwards, reports omit the replicas of lost disks. Waits for a disk that hangs, and may be
@@ -29,11 +29,11 @@ pub(crate) async fn check_volumes(node: &Arc<Node>) {
         .get()
         .into_iter()
         .flat_map(|volumes| volumes.iter());
-    let checks: Vec<_> = volumes.map(|volume| check(node, volume)).collect();
+    let checks: Vec<_> = volumes.map(|volume| check(node, volume, true)).collect();
     join_all(checks).await;
 }
 
-async fn check(node: &Node, volume: Arc<Volume>) {
+async fn check(node: &Node, volume: Arc<Volume>, all_containers: bool) {
     // The thread holds the lock, so that a disk that hangs occupies only one.
     let mut cursor = volume.check_cursor.clone().lock_owned().await;
     let containers = node.containers.clone();
@@ -41,7 +41,12 @@ async fn check(node: &Node, volume: Arc<Volume>) {
     let _ = blocking(move || {
         volume.check_presence();
         if volume.failure().is_none() {
-            *cursor = containers.remove_vanished(&volume, *cursor, CONTAINERS_PER_CHECK);
+            let (start, count) = if all_containers {
+                (0, usize::MAX)
+            } else {
+                (*cursor, CONTAINERS_PER_CHECK)
+            };
+            *cursor = containers.remove_vanished(&volume, start, count);
         }
         if volume.failure().is_some() {
             containers.remove_all_on(&volume);
@@ -105,7 +110,7 @@ impl VolumeMonitor {
         volume
             .unless_failed(self.node.clock.sleep(CHECK_INTERVAL))
             .await;
-        check(&self.node, volume.clone()).await;
+        check(&self.node, volume.clone(), false).await;
         let Some(reason) = volume.failure() else {
             return Ok(Next::Now);
         };

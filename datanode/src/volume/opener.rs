@@ -46,6 +46,37 @@ pub(crate) struct VolumeOpener {
     claims: Mutex<HashMap<String, Weak<PathBuf>>>,
 }
 
+/// Without records, expects the empty directories to be mounted in the same way as a formatted one. Returns whether
+/// there is a formatted one. Blocking.
+fn infer_records(
+    disk: &dyn Disk,
+    dirs: &[PathBuf],
+    records: &mut Records,
+) -> Result<bool, StartError> {
+    let (empty, formatted): (Vec<_>, Vec<_>) = dirs
+        .iter()
+        .partition(|dir| matches!(VolumeVersion::read(disk, dir), Ok(None)));
+    for dir in empty {
+        let here = Mount::of(dir).point;
+        let expected = formatted.iter().find_map(|sibling| {
+            let own = Mount::of(sibling).point;
+            let depth = sibling.strip_prefix(&own).ok()?.components().count();
+            (own != here && own.starts_with(&here)).then_some(dir.ancestors().nth(depth)?)
+        });
+        if let Some(mount_point) = expected {
+            records.set(
+                disk,
+                dir,
+                Record {
+                    mount_point: mount_point.to_owned(),
+                    ..Record::default()
+                },
+            )?;
+        }
+    }
+    Ok(!formatted.is_empty())
+}
+
 impl VolumeOpener {
     /// Blocking.
     pub(crate) fn new(
@@ -53,7 +84,9 @@ impl VolumeOpener {
         settings: &Settings,
         cache: BlockCache,
     ) -> Result<Self, StartError> {
-        let records = Records::read(&*options.disk, &settings.id_dir)?;
+        let (disk, dirs) = (&*options.disk, &settings.data_dirs);
+        let mut records = Records::read(disk, &settings.id_dir)?;
+        let is_first_start = records.all().is_empty() && !infer_records(disk, dirs, &mut records)?;
         Ok(Self {
             disk: options.disk.clone(),
             rng: options.rng.clone(),
@@ -65,7 +98,7 @@ impl VolumeOpener {
                 },
                 cache,
             },
-            is_first_start: records.all().is_empty(),
+            is_first_start,
             records: Mutex::new(records),
             claims: Mutex::default(),
         })

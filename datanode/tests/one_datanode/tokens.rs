@@ -41,7 +41,10 @@ fn required_access(body: &Request) -> Option<((i64, i64), AccessMode)> {
         | Request::ReadBlock(_)
         | Request::ReadChunk(_)
         | Request::GetCommittedBlockLength(_) => (BLOCK, AccessMode::Read),
-        Request::ListBlock(_) | Request::ReadContainer(_) => (CONTAINER, AccessMode::Read),
+        Request::CheckBlocks(_)
+        | Request::ListStored(_)
+        | Request::ListBlock(_)
+        | Request::ReadContainer(_) => (CONTAINER, AccessMode::Read),
         Request::CreateContainer(_) | Request::CloseContainer(_) => (CONTAINER, AccessMode::Write),
         Request::DeleteContainer(_) => (CONTAINER, AccessMode::Delete),
         Request::Echo(_) => return None,
@@ -84,6 +87,8 @@ fn commands(client: &Client, bytes: &[u8]) -> Vec<ContainerCommandRequestProto> 
             Request::GetCommittedBlockLength(length),
         ),
         command(Type::ListBlock, Request::ListBlock(list)),
+        command(Type::CheckBlocks, Request::CheckBlocks(Default::default())),
+        command(Type::ListStored, Request::ListStored(Default::default())),
         command(Type::ReadContainer, Request::ReadContainer(info)),
         client.write_request(BLOCK, 1_000, bytes, &[]),
         client.put_request(BLOCK, both.to_vec(), true),

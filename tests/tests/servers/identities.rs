@@ -166,7 +166,8 @@ fn disks_are_known_by_their_content_and_not_by_their_place() {
     cluster.start_servers();
     create_old_key(&cluster);
     drop(disks);
-    let _disks = [("b", &one), ("a", &two)].map(|(disk, at)| Mounted::new(&cluster, disk, at));
+    let [first, _second] =
+        [("b", &one), ("a", &two)].map(|(disk, at)| Mounted::new(&cluster, disk, at));
     await_log(&cluster, "data volume is in service", 2);
     put(&cluster, "new");
     await_copy(&cluster, "new");
@@ -187,8 +188,15 @@ fn disks_are_known_by_their_content_and_not_by_their_place() {
     await_log(&cluster, "no longer in hdds.datanode.dir", 1);
     await_copy(&cluster, "old");
     await_copy(&cluster, "new");
-    // The disks are unmounted before the cluster is dropped.
-    cluster.stop_all();
+
+    // Without its records, the datanode infers from the mounted disk that the other is absent.
+    cluster.stop(FIRST);
+    drop(first);
+    fs::remove_file(cluster.dir().join("datanode-1/metadata/volumes.json")).unwrap();
+    cluster.set_datanode_property(1, DIRS, &list(&one, &two));
+    cluster.spawn(FIRST);
+    await_log(&cluster, "waiting for data disks", 1);
+    cluster.kill9(FIRST);
 }
 
 #[test]

@@ -145,6 +145,9 @@ fn of_two_replicas_on_one_datanode_the_stale_one_is_erased() {
 fn a_container_whose_directory_is_gone_is_no_longer_reported() {
     let fixture = Fixture::real();
     let container = fixture.container();
+    std::fs::remove_dir(container.dir.join("chunks")).unwrap();
+    fixture.set.remove_vanished(container.volume(), 0, 1);
+    assert_eq!(container.state(), State::Unhealthy);
     std::fs::remove_dir_all(&container.dir).unwrap();
     fixture.set.remove_vanished(container.volume(), 0, 1);
     assert!(fixture.set.report_all().is_empty());
