@@ -44,8 +44,11 @@ pub(crate) fn list(
     while more && !walk.page.is_full() {
         if walk.at.stage() == Stage::NextBucket {
             more = walk.next_bucket(live)? || walk.begin_second_sweep(index);
-        } else {
-            walk.visit_bucket(live, checkpoints)?;
+        } else if let Err(error) = walk.visit_bucket(live, checkpoints) {
+            if !request.skip_faults {
+                return Err(error);
+            }
+            walk.skip_tree(&error);
         }
         walk.page.charge(1);
     }
@@ -75,6 +78,21 @@ impl Walk<'_> {
         self.at.set_stage(stage);
         self.at.after.clear();
         self.at.partial = None;
+    }
+
+    fn skip_tree(&mut self, error: &OmError) {
+        let mut path = String::from_utf8_lossy(&self.at.bucket).into_owned();
+        if self.at.snapshot != 0 {
+            path = format!("{path}/{}/#{}", snapshots::DIRECTORY, self.at.snapshot);
+        }
+        self.page.add_fault(
+            path,
+            format!("its remaining files are not checked: {error}"),
+        );
+        self.enter(match self.at.stage() {
+            Stage::NextSnapshot => Stage::NextBucket,
+            _ => Stage::NextSnapshot,
+        });
     }
 
     /// Returns false after the last bucket.

@@ -65,7 +65,7 @@ fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckRespo
     Ok(reply)
 }
 
-fn bounded<T>(ids: Vec<T>) -> Result<Vec<T>> {
+pub(super) fn bounded<T>(ids: Vec<T>) -> Result<Vec<T>> {
     if ids.len() > MAX_ITEMS {
         let message = format!("a query with {} ids: the limit is {MAX_ITEMS}", ids.len());
         return Err(refuse::invalid(message));

@@ -29,6 +29,7 @@ pub mod key_put;
 mod key_read;
 pub mod key_rename;
 pub mod key_tags;
+mod leaked_blocks_delete;
 pub mod link;
 pub mod lock;
 mod lookup;
@@ -169,6 +170,7 @@ registry! {
     leader {
         CancelSnapshotDiffRequest => CancelSnapshotDiffResponse,
         Checksum => Checksum,
+        DeleteLeakedBlocks => DeleteLeakedBlocks,
         Fsck => Fsck,
         KeepAlive => KeepAlive,
         ListOpenFiles => ListOpenFiles,

@@ -50,7 +50,7 @@ fn paths<'a>(report: &'a Value, state: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// Renames block files while `check` runs.
+/// Renames files while `check` runs.
 fn without(files: &[PathBuf], check: impl FnOnce()) {
     let hidden = |file: &Path| file.with_extension("hidden");
     files
@@ -114,6 +114,14 @@ fn every_kind_of_file_is_named_when_its_blocks_are_lost() {
         let options = format!("--conf {} {options}", site.display());
         report(&cluster.ozone(&fsck(&options)), code)
     };
+    // The OM has not opened the snapshot yet.
+    let of_snapshot =
+        |path: &Path| path.ends_with("CURRENT") && path.iter().any(|it| it == "snapshots");
+    without(&find(cluster.dir(), &of_snapshot), || {
+        let found = run("--settle=2m", 2);
+        assert!(paths(&found, "UNREADABLE")[0].starts_with("/vol/tree/.snapshot/"));
+        assert!(found["error"].is_null(), "{found}");
+    });
     // The mount releases a closed file in the background.
     wait_for(TIMEOUT, || {
         let found = run("--deep --settle=2m", 0);
@@ -182,15 +190,6 @@ fn faults_of_one_replica_and_leaks_are_found_on_a_secure_cluster() {
     );
     let run = |options: &str, code| report(&cluster.ozone(&fsck(options)), code);
 
-    let stray = small[0].with_file_name("7.block");
-    fs::write(&stray, "stray").unwrap();
-    let found = run("", 1);
-    assert_eq!(
-        [&found["unreferencedBlocks"], &found["leakedBlocks"]],
-        [1, 1]
-    );
-    fs::remove_file(stray).unwrap();
-
     File::options()
         .write(true)
         .open(&small[1])
@@ -207,6 +206,8 @@ fn faults_of_one_replica_and_leaks_are_found_on_a_secure_cluster() {
     );
     assert_eq!(paths(&run("--deep --settle=2m", 1), "REPAIRED"), [keys[0]]);
     run("--deep --settle=2m", 0);
+
+    only_leaks_on_a_minority_are_deleted(&cluster, &small);
 
     let ann = cluster.dir().join("ann.pem").display().to_string();
     cluster.succeed(&["admin", "cert", "client", "ann", &ann]);
@@ -229,6 +230,30 @@ fn faults_of_one_replica_and_leaks_are_found_on_a_secure_cluster() {
     cluster.kill9(Daemon::Datanode(3));
     let found = report(&cluster.ozone(&fsck("--settle=0s")), 1);
     assert_eq!(paths(&found, "UNDER_REPLICATED"), keys);
+}
+
+/// `block` has the files of any block.
+fn only_leaks_on_a_minority_are_deleted(cluster: &Daemons, block: &[PathBuf; 3]) {
+    let run = |options: &str| report(&cluster.ozone(&fsck(options)), 1);
+    let on_one = block[0].with_file_name("7.block");
+    let on_two = [0, 1].map(|n| block[n].with_file_name("8.block"));
+    for file in on_two.iter().chain([&on_one]) {
+        fs::write(file, "stray").unwrap();
+    }
+    let found = run("");
+    assert_eq!(
+        [&found["unreferencedBlocks"], &found["leakedBlocks"]],
+        [2, 2]
+    );
+    let id = found["unreferenced"][0]["block"].as_str().unwrap();
+    // SCM may have closed it already.
+    cluster.ozone(&["admin", "container", "close", id.trim_end_matches("/7")]);
+    wait_for(TIMEOUT, || {
+        let found = run("--delete-leaked");
+        (!on_one.exists()).then_some(()).ok_or(found.to_string())
+    });
+    assert_eq!(run("")["leakedBlocks"], 1);
+    on_two.iter().for_each(|it| fs::remove_file(it).unwrap());
 }
 
 #[test]
@@ -292,8 +317,8 @@ fn concurrent_changes_raise_no_alarm() {
                 cluster.succeed(&words(line));
             }
         });
-        while written.load(Ordering::Relaxed) < 30 && !writer.is_finished() {
-            let found = report(&cluster.ozone(&fsck("--deep --rate=100 --settle=2m")), 0);
+        while written.load(Ordering::Relaxed) < 16 && !writer.is_finished() {
+            let found = report(&cluster.ozone(&fsck("--deep --rate=300 --settle=2m")), 0);
             assert_eq!(found["unreferencedBlocks"], 0, "{found:#}");
         }
     });

@@ -40,6 +40,8 @@ pub(super) struct Check<'a> {
     damage: HashMap<Block, Vec<Damage>>,
     /// The suspected blocks in which the pass over the files has not met an extent.
     unnamed: HashSet<Block>,
+    /// The blocks that lacked a replica when their checksums were verified. It may return.
+    unverified: HashSet<Block>,
 }
 
 impl<'a> Check<'a> {
@@ -53,6 +55,7 @@ impl<'a> Check<'a> {
             suspects: Vec::new(),
             damage: HashMap::new(),
             unnamed: HashSet::new(),
+            unverified: HashSet::new(),
         }
     }
 
@@ -86,7 +89,7 @@ impl<'a> Check<'a> {
 
     /// Checks each referenced block once, and finds the other blocks.
     async fn check_containers(&mut self) -> Result<(), String> {
-        let (mut start, mut candidates) = (0, Candidates::new(self.cluster));
+        let (mut start, mut candidates) = (0, Candidates::new(self.cluster, self.args));
         loop {
             let ids = self.cluster.container_ids(start, CONTAINERS).await?;
             let referenced = self.check_referenced(&ids).await?;
@@ -126,30 +129,26 @@ impl<'a> Check<'a> {
     async fn check_files(&mut self, deep: bool) -> Result<(), String> {
         let (limit, mut cursor) = (self.page_size(), None);
         loop {
-            let path = self.args.path.clone();
-            let query = Query::Extents(ListExtents {
-                path,
+            let list = ListExtents {
+                path: self.args.path.clone(),
                 cursor,
                 limit,
-            });
-            let page = self
-                .cluster
-                .ask_om(query)
-                .await?
-                .extents
-                .unwrap_or_default();
+                skip_faults: false,
+            };
+            let page = self.cluster.extents(list).await?;
             let mut items = Vec::new();
             for file in page.files {
                 self.report.add_file(&file);
                 let path: Arc<str> = file.path.into();
                 for extent in file.extents {
+                    let block = extent.block.unwrap_or_default();
                     let need = Need {
-                        block: extent.block.unwrap_or_default(),
+                        block,
                         end: Some(extent.end),
                         bcsid: extent.bcsid,
-                        deep,
+                        deep: deep || self.unverified.contains(&block),
                     };
-                    self.unnamed.remove(&need.block);
+                    self.unnamed.remove(&block);
                     let path = Some(path.clone());
                     items.push(Item { need, path });
                 }
@@ -264,7 +263,9 @@ impl<'a> Check<'a> {
             ));
         } else if let Some(path) = &item.path {
             self.report.add_extent(path, block, verdict);
-        } else if verdict.is_partial {
+        } else if self.unverified.len() < MAX_REMEMBERED {
+            self.unverified.insert(block);
+        } else {
             self.report.add_unverified_block();
         }
     }

@@ -8,12 +8,12 @@ use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
 use ozone_proto::fsck::fsck_request::Query;
 use ozone_proto::fsck::{
-    Block, BlockList, BlockPage, BlockUse, ContainerList, FsckRequest, FsckResponse, ListQueued,
-    MAX_ITEMS,
+    Block, BlockList, BlockPage, BlockUse, ContainerList, DeleteLeakedBlocksRequest, ExtentPage,
+    FsckRequest, FsckResponse, ListExtents, ListQueued, MAX_ITEMS,
 };
 use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::om::{Status, om_request, om_response};
-use ozone_proto::scm::{GetContainerResponse, ListContainersRequest};
+use ozone_proto::scm::{GetContainerResponse, ListContainersRequest, ReplicaState};
 
 use crate::admin::target::{self, Admin, DEADLINE, call};
 use crate::daemon::{blocking, text};
@@ -35,6 +35,8 @@ pub(super) struct Container {
     pub(super) replicas: Vec<ContainerReplica>,
     /// Whether SCM is going to delete whole replicas.
     pub(super) has_surplus: bool,
+    /// Whether all replicas are closed at the same commit.
+    pub(super) is_closed: bool,
 }
 
 impl Cluster {
@@ -63,23 +65,43 @@ impl Cluster {
     }
 
     pub(super) async fn ask_om(&self, query: Query) -> Result<FsckResponse, String> {
+        self.call_om(query).await.map_err(text)
+    }
+
+    async fn call_om(&self, query: Query) -> ozone_client::Result<FsckResponse> {
         let request = om_request::Body::Fsck(FsckRequest { query: Some(query) });
+        let reply = self.client.call_om(request, |reply| match reply {
+            om_response::Body::Fsck(reply) => Some(reply),
+            _ => None,
+        });
+        reply.await
+    }
+
+    /// Returns a page of extents. Rows that stay unreadable become a fault in it.
+    pub(super) async fn extents(&self, mut list: ListExtents) -> Result<ExtentPage, String> {
         let mut retries = 0..OM_RETRIES;
         loop {
-            let reply = self.client.call_om(request.clone(), |reply| match reply {
-                om_response::Body::Fsck(reply) => Some(reply),
-                _ => None,
-            });
-            match reply.await {
+            list.skip_faults = retries.next().is_none();
+            match self.call_om(Query::Extents(list.clone())).await {
                 Err(error)
-                    if error.om_status() == Some(Status::InternalError)
-                        && retries.next().is_some() =>
+                    if error.om_status() == Some(Status::InternalError) && !list.skip_faults =>
                 {
                     tokio::time::sleep(OM_RETRY_DELAY).await;
                 }
-                reply => return reply.map_err(text),
+                reply => return Ok(reply.map_err(text)?.extents.unwrap_or_default()),
             }
         }
+    }
+
+    /// Queues blocks for deletion on all replicas.
+    pub(super) async fn delete(&self, blocks: &[Block]) -> Result<(), String> {
+        for some in blocks.chunks(MAX_ITEMS) {
+            let blocks = some.to_vec();
+            let request =
+                om_request::Body::DeleteLeakedBlocks(DeleteLeakedBlocksRequest { blocks });
+            self.client.call_om(request, Some).await.map_err(text)?;
+        }
+        Ok(())
     }
 
     /// Returns the current use of each block, in order.
@@ -160,6 +182,11 @@ impl Cluster {
             LifeCycleState::Deleting | LifeCycleState::Deleted
         );
         let is_written = matches!(info.state(), LifeCycleState::Open | LifeCycleState::Closing);
+        let last_commit = info.sequence_id().cast_unsigned();
+        let mut reports = described.replicas.iter().flat_map(|it| &it.replica);
+        let is_closed = info.state() == LifeCycleState::Closed
+            && reports
+                .all(|it| it.state() == ReplicaState::ReplicaClosed && it.bcsid == last_commit);
         let pipeline = described.pipeline.filter(|_| is_written);
         let reported = described.replicas.into_iter().filter_map(|it| it.datanode);
         let mut seen = BTreeSet::new();
@@ -170,6 +197,7 @@ impl Cluster {
             .collect();
         let container = Container {
             factor,
+            is_closed,
             has_surplus: is_deleted || replicas.len() > factor,
             replicas,
         };

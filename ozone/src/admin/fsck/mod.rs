@@ -31,6 +31,9 @@ pub(super) struct FsckArgs {
     /// Makes the datanodes verify all checksums. They repair the damage that they find.
     #[arg(long)]
     deep: bool,
+    /// Deletes the leaked blocks that most replicas of their closed container no longer have.
+    #[arg(long, conflicts_with = "path")]
+    delete_leaked: bool,
     /// Prints JSON.
     #[arg(long)]
     json: bool,

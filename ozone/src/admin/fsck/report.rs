@@ -59,6 +59,7 @@ struct Counts {
     queued_blocks: usize,
     unreferenced: u64,
     leaked: u64,
+    deleted: usize,
     unlisted_replicas: u64,
 }
 
@@ -192,6 +193,10 @@ impl Report {
         }
     }
 
+    pub(super) fn add_deleted_blocks(&mut self, blocks: usize) {
+        self.counts.deleted += blocks;
+    }
+
     pub(super) fn set_incomplete(&mut self, reason: String) {
         self.incomplete = Some(reason);
     }
@@ -253,7 +258,12 @@ impl Report {
             })
         });
         let unreferenced = self.unreferenced.iter().map(|it| {
-            json!({ "block": it.block.to_string(), "leaked": it.is_leaked, "datanodes": it.datanodes })
+            json!({
+                "block": it.block.to_string(),
+                "leaked": it.is_leaked,
+                "deletable": it.is_deletable,
+                "datanodes": it.datanodes,
+            })
         });
         json!({
             "path": self.path,
@@ -273,6 +283,7 @@ impl Report {
             "blocksAwaitingDeletion": counts.queued_blocks,
             "unreferencedBlocks": counts.unreferenced,
             "leakedBlocks": counts.leaked,
+            "deletedBlocks": counts.deleted,
             "unlistedReplicas": counts.unlisted_replicas,
             "affected": Vec::from_iter(affected),
             "unreferenced": Vec::from_iter(unreferenced),
@@ -326,12 +337,19 @@ impl fmt::Display for Report {
             ("Blocks that await deletion", counts.queued_blocks as u64),
             ("Unreferenced blocks", counts.unreferenced),
             (
+                "Leaked blocks now queued for deletion",
+                counts.deleted as u64,
+            ),
+            (
                 "Replicas not searched for unreferenced blocks",
                 counts.unlisted_replicas,
             ),
         ];
         for (name, count) in totals.iter().filter(|(_, count)| *count > 0) {
             writeln!(f, "{name}: {count}")?;
+        }
+        if self.unreferenced.iter().any(|it| it.is_deletable) {
+            writeln!(f, "Next: ozone admin fsck --delete-leaked")?;
         }
         if let Some(reason) = &self.incomplete {
             writeln!(f, "The check is incomplete: {}", printable(reason))?;

@@ -3,14 +3,16 @@
 //! A stored block only moves forward: in use, freed in the OM, queued in SCM, gone. It enters each stage before it leaves
 //! the last. The stages are searched in that order, so a block that is in none and is still stored afterwards is leaked.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use futures::{StreamExt, stream};
 use ozone_client::ClientError;
 use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListQueued};
 use ozone_proto::hdds::datanode::Result as Code;
 
+use super::FsckArgs;
 use super::cluster::Cluster;
+use super::rate::RateLimit;
 use super::report::Report;
 use super::verifier::CONCURRENCY;
 
@@ -23,19 +25,25 @@ pub(super) struct Unreferenced {
     pub(super) datanodes: Vec<String>,
     /// False if it may go with a surplus replica.
     pub(super) is_leaked: bool,
+    /// Whether a quorum of closed replicas lacks it, so that it was deleted before or was never committed.
+    pub(super) is_deletable: bool,
 }
 
 /// Stored blocks that were not referenced when their container was checked.
 pub(super) struct Candidates<'a> {
     cluster: &'a Cluster,
     blocks: HashSet<Block>,
+    rate: RateLimit,
+    deletes: bool,
 }
 
 impl<'a> Candidates<'a> {
-    pub(super) fn new(cluster: &'a Cluster) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, args: &FsckArgs) -> Self {
         Self {
             cluster,
             blocks: HashSet::new(),
+            rate: RateLimit::new(args.rate.into()),
+            deletes: args.delete_leaked,
         }
     }
 
@@ -71,12 +79,19 @@ impl<'a> Candidates<'a> {
         remove_queued(&mut left, |list| cluster.deleted_blocks(list)).await?;
         report.add_pending_blocks(open, unused - left.len());
         let containers = left.iter().map(|block| block.container).collect();
+        let mut deletable = Vec::new();
         for found in self
             .stored(&containers, |block| left.contains(block), report)
             .await?
         {
-            report.add_unreferenced(found);
+            if self.deletes && found.is_deletable {
+                deletable.push(found.block);
+            } else {
+                report.add_unreferenced(found);
+            }
         }
+        cluster.delete(&deletable).await?;
+        report.add_deleted_blocks(deletable.len());
         Ok(())
     }
 
@@ -101,8 +116,11 @@ impl<'a> Candidates<'a> {
             }
         }
         let mut found = BTreeMap::new();
+        let (mut listed_replicas, mut listed_blocks) = (HashMap::<u64, usize>::new(), 0);
         let mut calls = stream::iter(calls).buffer_unordered(CONCURRENCY);
         while let Some((replica, has_surplus, locals)) = calls.next().await {
+            let container = replica.container();
+            *listed_replicas.entry(container).or_default() += usize::from(locals.is_ok());
             let locals = locals.unwrap_or_else(|error| {
                 // A pipeline's member creates the container at the first write.
                 if !matches!(
@@ -116,7 +134,7 @@ impl<'a> Candidates<'a> {
                 }
                 Vec::new()
             });
-            let container = replica.container();
+            listed_blocks += locals.len() as u64;
             for block in locals
                 .into_iter()
                 .map(|local| Block { container, local })
@@ -128,9 +146,15 @@ impl<'a> Candidates<'a> {
                         block,
                         datanodes: Vec::new(),
                         is_leaked: !has_surplus,
+                        is_deletable: false,
                     });
                 entry.datanodes.push(replica.to_string());
             }
+        }
+        self.rate.acquire(listed_blocks).await;
+        for ((id, _), it) in &mut found {
+            let (container, lacking) = (&containers[id], listed_replicas[id] - it.datanodes.len());
+            it.is_deletable = it.is_leaked && container.is_closed && lacking > container.factor / 2;
         }
         Ok(found.into_values().collect())
     }

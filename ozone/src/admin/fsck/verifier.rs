@@ -40,8 +40,6 @@ pub(super) struct Verdict {
     pub(super) is_readable: bool,
     /// Whether a datanode has refused the check itself.
     pub(super) is_refused: bool,
-    /// Whether a datanode has returned no state.
-    pub(super) is_partial: bool,
     /// One for each replica that does not count.
     pub(super) faults: Vec<String>,
 }
@@ -80,7 +78,6 @@ impl Verdict {
     }
 
     fn count_failure(&mut self, error: &ClientError) {
-        self.is_partial = true;
         self.is_refused |= matches!(
             error,
             ClientError::Datanode {

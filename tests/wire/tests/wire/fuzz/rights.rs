@@ -116,6 +116,7 @@ impl Rights {
             | Body::ReclaimSnapshot(_)
             | Body::Checksum(_)
             | Body::Fsck(_)
+            | Body::DeleteLeakedBlocks(_)
             | Body::ListOpenFiles(_)
             | Body::RefetchSecretKey(_)
             | Body::RemoveOm(_)
