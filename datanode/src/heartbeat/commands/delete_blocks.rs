@@ -32,7 +32,10 @@ pub(super) async fn run(node: &Arc<Node>, command: DeleteBlocks) -> OpResult<Out
             continue;
         }
         let Some(container) = found else {
-            outcome.deleted_transactions.push(id);
+            // The container may return with its disk.
+            if node.volumes()?.failures().is_empty() {
+                outcome.deleted_transactions.push(id);
+            }
             continue;
         };
         let locals = transaction.local_ids;
