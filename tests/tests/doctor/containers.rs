@@ -49,10 +49,11 @@ fn a_dead_datanode_of_three_leaves_too_few_copies() {
 
 #[test]
 fn a_flipped_byte_in_the_only_copy_is_named_after_a_read() {
-    let (cluster, container) = with_closed_container(options(1));
+    let (mut cluster, container) = with_closed_container(options(1));
     let doctor = cluster.doctor();
     let blocks = BlockLocation::parse_all(&cluster.succeed(&["sh", "key", "info", KEY]));
     flip(&blocks[0].file(&cluster.data_dir(1)).unwrap(), 100);
     assert!(!cluster.ozone(&["sh", "key", "cat", KEY]).status.success());
     doctor.follow(&doctor.finds("containers_damaged", &[&container, "checksums"]));
+    cluster.kill9(Daemon::Datanode(1));
 }
