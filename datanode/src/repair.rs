@@ -21,8 +21,8 @@ use crate::node::{Node, on_container};
 
 /// Name of the worker.
 pub(crate) const NAME: &str = "repair";
-/// Delay before failed repairs are retried.
-const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Shortest and longest delay before failed repairs are retried.
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
 
 pub(crate) struct Repairer {
     pub(crate) node: Arc<Node>,
@@ -35,13 +35,14 @@ impl Worker for Repairer {
     }
 
     async fn work(&mut self, shutdown: &CancellationToken) -> Result<Next, WorkError> {
-        let mut next = Next::WhenWoken;
+        let (mut is_pending, mut wasted) = (false, Duration::ZERO);
         for container in self.node.containers.list() {
             let usable =
                 container.state() != State::Deleted && container.volume().failure().is_none();
             if !usable || container.incomplete_blocks().is_empty() {
                 continue;
             }
+            let started = self.node.clock.monotonic();
             let repaired = async {
                 let members = self.node.pipelines.members(&container.pipeline_id())?;
                 let others = members.into_iter().filter(|it| it.uuid != self.node.uuid);
@@ -59,12 +60,19 @@ impl Worker for Repairer {
             };
             if let Err(error) = repaired {
                 tracing::info!(container = container.id(), %error, "block repair failed, will retry");
+                wasted += self.node.clock.monotonic().saturating_sub(started);
             }
             if !container.incomplete_blocks().is_empty() {
-                next = Next::After(RETRY_DELAY);
+                is_pending = true;
             }
         }
-        Ok(next)
+        // Attempts that fail, and read whole blocks to do so, get a tenth of the time.
+        let delay = (wasted * 10).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
+        Ok(if is_pending {
+            Next::After(delay)
+        } else {
+            Next::WhenWoken
+        })
     }
 }
 
@@ -111,7 +119,13 @@ async fn merge_commits(node: &Node, container: &Arc<Container>, peer: &str) -> O
 async fn repair(node: &Node, container: &Arc<Container>, mut peers: Vec<String>) -> OpResult<()> {
     let mut done = Ok(());
     for (local, _) in container.incomplete_blocks() {
-        match repair_block(node, container, local, &mut peers).await {
+        let repaired = repair_block(node, container, local, &mut peers).await;
+        on_container(container, Lane::Read, move |c| {
+            c.finish_block(local);
+            Ok(())
+        })
+        .await?;
+        match repaired {
             Err(error) if error.code == Code::DiskOutOfSpace => return Err(error),
             repaired => done = done.and(repaired),
         }
@@ -128,8 +142,9 @@ async fn repair_block(
     let bcsid = container.counters().bcsid;
     let plan = move |c: &Container| {
         let chunks = c.chunks_to_fetch(local)?;
-        c.volume()
-            .check_free_space(chunks.first().map_or(0, |chunk| chunk.len.into()))?;
+        if let Some(chunk) = chunks.first() {
+            c.check_room_for(local, chunk)?;
+        }
         Ok(chunks)
     };
     for chunk in on_container(container, Lane::Read, plan).await? {
@@ -140,11 +155,6 @@ async fn repair_block(
         container.record_fetched(local, bcsid);
         return Ok(());
     }
-    on_container(container, Lane::Read, move |c| {
-        c.finish_block(local);
-        Ok(())
-    })
-    .await?;
     metrics::counter!(metric::DATANODE_BLOCKS_REPAIRED).increment(1);
     tracing::info!(block = %format!("{}/{local}", container.id()), "block repaired from another replica");
     node.containers.mark_changed(container.id());

@@ -184,6 +184,14 @@ impl Scm {
         views
     }
 
+    /// Whether a datanode has missed a few heartbeats. It gets no new work, long before it is stale.
+    pub(crate) fn is_silent(&self, id: DatanodeId) -> bool {
+        let limit = self.settings.heartbeat * 3 + Duration::from_secs(3);
+        self.nodes
+            .silence(id, self.clock.monotonic())
+            .is_none_or(|silence| silence > limit)
+    }
+
     /// Returns the datanodes that may receive new data.
     pub(crate) fn writable_nodes(&self) -> Vec<DatanodeId> {
         let writable = self.node_views().into_iter().filter(NodeView::is_writable);

@@ -50,10 +50,10 @@ impl Container {
         let rows_guard = self.rows_lock.lock();
         let mut next = self.counters();
         let mut change = Change::new(self.id);
-        let may_be_committed = matches!(self.state(), State::Open | State::Closing);
+        let may_be_committed = self.state() <= State::QuasiClosed;
         // A repeated id must not be subtracted from the counters twice.
         for &local in BTreeSet::from_iter(locals) {
-            // Leave a tombstone: a lagging member may apply a commit of the block after its deletion.
+            // Leave a tombstone: a lagging member may apply or merge a commit of the block after its deletion.
             if may_be_committed {
                 change.put_tombstone(local, transaction);
             }

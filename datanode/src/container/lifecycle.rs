@@ -152,9 +152,11 @@ impl Container {
         // Sync the rows first: a closed container rejects the replay of commits that a crash has lost.
         self.db().sync()?;
         self.advance_state(to)?;
-        let mut change = Change::new(self.id);
-        change.delete_tombstones();
-        self.db().write(change, false)?;
+        if to == State::Closed {
+            let mut change = Change::new(self.id);
+            change.delete_tombstones();
+            self.db().write(change, false)?;
+        }
         self.drop_uncommitted()
     }
 

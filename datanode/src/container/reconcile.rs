@@ -54,6 +54,9 @@ impl Container {
         let _removal_guard = self.removal_lock.lock();
         let _rows_guard = self.rows_lock.lock();
         self.check_closed()?;
+        if self.db().was_deleted(self.id, local)? {
+            return Ok(());
+        }
         let old = self.block(local)?;
         let (old_size, old_bcsid) = old.map_or((0, 0), |row| (row.size, row.bcsid));
         let row = BlockRow {

@@ -60,10 +60,18 @@ impl Container {
         Ok(missing)
     }
 
+    /// Fails if a fetched chunk would extend its file into the reserved space.
+    pub fn check_room_for(&self, local: i64, chunk: &Chunk) -> OpResult<()> {
+        let stored = self.layout.stored_len(local);
+        let stored = stored.map_err(|error| self.io_failed("stat block in", &error))?;
+        self.volume
+            .check_free_space(chunk.end().saturating_sub(stored.unwrap_or(0)))
+    }
+
     /// Verifies a fetched chunk and writes it at its offset.
     pub fn store_fetched(&self, local: i64, chunk: &Chunk, data: &[u8]) -> OpResult<()> {
         chunk.verify(data)?;
-        self.volume.check_free_space(u64::from(chunk.len))?;
+        self.check_room_for(local, chunk)?;
         let block = self.open_for_write(local)?;
         let written = block.file().write_at(data, chunk.offset);
         written.map_err(|error| self.io_failed("write to block in", &error))

@@ -153,6 +153,10 @@ impl ContainerView<'_> {
             let closed = self.in_state(ReplicaState::ReplicaQuasiClosed);
             return vec![Self::to(LifeCycleState::QuasiClosed, closed)];
         }
+        // Closed replicas that lack data are reported as unhealthy, and their repair needs a later state.
+        if self.close_open().is_empty() && self.replicas.iter().any(|it| it.incomplete_blocks > 0) {
+            return vec![Self::to(LifeCycleState::QuasiClosed, [].iter())];
+        }
         let cleared = matches!(self.pipeline, PipelineStatus::Closed { cleared: true, .. });
         let was_written = self.container.sequence_id > 0
             || self.container.blocks > 0

@@ -15,10 +15,12 @@ use crate::container::replicas::Replica;
 use crate::pipeline::Replication;
 use crate::scm::Scm;
 
-/// The time that a member gets to catch up, unless four heartbeats take longer.
+/// The time that a member gets to catch up, unless six heartbeats take longer.
 const PERIOD: Duration = Duration::from_secs(10);
 /// How long new pipelines avoid a datanode that has lagged. It closes no further containers meanwhile.
 const PENALTY: Duration = Duration::from_secs(120);
+/// The penalty doubles with each repeat, up to this limit. A datanode that keeps up for as long starts afresh.
+const MAX_PENALTY: Duration = Duration::from_secs(4 * 3600);
 
 /// All times are monotonic.
 #[derive(Debug, Default)]
@@ -26,41 +28,54 @@ pub(super) struct LagTracker {
     period_start: Duration,
     /// The last commit that was complete on some replica at `period_start`.
     targets: HashMap<ContainerId, u64>,
-    /// When each datanode was found to lag.
-    lagging: HashMap<DatanodeId, Duration>,
+    /// When each datanode was last found to lag, and its penalty.
+    lagging: HashMap<DatanodeId, (Duration, Duration)>,
 }
 
 impl LagTracker {
     pub(super) fn lags(&self, node: DatanodeId) -> bool {
-        self.lagging.contains_key(&node)
+        self.lagging
+            .get(&node)
+            .is_some_and(|(since, penalty)| self.period_start < *since + *penalty)
+    }
+
+    /// Starts a penalty unless one runs. Returns whether it has started in this period.
+    fn penalize(&mut self, node: DatanodeId) -> bool {
+        let now = self.period_start;
+        let (since, penalty) = self.lagging.entry(node).or_insert((now, PENALTY));
+        if now >= *since + *penalty {
+            (*since, *penalty) = (now, MAX_PENALTY.min(*penalty * 2));
+        }
+        *since == now
     }
 
     /// At the end of a period, requests the close of the containers in which a member lags.
     pub(super) fn check(&mut self, scm: &Scm, now: Duration) {
-        let period = PERIOD.max(scm.settings.heartbeat * 4);
+        let period = PERIOD.max(scm.settings.heartbeat * 6);
         if now < self.period_start + period {
             return;
         }
         self.period_start = now;
-        self.lagging.retain(|_, since| now < *since + PENALTY);
+        self.lagging
+            .retain(|_, (since, penalty)| now < *since + *penalty + MAX_PENALTY);
         // A close would not help a silent or a full datanode. Other rules replace their pipelines.
         let could_catch_up = |node| {
             scm.nodes.age(node, now).is_some_and(|age| age >= period)
-                && scm
-                    .nodes
-                    .silence(node, now)
-                    .is_some_and(|it| it < period / 2)
+                && !scm.is_silent(node)
                 && scm.nodes.room(node) != Room::Full
         };
         let targets = std::mem::take(&mut self.targets);
         for container in open_containers(scm) {
             let replicas = scm.replicas.of(&container);
             let target = targets.get(&container.id).copied().unwrap_or(0);
+            let is_old = Duration::from_millis(scm.clock.wall_ms().abs_diff(container.changed_ms))
+                >= PENALTY;
             for &node in &container.members {
                 let own = replicas.iter().find(|replica| replica.node == node);
                 let lags =
                     own.map_or(0, Replica::complete_through) < target && could_catch_up(node);
-                if lags && *self.lagging.entry(node).or_insert(now) == now {
+                // An absent replica never catches up, so it does not wait for the end of a penalty.
+                if lags && (self.penalize(node) || (own.is_none() && is_old)) {
                     tracing::warn!(container = %container.id, %node, "closing a container whose replica does not catch up");
                     scm.work_queue.request_close(container.id);
                 }

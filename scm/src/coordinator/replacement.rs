@@ -70,6 +70,8 @@ impl Scm {
         drop(model);
         nodes.sort_by_key(|node| std::cmp::Reverse(node.remaining));
         let ids = nodes.iter().map(|node| node.id);
-        Candidates::new(ids, |id| self.nodes.room(id) == Room::Ample && !lags(id))
+        Candidates::new(ids, |id| {
+            self.nodes.room(id) == Room::Ample && !lags(id) && !self.is_silent(id)
+        })
     }
 }

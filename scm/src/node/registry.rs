@@ -475,6 +475,21 @@ impl Nodes {
         disks.map(Room::of).max().unwrap_or(Room::Low)
     }
 
+    /// Returns the free bytes of a datanode's best disk, which limit the size of a new replica.
+    pub(crate) fn largest_free(&self, id: DatanodeId) -> u64 {
+        let state = self.state.read();
+        let disks = state
+            .nodes
+            .get(&id)
+            .into_iter()
+            .flat_map(|node| &node.storage);
+        disks
+            .filter(|disk| !disk.failed)
+            .map(|disk| disk.remaining)
+            .max()
+            .unwrap_or(0)
+    }
+
     /// Returns the time since a datanode's last heartbeat.
     pub(crate) fn silence(&self, id: DatanodeId, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.state.read().nodes.get(&id)?.last_heartbeat))

@@ -168,15 +168,15 @@ impl ReplicationView<'_> {
         self.replicas.is_empty() && answering.count() >= self.container.replication.quorum()
     }
 
-    /// Whether enough undamaged replicas are in service, among them the most recent.
+    /// Whether enough undamaged replicas in service have the most recent commit.
     fn has_enough_quasi_closed(&self) -> bool {
         let whole = self.replicas.iter().filter(|replica| !is_damaged(replica));
         let staying = whole
             .clone()
             .filter(|replica| self.in_service(replica.node));
-        let sequence_id = |replica: &Replica| replica.sequence_id;
-        staying.clone().count() >= self.container.replication.replicas()
-            && staying.map(sequence_id).max() == whole.map(sequence_id).max()
+        let newest = whole.map(|replica| replica.sequence_id).max();
+        staying.filter(|it| Some(it.sequence_id) == newest).count()
+            >= self.container.replication.replicas()
     }
 
     /// Whether these replicas form a quorum of the members. Copies do not vote: they only repeat their source.
@@ -188,6 +188,15 @@ impl ReplicationView<'_> {
     /// Whether closed replicas differ in their sequence ids, and no quorum confirms the highest.
     fn is_disputed(&self) -> bool {
         self.replicas.iter().any(|r| self.is_stale(r)) && !self.is_quorum(self.good())
+    }
+
+    /// Whether a damaged replica may hold the only copy of later commits. If just these lack their data, they were never
+    /// acknowledged.
+    fn is_ahead(&self, replica: &Replica) -> bool {
+        let highest = self.highest_sequence_id();
+        replica.incomplete_blocks > 0
+            && replica.sequence_id > highest
+            && replica.first_incomplete_bcsid <= highest
     }
 
     fn is_stale(&self, replica: &Replica) -> bool {
@@ -208,7 +217,10 @@ impl ReplicationView<'_> {
         if safe.len() < wanted {
             return None;
         }
-        let bad = self.replicas.iter().filter(|r| self.usable(r.node));
+        let bad = self
+            .replicas
+            .iter()
+            .filter(|r| self.usable(r.node) && !self.is_ahead(r));
         let mut bad =
             bad.filter(|r| self.is_stale(r) || is_damaged(r) || self.is_condemned(r.node));
         let bad = bad.next().filter(|_| !self.is_disputed()).map(|r| r.node);
@@ -247,11 +259,11 @@ fn decide(
     let wanted = container.replication.replicas();
     let task = match container.state {
         LifeCycleState::Closed | LifeCycleState::QuasiClosed if view.awaits_reports() => None,
-        LifeCycleState::QuasiClosed => view
-            .copy_quasi_closed(&busy)
-            .or_else(|| view.reconcile(is_damaged, &busy)),
+        LifeCycleState::QuasiClosed => view.restore_quasi_closed(&busy),
         LifeCycleState::Closed if view.is_under_replicated() => view.restore(&busy),
-        LifeCycleState::Closed => view.delete(wanted),
+        LifeCycleState::Closed => view
+            .delete(wanted)
+            .or_else(|| view.reconcile(|it| view.is_ahead(it), &busy)),
         _ => None,
     };
     if let Some(ReplicationTask::Delete { node }) = task {

@@ -6,6 +6,7 @@ use ozone_proto::scm::ReplicaState;
 use super::{FAILED, ReplicationTask, ReplicationView, has_rows, is_damaged};
 use crate::container::LifeCycleState;
 use crate::container::replicas::Replica;
+use crate::node::OperationalState;
 
 /// Returns the number of tasks of a datanode, or [`FAILED`].
 type Load<'a> = &'a dyn Fn(DatanodeId) -> usize;
@@ -59,7 +60,9 @@ impl ReplicationView<'_> {
         let can_gain = |own: &Replica| {
             let mut peers = reachable().filter(|peer| peer.node != own.node);
             peers.any(|peer| {
-                is_damaged(own) || (self.is_stale(own) && peer.sequence_id > own.sequence_id)
+                is_damaged(own)
+                    || ((self.is_stale(own) || !is_damaged(peer))
+                        && peer.sequence_id > own.sequence_id)
             })
         };
         let wanting =
@@ -76,9 +79,19 @@ impl ReplicationView<'_> {
         excluded: &[DatanodeId],
         load: Load<'_>,
     ) -> Option<ReplicationTask> {
-        let source = sources
-            .filter(|it| self.usable(it.node))
-            .min_by_key(|it| (load(it.node), it.node))?;
+        // A decommissioned datanode may be switched off at any moment.
+        let is_retired = |id| {
+            self.node(id)
+                .is_some_and(|it| it.state == OperationalState::Decommissioned)
+        };
+        let source = sources.filter(|it| self.usable(it.node)).min_by_key(|it| {
+            (
+                load(it.node) == FAILED,
+                is_retired(it.node),
+                load(it.node),
+                it.node,
+            )
+        })?;
         let free = self.nodes.iter().filter(|node| {
             let holds = self.replicas.iter().any(|replica| replica.node == node.id);
             node.is_writable() && !holds && node.remaining > source.used_bytes
@@ -91,10 +104,15 @@ impl ReplicationView<'_> {
         })
     }
 
-    /// Copies the most recent replica of a quasi-closed container if a member is dead or no quorum has a replica.
+    /// Spreads the most recent replica of a quasi-closed container if a member is dead or no quorum has a replica.
     /// Otherwise the container closes once all members have reported.
-    pub(super) fn copy_quasi_closed(&self, load: Load<'_>) -> Option<ReplicationTask> {
-        self.is_stuck().then(|| self.salvage(load))?
+    pub(super) fn restore_quasi_closed(&self, load: Load<'_>) -> Option<ReplicationTask> {
+        if !self.is_stuck() {
+            return self.reconcile(is_damaged, load);
+        }
+        self.reconcile(|it| load(it.node) != FAILED, load)
+            .or_else(|| self.salvage(load))
+            .or_else(|| self.reconcile(|_| true, load))
     }
 
     /// Copies the most recent undamaged replica, although it may lack the last commits.
@@ -124,7 +142,7 @@ impl ReplicationView<'_> {
         let size = good().map(|replica| replica.used_bytes).max()?;
         let is_dispensable = |it: &Replica| {
             if is_damaged(it) {
-                !has_rows(it) || load(it.node) == FAILED
+                !has_rows(it) || (load(it.node) == FAILED && !self.is_ahead(it))
             } else {
                 self.is_stale(it) && self.is_quorum(good())
             }

@@ -8,7 +8,7 @@ use ozone_proto::scm::{self as wire, command::Body};
 use super::{has_rows, is_damaged};
 use crate::container::replicas::Replica;
 use crate::container::{Container, id_to_wire};
-use crate::node::CommandKey;
+use crate::node::{CommandKey, Health};
 use crate::scm::Scm;
 
 /// Delay before a postponed task or a refused deletion is retried.
@@ -85,13 +85,11 @@ impl ReplicationTask {
             }),
             Self::Reconcile { node } => {
                 let mut peers = scm.replicas.of(container);
-                peers.retain(|it| {
-                    it.node != node && scm.nodes.view(it.node).is_some_and(|it| it.is_usable())
-                });
-                // A whole replica that closed the container goes before one with a longer, unconfirmed tail.
+                peers.retain(|it| it.node != node && !scm.is_silent(it.node));
+                // A whole replica goes before a longer one, whose tail may have no data anywhere.
                 peers.sort_by_key(|it| {
-                    let is_final = it.state == wire::ReplicaState::ReplicaClosed
-                        && it.sequence_id >= container.sequence_id;
+                    let is_final =
+                        has_rows(it) && !is_damaged(it) && it.sequence_id >= container.sequence_id;
                     std::cmp::Reverse((is_final, has_rows(it), it.sequence_id))
                 });
                 let peers = peers.iter().filter_map(|it| scm.details(it.node)).collect();
@@ -105,5 +103,43 @@ impl ReplicationTask {
                 force: true,
             }),
         }
+    }
+}
+
+/// A dispatched task. Times are monotonic.
+#[derive(Clone, Copy)]
+pub(super) struct InFlight {
+    pub(super) task: ReplicationTask,
+    pub(super) started: Duration,
+    /// When the task counts as lost unless reports show its effect.
+    pub(super) deadline: Duration,
+}
+
+impl InFlight {
+    /// Whether a datanode of the task has fallen silent or restarted. A deletion may still take effect then, so it is
+    /// given up only if that cannot lose data.
+    pub(super) fn is_interrupted(&self, scm: &Scm, id: ContainerId, now: Duration) -> bool {
+        let age = now.saturating_sub(self.started);
+        let has_restarted = |node| {
+            scm.nodes
+                .age(node, now)
+                .is_none_or(|registered| registered < age)
+        };
+        let ReplicationTask::Delete { node } = self.task else {
+            return self
+                .task
+                .involved()
+                .any(|node| scm.is_silent(node) || has_restarted(node));
+        };
+        let model = scm.store.model();
+        let is_replicated = model
+            .container(id)
+            .is_some_and(|it| it.replication.replicas() > 1);
+        let is_absent = model.datanode(node).is_some_and(|it| it.absence.is_some());
+        let is_dead = scm
+            .nodes
+            .view(node)
+            .is_none_or(|it| it.health == Health::Dead);
+        is_replicated && (is_dead || has_restarted(node) || (is_absent && scm.is_silent(node)))
     }
 }

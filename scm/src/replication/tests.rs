@@ -441,3 +441,34 @@ fn the_detailed_health_tells_whether_the_number_of_replicas_is_right() {
         "QUASI_CLOSED_STUCK_MISSING"
     );
 }
+
+#[test]
+fn a_damaged_replica_with_later_commits_is_repaired_and_never_deleted() {
+    let ahead = Replica {
+        sequence_id: 9,
+        first_incomplete_bcsid: 1,
+        ..damaged(1, 1)
+    };
+    let replicas = [ahead, replica(2, 7), replica(3, 7), replica(4, 7)];
+    let nodes = [1, 2, 3, 4].map(|id| node(id, 900));
+    for count in [3, 4] {
+        assert_eq!(
+            decide(&closed(), &replicas[..count], &nodes[..count], |_| FAILED),
+            in_place(1)
+        );
+    }
+}
+
+#[test]
+fn short_replicas_of_a_container_that_cannot_close_catch_up() {
+    let stuck = Container {
+        state: LifeCycleState::QuasiClosed,
+        ..closed()
+    };
+    let replicas = [(1, 9), (2, 7), (3, 7)].map(|(id, commit)| Replica {
+        state: ReplicaState::ReplicaQuasiClosed,
+        ..replica(id, commit)
+    });
+    let nodes = [1, 2, 3].map(|id| node(id, 900));
+    assert_eq!(decide(&stuck, &replicas, &nodes, |_| 0), in_place(2));
+}

@@ -12,12 +12,12 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::scm::ReplicaState;
 use tokio_util::sync::CancellationToken;
 
-use super::task::RETRY_DELAY;
+use super::task::{InFlight, RETRY_DELAY};
 use super::{FAILED, ReplicationTask, ReplicationView, TaskEnd, decide};
 use crate::container::replicas::Replica;
 use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
-use crate::node::{Health, NodeCommand};
+use crate::node::{Health, NodeCommand, NodeView};
 use crate::ops::add_copies::{AddCopies, Copy};
 use crate::ops::{Command, CondemnReplica};
 use crate::reports::millis;
@@ -28,15 +28,6 @@ pub(crate) const NAME: &str = "scm-replication";
 /// How long followers get to close and complete their replicas after the first member has closed.
 const CLOSE_GRACE_MS: u64 = 3_000;
 
-/// A dispatched task. Times are monotonic.
-#[derive(Clone, Copy)]
-struct InFlight {
-    task: ReplicationTask,
-    started: Duration,
-    /// When the task counts as lost unless reports show its effect.
-    deadline: Duration,
-}
-
 /// Schedules replica copies and deletions.
 pub(crate) struct Replicator {
     scm: Arc<Scm>,
@@ -45,6 +36,8 @@ pub(crate) struct Replicator {
     failed: HashMap<(ContainerId, DatanodeId), Duration>,
     /// Containers whose task could not be dispatched yet.
     postponed: BTreeSet<ContainerId>,
+    /// The datanodes that a check has passed over because they were silent.
+    silent: BTreeSet<DatanodeId>,
     /// Monotonic time of the last check of `postponed`.
     last_retry: Duration,
     /// Monotonic time of the last check of all containers.
@@ -82,7 +75,11 @@ impl Worker for Replicator {
             self.check_drains().await
         };
         match result.await {
-            Ok(false) if self.postponed.is_empty() && self.in_flight.is_empty() => {
+            Ok(false)
+                if self.postponed.is_empty()
+                    && self.in_flight.is_empty()
+                    && self.silent.is_empty() =>
+            {
                 Ok(Next::After(interval))
             }
             Ok(_) => Ok(Next::After(interval.min(RETRY_DELAY))),
@@ -99,6 +96,7 @@ impl Replicator {
             in_flight: HashMap::new(),
             failed: HashMap::new(),
             postponed: BTreeSet::new(),
+            silent: BTreeSet::new(),
             last_retry: Duration::ZERO,
             last_sweep: None,
             last_drain_check: Duration::ZERO,
@@ -123,6 +121,9 @@ impl Replicator {
             self.record_end(end, now);
         }
         checks.containers.extend(self.drop_lost_tasks(now));
+        let silent = self.silent.len();
+        self.silent.retain(|id| self.scm.is_silent(*id));
+        checks.all |= self.silent.len() < silent;
         let sweep = self
             .last_sweep
             .is_none_or(|last| now.saturating_sub(last) >= interval);
@@ -181,7 +182,7 @@ impl Replicator {
     fn drop_lost_tasks(&mut self, now: Duration) -> Vec<ContainerId> {
         let (scm, mut lost) = (&self.scm, Vec::new());
         self.in_flight.retain(|id, running| {
-            let is_lost = now >= running.deadline || is_interrupted(scm, *id, running, now);
+            let is_lost = now >= running.deadline || running.is_interrupted(scm, *id, now);
             if is_lost {
                 scm.nodes
                     .allow_repeat(running.task.receiver(), running.task.key(*id), now);
@@ -215,6 +216,21 @@ impl Replicator {
         Ok(())
     }
 
+    /// Returns the datanodes as tasks see them: a silent one is stale, and only the best disk counts as free space.
+    fn node_views(&mut self) -> Vec<NodeView> {
+        let mut nodes = self.scm.node_views();
+        for node in &mut nodes {
+            node.remaining = self.scm.nodes.largest_free(node.id);
+            if node.health == Health::Dead {
+                self.silent.remove(&node.id);
+            } else if self.scm.is_silent(node.id) {
+                node.health = Health::Stale;
+                self.silent.insert(node.id);
+            }
+        }
+        nodes
+    }
+
     /// Counts the tasks in flight that involve each datanode.
     fn task_counts(&self) -> HashMap<DatanodeId, usize> {
         let mut counts = HashMap::new();
@@ -231,7 +247,7 @@ impl Replicator {
     async fn check(&mut self, containers: &[Arc<Container>]) -> Result<(), ScmError> {
         let now = self.scm.clock.monotonic();
         let timeout = self.scm.settings.replication_timeout;
-        let nodes = self.scm.node_views();
+        let nodes = self.node_views();
         self.failed
             .retain(|_, at| now.saturating_sub(*at) < timeout);
         let (mut scheduled, mut moved) = (Vec::new(), Vec::new());
@@ -385,28 +401,4 @@ impl Replicator {
             self.postponed.insert(id);
         }
     }
-}
-
-/// Whether the task's datanode has died or restarted since. A deletion may still be running then, so it is given up only
-/// if deleting one replica too many would lose no data.
-fn is_interrupted(scm: &Scm, id: ContainerId, running: &InFlight, now: Duration) -> bool {
-    let is_single = || {
-        scm.store
-            .model()
-            .container(id)
-            .is_some_and(|it| it.replication.replicas() == 1)
-    };
-    if matches!(running.task, ReplicationTask::Delete { .. }) && is_single() {
-        return false;
-    }
-    let node = running.task.receiver();
-    let is_dead = scm
-        .nodes
-        .view(node)
-        .is_none_or(|node| node.health == Health::Dead);
-    is_dead
-        || scm
-            .nodes
-            .age(node, now)
-            .is_none_or(|registered| registered < now.saturating_sub(running.started))
 }

@@ -194,3 +194,25 @@ async fn failed_copies_are_retried_and_do_not_block_other_containers() {
     }
     server.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_whose_source_falls_silent_gets_another_source() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = [("hdds.heartbeat.interval", "100ms")];
+    let server = start(&config(dir.path()).with(settings).unwrap()).await;
+    let om = FakeOm::connect(&server).await;
+    let mut datanodes = three_datanodes(&server).await;
+    let container = closed_container(&om, &mut datanodes).await;
+    // The lowest id is the first choice.
+    datanodes.remove(0);
+    datanodes[1].containers.clear();
+    let (mut received, deadline) = ([0; 2], Instant::now() + TIMEOUT);
+    while holders(&datanodes, container) < 2 {
+        assert!(Instant::now() < deadline, "repair has stalled");
+        for datanode in &mut datanodes {
+            datanode.heartbeat().await;
+        }
+        copy_replicas(&mut datanodes, &mut received);
+    }
+    server.shutdown().await;
+}
