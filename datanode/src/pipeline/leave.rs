@@ -24,6 +24,9 @@ pub(crate) async fn leave(node: &Arc<Node>, id: &str) -> OpResult<()> {
     let pipelines = &node.pipelines;
     let _guard = pipelines.lifecycle_lock.lock().await;
     let open = pipelines.open.get(&uuid).map(|entry| entry.value().clone());
+    if open.as_ref().is_some_and(|it| it.members.len() == 1) {
+        check_no_disk_away(node, id).await?;
+    }
     let unapplied = match &open {
         Some(pipeline) if pipeline.machine.is_replayed() => apply_rest(node, pipeline).await?,
         Some(pipeline) => {
@@ -48,6 +51,23 @@ pub(crate) async fn leave(node: &Arc<Node>, id: &str) -> OpResult<()> {
     }
     node.trigger_heartbeat();
     Ok(())
+}
+
+/// Fails while a container of the pipeline may return with its disk. Its last commits may be only in this log.
+async fn check_no_disk_away(node: &Node, id: &str) -> OpResult<()> {
+    let Some((dir, _)) = node.volumes()?.failures().pop() else {
+        return Ok(());
+    };
+    let (store, pipeline) = (node.pipelines.store.clone(), id.to_owned());
+    let created = crate::node::run_blocking(move || store.created(&pipeline)).await?;
+    if created.iter().all(|it| node.containers.find(*it).is_some()) {
+        return Ok(());
+    }
+    let text = format!(
+        "pipeline {id} keeps its only log for the disk {}: restore or replace the disk",
+        dir.display()
+    );
+    Err(OpError::new(Code::LogNotReplayed, text))
 }
 
 /// Stops the group and applies the rest of its log. Returns the reason if that fails, for example on a full disk. The

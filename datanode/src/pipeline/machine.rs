@@ -82,6 +82,10 @@ impl PipelineStateMachine {
         self.replayed.store(true, Ordering::Release);
     }
 
+    pub(super) fn mark_unreplayed(&self) {
+        self.replayed.store(false, Ordering::Release);
+    }
+
     /// Why the pipeline stopped on this member, if it did.
     pub(super) fn fault(&self) -> Option<String> {
         self.fault.lock().clone()

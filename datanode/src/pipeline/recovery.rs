@@ -83,10 +83,14 @@ pub(crate) async fn attach_volume(
     })
     .await?;
     for info in &replaying {
-        let id = id_of(info)?;
-        if pipelines.host.group(id).is_some() {
-            let paused = pipelines.host.close_group(id, CloseMode::Pause).await;
+        if let Ok(pipeline) = pipelines.get(&info.id.text()) {
+            let paused = pipelines
+                .host
+                .close_group(pipeline.id, CloseMode::Pause)
+                .await;
             paused.map_err(|error| OpError::internal(error.to_string()))?;
+            // Reads and deletions wait for the replay.
+            pipeline.machine.mark_unreplayed();
         }
     }
     let (shared, slot) = (node.clone(), slot.clone());

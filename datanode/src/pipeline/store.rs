@@ -103,6 +103,16 @@ impl PipelineStore {
         Ok(found.map_err(|error| self.failed(&error))?.is_some())
     }
 
+    /// Returns the containers that this datanode has created for the open pipeline `id`. Blocking.
+    pub(crate) fn created(&self, id: &str) -> OpResult<Vec<i64>> {
+        let rows = CONTAINERS.scan(&self.db, format!("{id}/").as_bytes(), b"", usize::MAX);
+        let rows = rows.map_err(|error| self.failed(&error))?;
+        Ok(rows
+            .iter()
+            .filter_map(|(key, _)| key.rsplit('/').next()?.parse().ok())
+            .collect())
+    }
+
     /// Records that this datanode created a container for the pipeline `id`. Blocking.
     pub(crate) fn record_created(&self, id: &str, container: i64) -> OpResult<()> {
         let mut batch = Batch::new();

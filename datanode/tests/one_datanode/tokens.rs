@@ -142,7 +142,9 @@ async fn every_command_requires_a_valid_token() {
     let later = SystemClock::new().wall_ms() + 60_000;
     for mut request in commands(&client, &bytes) {
         let (target, mode) = required_access(request.body.as_ref().unwrap()).unwrap();
-        request.datanode_uuid = fixture.datanode.uuid().to_string();
+        if let Some(Request::CheckBlocks(check)) = &mut request.body {
+            check.datanode = fixture.datanode.uuid().to_string();
+        }
         request.encoded_token = Some(sign(fixture.scm.key(), target, later, vec![mode]));
         let (name, expected) = match request.cmd_type() {
             // The container already exists.

@@ -3,12 +3,13 @@
 use std::fs::File;
 use std::io::Write;
 
-use ozone_tests::Daemons;
 use ozone_tests::freeze::Frozen;
 use ozone_tests::power::PowerDisk;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, Daemons};
 
 use crate::fixture::{
-    Background, KEY, MIB, create_bucket, datanode, options, put, start, store_key,
+    Background, KEY, MIB, TIMEOUT, create_bucket, datanode, options, put, start, store_key,
 };
 
 const RESERVE: u64 = 8 * MIB;
@@ -45,6 +46,12 @@ fn a_disk_that_returns_errors_has_failed() {
     cluster
         .doctor()
         .finds("disk_failed", &[&name, "Input/output error"]);
+    // The commit of the key is durable only in the log of the pipeline.
+    cluster.succeed(&["admin", "pipeline", "close", "--all"]);
+    wait_for(TIMEOUT, || {
+        let log = cluster.log(Daemon::Datanode(1));
+        log.contains("keeps its only log").then_some(()).ok_or(log)
+    });
     // The datanode has closed its files, and takes the disk back by itself.
     disk.recover();
     cluster.doctor().clears("disk_failed");
