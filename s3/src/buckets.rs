@@ -104,11 +104,7 @@ impl Gateway {
             ));
         }
         match self
-            .create_with_volume(
-                &objects,
-                bucket,
-                Holder::Bucket.requested(&request.headers)?,
-            )
+            .create_with_volume(&objects, bucket, Holder::Bucket.initial(&request.headers)?)
             .await
         {
             Err(error) if has_status(&error, Status::BucketAlreadyExists) => {

@@ -128,7 +128,7 @@ impl Gateway {
         let mut new = S3Key {
             metadata: new_metadata,
             tags: tags_from_header(input.tagging.as_deref())?,
-            acls: Holder::Key.requested(&request.headers)?,
+            acls: Holder::Key.initial(&request.headers)?,
             if_absent,
             if_match,
             ..Default::default()

@@ -92,6 +92,14 @@ impl Holder {
         }
     }
 
+    /// Like [`requested`](Self::requested), for a new bucket or key. A grant to the bucket's owner, which has all rights
+    /// anyway, keeps the default ACL.
+    pub(crate) fn initial(self, headers: &HeaderMap) -> S3Result<Option<Vec<AclEntry>>> {
+        let canned = headers.get("x-amz-acl");
+        let only_widens = canned.is_some_and(|name| name.as_bytes().starts_with(b"bucket-owner-"));
+        Ok(self.requested(headers)?.filter(|_| !only_widens))
+    }
+
     fn canned(self, name: &str) -> S3Result<Vec<AclEntry>> {
         canned_acl(name, self == Self::Key).ok_or_else(|| {
             invalid(format!(

@@ -92,7 +92,7 @@ impl Gateway {
         let key = S3Key {
             metadata: headers!(input).into_pairs()?,
             tags: tags_from_header(input.tagging.as_deref())?,
-            acls: Holder::Key.requested(&request.headers)?,
+            acls: Holder::Key.initial(&request.headers)?,
             ..Default::default()
         };
         let name = self.name(&objects, &input.bucket, &input.key).await?;

@@ -73,7 +73,7 @@ impl Gateway {
             .objects_for_bucket(&request, &bucket, owner.as_ref())
             .await?;
         let declared = declared!(request, request.input);
-        let acls = Holder::Key.requested(&request.headers)?;
+        let acls = Holder::Key.initial(&request.headers)?;
         let input = &mut request.input;
         let name = names::key(&objects, &self.volume, &input.bucket, &input.key).await?;
         let (if_absent, if_match) =

@@ -123,6 +123,7 @@ def temporary_keys():
     job = connect(aws_session_token=given["SessionToken"], **keys)
     assert job.get_object(Key="in/data", **bucket)["Body"].read() == b"content"
     assert status_of(job.generate_presigned_url("get_object", {"Key": "in/data", **bucket})) == 200
+    job.get_bucket_location(**bucket)
     denied(job.get_object, Key="out/result", **bucket)
     denied(job.delete_object, Key="in/data", **bucket)
     denied(job.delete_bucket_policy, **bucket)

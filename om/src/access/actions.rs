@@ -58,7 +58,7 @@ pub(super) fn of_version(action: &str) -> &str {
     }
 }
 
-/// Returns whether only a policy can refuse the action. Clients ask for these constants before any other request.
+/// Returns whether only a Deny can refuse the action. Clients ask for these constants before any other request.
 pub(super) fn needs_no_grant(action: &str) -> bool {
     matches!(action, "getbucketlocation" | "getbucketversioning")
 }

@@ -170,6 +170,7 @@ impl Principal {
             Some(Effect::Deny(name)) => {
                 return Err(format!("statement {name} of the session policy denies it"));
             }
+            Some(Effect::Silent) if actions::needs_no_grant(action) => {}
             Some(Effect::Silent) => {
                 let action = question(&whole).exact_action();
                 return Err(format!("the session policy does not allow s3:{action}"));

@@ -92,8 +92,9 @@ impl<'a> Visible<'a> {
             && [tables::FILE, tables::DIRECTORY, tables::KEY, tables::INODE].contains(&table)
         {
             let mut row: InodeRow = decode(table, value)?;
-            row.tags.clear();
-            *value = row.encode_to_vec();
+            if !std::mem::take(&mut row.tags).is_empty() {
+                *value = row.encode_to_vec();
+            }
         }
         Ok(())
     }

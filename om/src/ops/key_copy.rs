@@ -14,8 +14,8 @@ use crate::error::{OmError, Result, refuse};
 use crate::file_id::FileId;
 use crate::namespace::{self, StoredInode};
 use crate::operation::{
-    Access, ContentAccess, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target,
-    Visitor, WriteOperation, visit_key,
+    Access, ContentAccess, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space,
+    Target, Visitor, WriteOperation, visit_key,
 };
 use crate::rights::Owner;
 use crate::rows::Rows;
@@ -81,6 +81,13 @@ impl WriteOperation for CopyKeyRequest {
         Ok(())
     }
 
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects {
+            acl: self.key_args.exact_acl() && self.source.key_name == self.key_args.key_name,
+            ..LeaseEffects::DEFAULT
+        }
+    }
+
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
@@ -98,8 +105,10 @@ pub fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyR
             etag: None,
         });
     }
-    // With its own ACL, the copy is a new key like any other.
-    let etag = if is_same(from, to, apply)? && !to.exact_acl() {
+    // An ACL for another user's key makes the copy a new key of the caller.
+    let takes_over =
+        to.exact_acl() && apply.command.private && source.row.owner != apply.command.caller.user;
+    let etag = if is_same(from, to, apply)? && !takes_over {
         update_metadata(request, source, apply)?
     } else {
         copy(request, (file, &source.row), apply)?
@@ -160,6 +169,14 @@ fn update_metadata(
     attributes(request, &source, &mut row);
     if row.tags != source.tags {
         new_objects::check_tagging(apply, &request.key_args)?;
+    }
+    if request.key_args.exact_acl() {
+        new_objects::set_exact(
+            apply,
+            &mut row,
+            &new_objects::entries(&request.key_args.acls),
+        )?;
+        crate::fencing::check_and_stamp(&mut row.attribute_stamp, None, apply.command)?;
     }
     etag::bind(&mut row);
     row.mtime_ns = apply.time_ns;

@@ -115,6 +115,7 @@ fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()>
     let mut path = key_path::split(root, &args.key_name)?;
     let found = key_path::resolve(apply, root, &args.key_name)?.map(|(_, _, found)| found);
     etag::check_conditions(args, found.as_ref().map(|found| &found.row))?;
+    let is_new = found.is_none();
     if found.is_some_and(|found| !namespace::is_dir(&found.row)) {
         return Err(OmError::refused(
             Status::FileAlreadyExists,
@@ -126,6 +127,18 @@ fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()>
     check_path(apply, root, &path)?;
     let dir = create_parents(apply, root, &path, args)?;
     let mut created = namespace::directory(apply, &dir)?;
+    if args.exact_acl() {
+        // The ACL of a directory also decides about the keys below it.
+        let before = created.row.clone();
+        new_objects::set_exact(apply, &mut created.row, &[])?;
+        let may_close = is_new && before.owner == apply.command.caller.user;
+        if !args.acls.is_empty() || (!may_close && created.row != before) {
+            return Err(refuse::invalid(format!(
+                "{} is a directory, and only a new one of the caller takes an ACL, which must be private: send none",
+                args.key_name
+            )));
+        }
+    }
     created.row.implied = false;
     created.row.metadata = args.metadata.clone();
     created.row.metadata.retain(|pair| pair.key != etag::KEY);

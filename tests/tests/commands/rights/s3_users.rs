@@ -58,6 +58,16 @@ fn private_acls_and_denied_tags_hold_in_the_shell() {
     secure.ok(OWNER, "sh bucket addacl -a world::r[DEFAULT] s3v/team");
     put("/team/private", &[("x-amz-acl", "private")]);
     assert!(!secure.may(MEMBER, "sh key cat s3v/team/private"));
+    put("/team/drop", &[("x-amz-acl", "bucket-owner-full-control")]);
+    assert!(secure.may(MEMBER, "sh key cat s3v/team/drop"));
+    put("/team/dir/", &[("x-amz-acl", "private")]);
+    assert!(!secure.may(MEMBER, "sh key info s3v/team/dir"));
+    let public = owner.call_with_headers(
+        ("PUT", "/team/dir/", &[]),
+        &[("x-amz-acl", "public-read")],
+        b"",
+    );
+    assert_eq!(public.status, 400, "{}", public.text);
 
     put("/team/key", &[("x-amz-tagging", "kind=classified")]);
     let lines = ["sh key info s3v/team/key", "sh key list s3v/team"];
