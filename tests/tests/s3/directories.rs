@@ -43,6 +43,7 @@ fn a_directory_that_was_configured_or_written_into_outlasts_its_keys() {
     );
     cluster.sh("key addacl -a user:games:w s3v/bucket/native");
     cluster.sh("key setquota s3v/bucket/quota --space-quota 3MB");
+    assert_eq!(s3.call("DELETE", "/bucket/quota/", b"").status, 204);
     each("DELETE", "first", b"");
     each("DELETE", "new", b"");
     assert_eq!(script(&cluster, "echo *").trim(), kept);
