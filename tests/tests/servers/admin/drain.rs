@@ -152,7 +152,12 @@ fn writes_continue_during_a_maintenance_and_replicas_are_replaced_only_after_its
         json(&cluster, "container report")["stats"]["UNDER_REPLICATED"],
         0
     );
-    assert_eq!(blocks::used(&cluster.data_dir(4)), 0);
+    // File 2 may be copied, because the datanode in maintenance never had it.
+    for n in 0..2 {
+        let info = cluster.succeed(&["sh", "key", "info", &format!("vol/bucket/{n}")]);
+        let block = &blocks::BlockLocation::parse_all(&info)[0];
+        assert_eq!(block.file(&cluster.data_dir(4)), None);
+    }
 
     admin(&cluster, &format!("datanode maintenance --end 0.0001 {id}"));
     await_node(&cluster, &id, "opState", "IN_SERVICE");
