@@ -89,8 +89,8 @@ impl ReplicationOptions {
 
     /// Like `explicit`, but falls back to `ozone.replication` and `ozone.replication.type`.
     pub(crate) fn or_configured(&self, config: &Config) -> Result<Option<Replication>> {
-        if let Some(explicit) = self.explicit()? {
-            return Ok(Some(explicit));
+        if self.kind.is_some() {
+            return self.explicit();
         }
         let value = |key| config.get_str(key).map(|v| (!v.is_empty()).then_some(v));
         let configured = Self {
@@ -101,7 +101,11 @@ impl ReplicationOptions {
                 })
                 .transpose()
                 .map_err(CliError::Argument)?,
-            replication: value("ozone.replication")?.map(str::to_owned),
+            replication: self
+                .replication
+                .as_deref()
+                .or(value("ozone.replication")?)
+                .map(str::to_owned),
         };
         configured.explicit()
     }
@@ -180,6 +184,7 @@ mod tests {
         let error = options(None, None).or_configured(&config).unwrap_err();
         let error = error.to_string();
         assert!(error.contains("Invalid value 'STANDALONE'"), "{error}");
+        assert!(options(None, Some("3")).or_configured(&config).is_err());
         let ec = options(Some(Kind::Ec), Some("rs-3-2-1024k"));
         let error = ec.explicit().unwrap_err().to_string();
         assert!(error.contains("rs-3-2-1024k"), "{error}");
