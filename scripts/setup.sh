@@ -39,7 +39,7 @@ install g++ libclang-dev libkrb5-dev pkgconf mold fuse3
 install dpkg-dev
 [[ $1 == test ]] || exit 0
 
-install attr e2fsprogs git iproute2 sqlite3 xz-utils krb5-kdc krb5-admin-server krb5-user
+install acl attr e2fsprogs git iproute2 sqlite3 xz-utils krb5-kdc krb5-admin-server krb5-user
 # S3 clients: any installed version is sufficient.
 python3 -c 'import boto3' 2>/dev/null || install python3-boto3
 for client in aws:awscli s3cmd:s3cmd rclone:rclone; do

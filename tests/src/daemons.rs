@@ -156,20 +156,22 @@ impl Daemons {
         self.servers.remove(&Daemon::Datanode(n));
     }
 
-    /// Runs fsck, if the test has left all its servers running. The caller knows that an SCM runs.
+    /// Runs fsck, unless the test has ended a datanode, SCM or the majority of the OMs.
     pub(crate) fn final_fsck(&self) -> FsckOutcome {
         let runs = |daemon| {
             self.running
                 .get(daemon)
                 .is_some_and(|child| responds(child.id()))
         };
-        let has_om = self
+        let (oms, others): (Vec<_>, Vec<_>) = self
             .servers
             .iter()
-            .any(|daemon| matches!(daemon, Daemon::Om | Daemon::OmNode(_)));
-        if has_om && self.servers.iter().all(runs) && self.options.old_binary.is_none() {
+            .partition(|daemon| matches!(daemon, Daemon::Om | Daemon::OmNode(_)));
+        let has_quorum = 2 * oms.iter().copied().filter(|om| runs(*om)).count() > oms.len();
+        if has_quorum && others.into_iter().all(runs) && self.options.old_binary.is_none() {
             FsckOutcome::of(&self.site_file())
         } else {
+            eprintln!("no final fsck: a server that it needs does not run");
             FsckOutcome::default()
         }
     }

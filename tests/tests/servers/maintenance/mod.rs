@@ -45,7 +45,7 @@ impl Drill<'_> {
         if !output.status.success() {
             return Err(said);
         }
-        let faults = self.fleet.while_paused(|| self.oracle.faults(self.fleet));
+        let faults = self.faults();
         assert!(
             faults.is_empty(),
             "{} ranges lack copies: {:#?}\nThe doctor said: {said}",
@@ -70,18 +70,37 @@ impl Drill<'_> {
         });
     }
 
+    /// Waits for further writes, and for three copies of everything, while a disk stays full or absent.
+    fn await_copies_elsewhere(&mut self) {
+        self.await_writes();
+        self.expect_acknowledged();
+        wait_for(TIMEOUT, || {
+            let said = self.diagnose();
+            let fault = self.faults().pop();
+            fault.map_or(Ok(()), |fault| Err(format!("{fault}\n{said:?}")))
+        });
+    }
+
+    fn expect_acknowledged(&mut self) {
+        self.oracle
+            .expect(&self.fleet.daemons, self.writers.acknowledged());
+    }
+
+    fn faults(&self) -> Vec<String> {
+        self.fleet.while_paused(|| self.oracle.faults(self.fleet))
+    }
+
     fn run(&mut self) {
         self.await_writes();
         self.await_healthy();
         let mut deck = Vec::new();
-        for n in 1..=number("STEPS", 6) {
+        for n in 1..=number("STEPS", 10) {
             if deck.is_empty() {
                 deck = Step::selected();
                 deck.shuffle(&mut self.rng);
             }
             self.writers.delete_some();
-            self.oracle
-                .expect(&self.fleet.daemons, self.writers.acknowledged());
+            self.expect_acknowledged();
             let start = Instant::now();
             print!("step {n} at {}: ", time::OffsetDateTime::now_utc().time());
             self.take(deck.pop().unwrap());
@@ -92,6 +111,8 @@ impl Drill<'_> {
                 self.oracle.ranges().count()
             );
         }
+        self.expect_acknowledged();
+        self.await_healthy();
     }
 }
 

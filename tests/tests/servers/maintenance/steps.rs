@@ -82,7 +82,7 @@ impl Drill<'_> {
             Step::Wipe => self.change(node, any, |fleet| fleet.disks_of(node)[slot].wipe()),
             Step::Fill => {
                 let _filler = self.fleet.disks_of(node)[slot].fill();
-                self.await_writes();
+                self.await_copies_elsewhere();
             }
             Step::Swap => self.change(node, any, |fleet| {
                 let disk = &mut fleet.disks_of(node)[slot];
@@ -97,7 +97,7 @@ impl Drill<'_> {
             Step::Corrupt => self.corrupt(node),
             Step::Unmount => {
                 let at = self.change(node, any, |fleet| fleet.disks_of(node)[slot].unmount());
-                self.await_writes();
+                self.await_copies_elsewhere();
                 self.fleet.disks_of(node)[slot].mount(at);
             }
             Step::Add => self.fleet.add(),
@@ -143,15 +143,25 @@ impl Drill<'_> {
         // The number of files depends on timing, and must not change the later steps of a seed.
         let mut rng = StdRng::from_rng(&mut self.rng);
         self.fleet.while_paused(|| {
-            let disks = self.fleet.disks[&node].iter().filter_map(Disk::mountpoint);
-            let files = disks.flat_map(container_dirs).flat_map(|dir| {
-                self.oracle
-                    .ranges()
-                    .map(move |range| (dir.join(range.location.path()), &range.location))
-            });
-            let stored = files.filter(|(file, location)| location.read_file(file).is_some());
-            for (n, (file, location)) in stored.choose_multiple(&mut rng, 3).into_iter().enumerate()
-            {
+            let stored_on = |node| {
+                let disks = self.fleet.disks[node].iter().filter_map(Disk::mountpoint);
+                let files = disks.flat_map(container_dirs).flat_map(|dir| {
+                    self.oracle
+                        .ranges()
+                        .map(move |range| (dir.join(range.location.path()), &range.location))
+                });
+                files
+                    .filter(|(file, location)| location.read_file(file).is_some())
+                    .collect::<Vec<_>>()
+            };
+            // A datanode that has just joined may have no data yet.
+            let nodes = [&node].into_iter().chain(self.fleet.disks.keys());
+            let stored = nodes
+                .map(stored_on)
+                .find(|stored| !stored.is_empty())
+                .unwrap();
+            let chosen = stored.into_iter().choose_multiple(&mut rng, 3);
+            for (n, (file, location)) in chosen.into_iter().enumerate() {
                 let offset = location.offset + rng.random_range(0..location.length);
                 println!("  damages {}", location.path().display());
                 match n {
@@ -167,7 +177,11 @@ impl Drill<'_> {
             }
         });
         let fsck = self.fleet.daemons.ozone(&["admin", "fsck", "--deep"]);
-        assert!(matches!(fsck.status.code(), Some(0 | 1)), "{fsck:?}");
+        match fsck.status.code() {
+            // A reader or the scrubber was first, or the replica was a fourth one.
+            Some(0) => assert_eq!(self.faults(), [""; 0], "{fsck:?}"),
+            code => assert_eq!(code, Some(1), "{fsck:?}"),
+        }
     }
 
     fn decommission(&mut self, node: usize) {
@@ -197,7 +211,7 @@ impl Drill<'_> {
             .succeed(&["admin", "datanode", "ok-to-stop", &host]);
         self.fleet.daemons.retire_datanode(node);
         self.fleet.disks.remove(&node);
-        let faults = self.fleet.while_paused(|| self.oracle.faults(self.fleet));
+        let faults = self.faults();
         assert!(
             faults.is_empty(),
             "the decommission has ended too early: {faults:#?}"
