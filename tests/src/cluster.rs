@@ -213,6 +213,13 @@ impl Cluster {
         running.child.wait().expect("wait for the process");
     }
 
+    /// Ends a test that has destroyed the only copy of some data. The final fsck must report that.
+    pub fn end_with_lost_data(&mut self) {
+        let fsck = self.ozone(&["admin", "fsck", "--deep", "--settle", "0s"]);
+        assert_eq!(fsck.status.code(), Some(2), "{fsck:?}");
+        self.kill9();
+    }
+
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
         send_signal(self.pid(), signal);

@@ -103,6 +103,7 @@ fn a_damaged_block_is_an_error_and_never_wrong_bytes() {
         .expect_err("EIO");
     assert_eq!(error.raw_os_error(), Some(nix::libc::EIO), "{error}");
     assert!(content.starts_with(&read), "wrong bytes before the error");
+    cluster.end_with_lost_data();
 }
 
 #[test]

@@ -40,15 +40,15 @@ fn ozone_fs_lists_and_reads_files_from_the_mount() {
     let expected = format!(
         "Found 2 items\n\
          drwxrwxrwt   - {user} {group}          0 2020-09-13 14:26 /vol/bucket/dir\n\
-         -rw-r-----   1 {user} {group}          8 2023-11-15 00:13 /vol/bucket/small\n"
+         -rw-r-----   3 {user} {group}          8 2023-11-15 00:13 /vol/bucket/small\n"
     );
     assert_eq!(listed, expected);
     let om = format!("ofs://{}/vol/bucket", cluster.om_address());
     let tree = ok(&cluster, &["-ls", "-R", "-h", &om]);
     let expected = format!(
         "drwxrwxrwt   - {user} {group}          0 2020-09-13 14:26 {om}/dir\n\
-         -rw-r--r--   1 {user} {group}        3 M 2017-07-14 04:40 {om}/dir/large\n\
-         -rw-r-----   1 {user} {group}          8 2023-11-15 00:13 {om}/small\n"
+         -rw-r--r--   3 {user} {group}        3 M 2017-07-14 04:40 {om}/dir/large\n\
+         -rw-r-----   3 {user} {group}          8 2023-11-15 00:13 {om}/small\n"
     );
     assert_eq!(tree, expected);
     let o3fs = format!("o3fs://bucket.vol.{}", cluster.om_address());

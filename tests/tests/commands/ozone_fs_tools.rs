@@ -109,12 +109,12 @@ fn du_count_df_and_find_describe_the_tree() {
     fs::write(bucket.join("top"), "1").unwrap();
     assert_eq!(
         ok(&cluster, &["-du", "/vol/bucket"]),
-        "2053  2053  /vol/bucket/dir\n1     1     /vol/bucket/top\n"
+        "2053  6159  /vol/bucket/dir\n1     3     /vol/bucket/top\n"
     );
     assert_eq!(
         ok(&cluster, &["-du", "-s", "-h", "-v", "/vol/bucket"]),
         "SIZE   DISK_SPACE_CONSUMED_WITH_ALL_REPLICAS  FULL_PATH_NAME\n\
-         2.0 K  2.0 K                                  /vol/bucket\n"
+         2.0 K  6.0 K                                  /vol/bucket\n"
     );
     assert_eq!(
         ok(
@@ -192,7 +192,7 @@ fn attribute_changes_are_visible_on_the_mount() {
     }
     assert_eq!(code(&cluster, &["-chmod", "999", "/vol/bucket/dir"]), 255);
     assert_eq!(
-        refused(&cluster, 1, &["-setrep", "3", "/vol/bucket/dir/file"]),
+        refused(&cluster, 1, &["-setrep", "1", "/vol/bucket/dir/file"]),
         "setrep: Could not set replication for: /vol/bucket/dir/file\n"
     );
     ok(

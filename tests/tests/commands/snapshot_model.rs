@@ -21,8 +21,9 @@ const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_BYTES: u64 = 64 << 10;
 
 struct Model {
-    disk: PowerDisk,
     cluster: Cluster,
+    /// Outlives the cluster.
+    disk: PowerDisk,
     bucket: PathBuf,
     rng: StdRng,
     recorded: BTreeMap<String, BTreeMap<PathBuf, Entry>>,

@@ -272,6 +272,7 @@ fn a_corrupt_block_never_uses_passthrough() {
         assert_damaged(&path);
     }
     assert_eq!(passthrough_opens(&cluster), 0);
+    cluster.end_with_lost_data();
 }
 
 /// Corrupts one byte of the only large block.
@@ -293,7 +294,7 @@ fn assert_damaged(path: &Path) {
 
 #[test]
 fn verify_always_disables_passthrough_and_detects_later_corruption() {
-    let (cluster, bucket) = single_replica();
+    let (mut cluster, bucket) = single_replica();
     let bytes = content::bytes(15, SIZE);
     content::write_unsplit(&bucket.join("f"), &bytes).unwrap();
     let mount = cluster.mount_again_with("verify=always");
@@ -305,6 +306,7 @@ fn verify_always_disables_passthrough_and_detects_later_corruption() {
     assert_eq!(cluster.metric("datanode_shared_block_files_total", &[]), 0);
     corrupt_block(&cluster);
     assert_damaged(&path);
+    cluster.end_with_lost_data();
 }
 
 #[test]

@@ -147,7 +147,7 @@ fn a_directory_quota_holds_on_every_interface() {
     let home = bucket.join("home/bilbo");
     fs::create_dir_all(home.join("deep")).unwrap();
     fs::write(bucket.join("outside"), "moved in?").unwrap();
-    cluster.sh("key setquota s3v/bucket/home/bilbo --space-quota 1MB");
+    cluster.sh("key setquota s3v/bucket/home/bilbo --space-quota 3MB");
     assert_eq!(fill(&home.join("deep/file"), 64 << 10), MIB);
     assert_eq!(statvfs(&home.join("deep")).unwrap().blocks_available(), 0);
     assert!(statvfs(&bucket).unwrap().blocks_available() > 0);
@@ -172,11 +172,11 @@ fn a_directory_quota_holds_on_every_interface() {
         &cluster,
         "admin namespace quota /s3v/bucket/home/bilbo --json",
     );
-    assert_eq!([&quota["allowed"], &quota["used"]], [MIB, MIB]);
+    assert_eq!([&quota["allowed"], &quota["used"]], [3 * MIB; 2]);
     let count = run(&cluster, "fs -count -u /s3v/bucket/home/bilbo");
     assert_eq!(
         count.split_whitespace().take(4).collect::<Vec<_>>(),
-        ["none", "inf", "1048576", "0"]
+        ["none", "inf", "3145728", "0"]
     );
     let du = run(&cluster, "admin namespace du -f -n /s3v/bucket");
     assert_eq!(

@@ -189,6 +189,7 @@ fn short_circuit_reads_detect_corruption() {
         }
     };
     assert_eq!(error.raw_os_error(), Some(nix::libc::EIO), "{error}");
+    cluster.end_with_lost_data();
 }
 
 /// Appends to a file until that fails, and prints the errno. Runs in a separate process: another test's child could

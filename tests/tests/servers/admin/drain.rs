@@ -55,14 +55,17 @@ fn a_decommission_survives_a_failover_and_loses_no_write() {
         "datanode decommission 127.0.0.1",
         &["multiple datanodes", "UUID"],
     );
-    cluster.start_one(Daemon::Datanode(4));
-    let work = json(cluster, &format!("datanode decommission --dry-run {id}"));
+    let work = json(
+        cluster,
+        &format!("datanode decommission --force --dry-run {id}"),
+    );
     assert!(
         work[0]["metrics"]["numOfUnclosedContainers"].as_u64() > Some(0),
         "{work}"
     );
     assert!(list(cluster, "datanode status decommission").is_empty());
 
+    cluster.start_one(Daemon::Datanode(4));
     admin(cluster, "replicationmanager stop");
     let (dir, done) = (
         cluster.mountpoint().join("vol/bucket"),
