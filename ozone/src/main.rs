@@ -251,6 +251,19 @@ async fn run(mut args: Args) -> Result<ExitCode, String> {
         }
         Err(error) => return Err(error.to_string()),
     };
+    if matches!(
+        command,
+        Command::Up(_)
+            | Command::Scm(_)
+            | Command::Om(_)
+            | Command::Datanode
+            | Command::S3g
+            | Command::Recon
+    ) {
+        config
+            .check_for_server()
+            .map_err(|error| error.to_string())?;
+    }
     // Scripts take any output of these on stderr for a failure.
     let is_quiet =
         matches!(command, Command::Sh(_) | Command::Fs(_)) && !std::io::stderr().is_terminal();

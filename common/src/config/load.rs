@@ -135,7 +135,7 @@ fn finish(raw: BTreeMap<String, Entry>, env: &[(String, String)]) -> Result<Conf
         if let Some(spec) = keys::spec(key) {
             values::check(spec, key, &value, &entry.source)?;
         }
-        restrictions::check(key, &value, &entry.source)?;
+        restrictions::check_for_client(key, &value, &entry.source)?;
         let source = entry.source.clone();
         set.insert(key.clone(), Entry { value, source });
     }

@@ -1,6 +1,7 @@
 //! The keys of Apache Ozone and Hadoop that restrict access there, and have no effect here. Unlike other
 //! [ignored](super::ignored) keys, they are refused unless their value restricts nothing.
 
+use super::Config;
 use super::error::{ConfigError, Source};
 
 const USE_ACLS: &str = "use ACLs or a bucket policy (docs/rights.md)";
@@ -41,13 +42,44 @@ const RESTRICTIONS: &[(&str, &[&str], &str)] = &[
     ("ozone.recon.http.enabled", &["true"], USE_PROXY),
     (".bind.host", &["0.0.0.0", "::"], USE_ADDRESS),
     (".http-bind-host", &["0.0.0.0", "::"], USE_ADDRESS),
+    (".https-bind-host", &["0.0.0.0", "::"], USE_ADDRESS),
+];
+/// The restrictions that a client would enforce. The others stop only servers.
+const CLIENT_KEYS: [&str; 3] = [
+    "fs.permissions.umask-mode",
+    "hadoop.security.key.provider.path",
+    "ozone.security.crypto.compliance.mode",
 ];
 /// The prefixes of keys that restrict other systems, which may share the site file.
 const OTHER_SYSTEMS: [&str; 4] = ["dfs.", "httpfs.", "mapreduce.", "yarn."];
 
+impl Config {
+    /// Refuses the keys that ask a server for a restriction that it does not enforce.
+    pub fn check_for_server(&self) -> Result<(), ConfigError> {
+        self.set
+            .iter()
+            .try_for_each(|(key, entry)| check(key, &entry.value, &entry.source))
+    }
+}
+
+/// Like [`check`], for the keys that concern every process.
+pub(super) fn check_for_client(key: &str, value: &str, source: &Source) -> Result<(), ConfigError> {
+    if CLIENT_KEYS.contains(&key) {
+        check(key, value, source)
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns whether `key` ends with `end`, before the service and node ids that a key of the OM or SCM may have.
+fn has_end(key: &str, end: &str) -> bool {
+    let takes_ids = key.starts_with("ozone.om.") || key.starts_with("ozone.scm.");
+    key.ends_with(end) || (takes_ids && key.contains(&format!("{end}.")))
+}
+
 /// Refuses a value with which `key` asks for a restriction that nothing enforces.
-pub(super) fn check(key: &str, value: &str, source: &Source) -> Result<(), ConfigError> {
-    let Some((_, harmless, remedy)) = RESTRICTIONS.iter().find(|(end, ..)| key.ends_with(end))
+fn check(key: &str, value: &str, source: &Source) -> Result<(), ConfigError> {
+    let Some((_, harmless, remedy)) = RESTRICTIONS.iter().find(|(end, ..)| has_end(key, end))
     else {
         return Ok(());
     };
@@ -78,9 +110,13 @@ mod tests {
             ("ozone.om.volume.listall.allowed", "true", "false"),
             ("hdds.security.client.scm.block.protocol.acl", "*", "om"),
             ("ozone.recon.http.auth.type", "simple", "kerberos"),
+            ("ozone.om.https-bind-host", "0.0.0.0", "10.0.0.1"),
+            ("fs.permissions.umask-mode", "022", "077"),
         ] {
-            assert!(Config::from_pairs([(key, harmless)]).is_ok(), "{key}");
-            let refused = Config::from_pairs([(key, restrictive)]);
+            let serve =
+                |value| Config::from_pairs([(key, value)]).and_then(|it| it.check_for_server());
+            assert!(serve(harmless).is_ok(), "{key}");
+            let refused = serve(restrictive);
             assert!(
                 matches!(refused, Err(ConfigError::Unenforced { .. })),
                 "{key}"
