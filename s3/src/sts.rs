@@ -1,6 +1,6 @@
 //! AssumeRole of the AWS Security Token Service, at the gateway's own address.
 //!
-//! There are no roles, so `RoleArn` has no effect: the temporary key has the rights of the caller, narrowed by `Policy`.
+//! There are no stored roles: the temporary key has the rights of the caller, narrowed by `Policy`.
 
 use http::{HeaderValue, Method, StatusCode, Uri, header};
 use ozone_client::wire::om::{CreateS3KeyRequest, S3Key, Status};
@@ -17,14 +17,13 @@ const MAX_FORM: usize = 8 << 10;
 /// The lifetime of a key in seconds, as in AWS: its default and its limits.
 const DEFAULT_SECONDS: u32 = 3600;
 const SECONDS: std::ops::RangeInclusive<u32> = 900..=12 * 3600;
-const FIELDS: [&str; 7] = [
+const FIELDS: [&str; 6] = [
     "Action",
     "Version",
     "RoleArn",
     "RoleSessionName",
     "DurationSeconds",
     "Policy",
-    "ExternalId",
 ];
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 
@@ -40,6 +39,19 @@ fn refusal(code: &'static str, message: impl Into<String>) -> S3Error {
         StatusCode::BAD_REQUEST
     };
     custom(code, status, message.into())
+}
+
+/// Refuses to give all rights of `user` to a request for another role, which expects the limits of that role.
+fn check_role(arn: Option<String>, user: &str) -> S3Result<()> {
+    match arn {
+        Some(arn) if !arn.ends_with(&format!(":role/{user}")) => Err(refusal(
+            "AccessDenied",
+            format!(
+                "the role {arn} does not exist: send its rights as Policy, or name role/{user} for all of your own"
+            ),
+        )),
+        _ => Ok(()),
+    }
 }
 
 fn escaped(text: &str) -> String {
@@ -127,6 +139,9 @@ impl Gateway {
                 "ValidationError",
                 format!("{name} is given twice: send it once"),
             ));
+        }
+        if field("Policy").is_none() {
+            check_role(field("RoleArn"), objects.user())?;
         }
         let seconds =
             field("DurationSeconds").map_or(Some(DEFAULT_SECONDS), |text| text.parse().ok());

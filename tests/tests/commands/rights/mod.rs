@@ -250,6 +250,22 @@ fn the_aws_cli_assumes_a_role_whose_policy_narrows_its_rights() {
     }
     let policy = r#"{"Statement":{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::jobs/in"}}"#;
     let line = "sts assume-role --role-arn arn:aws:iam::123456789012:role/job --role-session-name job --policy";
+    let unlimited = line.trim_end_matches(" --policy");
+    let own = unlimited.replace("role/job", &format!("role/{OWNER}"));
+    for (line, reason) in [
+        (unlimited.to_owned(), "does not exist"),
+        (
+            format!("{own} --external-id partner"),
+            "ExternalId is not supported",
+        ),
+    ] {
+        let output = s3.aws_command().args(line.split(' ')).output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains(reason),
+            "{output:?}"
+        );
+    }
+    s3.aws(&Vec::from_iter(own.split(' ')));
     let reply = s3.aws(&Vec::from_iter(line.split(' ').chain([policy])));
     let reply: serde_json::Value = serde_json::from_str(&reply).unwrap();
     let given = |name| reply["Credentials"][name].as_str().unwrap().to_owned();
