@@ -11,6 +11,7 @@ use ozone_common::disk::{DiskFile, OpenMode, create_dir_durably};
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::{ImportBlock, ImportHeader};
 
+use super::repair::ANY_COMMIT;
 use super::{Container, Descriptor, FILE_PER_BLOCK, State};
 use crate::chunk::Chunk;
 use crate::error::{OpError, OpResult};
@@ -37,6 +38,7 @@ struct CurrentBlock {
     chunks: Vec<Chunk>,
     next: usize,
     buffer: BytesMut,
+    missing_from: Option<u64>,
 }
 
 impl ContainerImport {
@@ -130,16 +132,26 @@ impl ContainerImport {
             chunks,
             next: 0,
             buffer: BytesMut::new(),
+            missing_from: None,
         });
         Ok(())
     }
 
-    /// Appends data to the current block, verifying each complete chunk.
+    /// Appends data to the current block, verifying each complete chunk. Empty `data` stands for a chunk that the
+    /// source lacks.
     pub fn data(&mut self, data: &Bytes) -> OpResult<()> {
         let dir = self.dir.clone();
         let Some(block) = &mut self.current else {
             return Err(self.malformed("data without a block".to_owned()));
         };
+        if data.is_empty()
+            && block.buffer.is_empty()
+            && let Some(chunk) = block.chunks.get(block.next)
+        {
+            block.missing_from.get_or_insert(chunk.offset);
+            block.next += 1;
+            return Ok(());
+        }
         block.buffer.extend_from_slice(data);
         while let Some(chunk) = block.chunks.get(block.next) {
             let len = chunk.len as usize;
@@ -171,6 +183,9 @@ impl ContainerImport {
             .map_err(|error| self.sync_failed(&error))?;
         let mut change = Change::new(self.descriptor.id);
         change.put_block(block.local, &block.row);
+        if let Some(from) = block.missing_from {
+            change.put_missing(block.local, from);
+        }
         block
             .chunks
             .iter()
@@ -199,6 +214,7 @@ impl ContainerImport {
         let mut change = Change::new(id);
         change.counters(&self.counters);
         self.volume.db().write(change, true)?;
+        let gaps = self.volume.db().missing(id)?;
         let target = self.volume.layout().container(id);
         let parent = target.parent().unwrap_or(&target).to_path_buf();
         let moved = [chunks_dir(&self.dir), self.dir.clone()]
@@ -209,11 +225,11 @@ impl ContainerImport {
         moved.map_err(|error| OpError::io("move into place", &target, &error))?;
         disk.sync_dir(&parent)
             .map_err(|error| self.sync_failed(&error))?;
-        Ok(Container::assemble(
-            &self.volume,
-            self.descriptor,
-            self.counters,
-        ))
+        let container = Container::assemble(&self.volume, self.descriptor, self.counters);
+        for (local, from) in gaps {
+            container.add_gap(local, from, ANY_COMMIT);
+        }
+        Ok(container)
     }
 
     /// Removes the rows and files of a failed import.

@@ -20,7 +20,7 @@ pub(super) struct Gap {
 
 impl Container {
     /// Returns the offset of the first committed byte of a block that this replica lacks.
-    pub(super) fn missing_from(&self, local: i64) -> Option<u64> {
+    pub(crate) fn missing_from(&self, local: i64) -> Option<u64> {
         self.missing.lock().get(&local).map(|gap| gap.offset)
     }
 

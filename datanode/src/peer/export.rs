@@ -23,14 +23,13 @@ const QUEUE_CAPACITY: usize = 4;
 type Parts = mpsc::Sender<ImportContainerPart>;
 
 /// Copies a closed container to the datanode whose peer service is at `address`. Both ends verify every chunk.
+/// The copy lacks the chunks that this replica is known to lack. New damage fails it, so that SCM chooses again.
 pub(crate) async fn export_container(node: &Arc<Node>, id: i64, address: &str) -> OpResult<()> {
     let container = node.containers.get(id)?;
     let state = container.state();
-    if !matches!(state, State::Closed | State::QuasiClosed)
-        || !container.incomplete_blocks().is_empty()
-    {
+    if !matches!(state, State::Closed | State::QuasiClosed) {
         let text = format!(
-            "cannot export container {id} ({}): it must be closed and have no missing data",
+            "cannot export container {id} ({}): it must be closed",
             state.name()
         );
         return Err(OpError::new(Code::UnclosedContainerIo, text));
@@ -111,7 +110,13 @@ async fn send_block(
             let data = container.raw_bytes(local, chunk.offset, u64::from(chunk.len));
             let verified = data.and_then(|data| chunk.verify(&data).map(|()| Bytes::from(data)));
             if verified.is_err() {
+                let is_known = container
+                    .missing_from(local)
+                    .is_some_and(|from| from <= chunk.offset);
                 container.check_chunk(local, &chunk)?;
+                if is_known {
+                    return Ok(Bytes::new());
+                }
             }
             verified
         });

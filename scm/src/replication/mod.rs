@@ -267,8 +267,15 @@ fn decide(
         _ => None,
     };
     if let Some(ReplicationTask::Delete { node }) = task {
+        let is_whole = |it: &&Replica| {
+            view.is_good(it) || (container.state == LifeCycleState::QuasiClosed && !is_damaged(it))
+        };
         debug_assert!(
-            view.good().filter(|replica| replica.node != node).count()
+            replicas
+                .iter()
+                .filter(is_whole)
+                .filter(|it| it.node != node)
+                .count()
                 >= container.replication.quorum(),
             "deleting a replica of container {} must leave a quorum of good replicas",
             container.id

@@ -12,7 +12,7 @@ use crate::node::OperationalState;
 type Load<'a> = &'a dyn Fn(DatanodeId) -> usize;
 
 impl ReplicationView<'_> {
-    /// Returns the next step for a closed container. In order of preference:
+    /// Returns the next step for a closed container. After [`Self::copy_incomplete`], in order of preference:
     ///
     /// 1. Complete a replica in place, unless it has missed deletions, which are not resent.
     /// 2. Copy to another datanode.
@@ -27,7 +27,8 @@ impl ReplicationView<'_> {
         let is_promising = |it: &Replica| {
             it.delete_transaction >= deletions && load(it.node) != FAILED && self.writable(it.node)
         };
-        self.reconcile(is_promising, load)
+        self.copy_incomplete(load)
+            .or_else(|| self.reconcile(is_promising, load))
             .or_else(|| self.copy(self.good(), &[], load))
             .or_else(|| self.free_target(load))
             .or_else(|| self.salvage(load))
@@ -110,9 +111,50 @@ impl ReplicationView<'_> {
         if !self.is_stuck() {
             return self.reconcile(is_damaged, load);
         }
-        self.reconcile(|it| load(it.node) != FAILED, load)
+        self.copy_incomplete(load)
+            .or_else(|| self.reconcile(|it| load(it.node) != FAILED, load))
             .or_else(|| self.salvage(load))
+            .or_else(|| self.free_salvage_target())
             .or_else(|| self.reconcile(|_| true, load))
+    }
+
+    /// Copies a replica with its gaps if all are damaged, so that the intact blocks keep their redundancy.
+    fn copy_incomplete(&self, load: Load<'_>) -> Option<ReplicationTask> {
+        if !self.replicas.iter().all(is_damaged) {
+            return None;
+        }
+        let readable = || self.replicas.iter().filter(|it| has_rows(it));
+        let staying = readable().filter(|it| self.in_service(it.node));
+        if staying.count() >= self.container.replication.replicas() {
+            return None;
+        }
+        let newest = readable().map(|it| it.sequence_id).max()?;
+        let nodes = self.nodes.iter().map(|node| node.id);
+        let failed: Vec<_> = nodes.filter(|id| load(*id) == FAILED).collect();
+        self.copy(
+            readable().filter(|it| it.sequence_id == newest),
+            &failed,
+            load,
+        )
+    }
+
+    /// Deletes a replica without usable metadata to make room for a copy, while two whole ones have every known commit.
+    fn free_salvage_target(&self) -> Option<ReplicationTask> {
+        let whole = || {
+            self.complete(self.newest_commit())
+                .filter(|it| has_rows(it) && self.usable(it.node))
+        };
+        if self.has_enough_quasi_closed() || whole().count() < self.container.replication.quorum() {
+            return None;
+        }
+        let size = whole().map(|it| it.used_bytes).max()?;
+        let mut unusable = self
+            .replicas
+            .iter()
+            .filter(|it| is_damaged(it) && !has_rows(it));
+        unusable
+            .find(|it| self.writable(it.node) && self.remaining(it.node) > size)
+            .map(|it| ReplicationTask::Delete { node: it.node })
     }
 
     /// Copies the most recent undamaged replica, although it may lack the last commits.

@@ -472,3 +472,21 @@ fn short_replicas_of_a_container_that_cannot_close_catch_up() {
     let nodes = [1, 2, 3].map(|id| node(id, 900));
     assert_eq!(decide(&stuck, &replicas, &nodes, |_| 0), in_place(2));
 }
+
+#[test]
+fn an_unusable_replica_of_a_stuck_container_makes_room_unless_it_is_ahead() {
+    let container = Container {
+        state: LifeCycleState::QuasiClosed,
+        ..closed()
+    };
+    let quasi = |node| Replica {
+        state: ReplicaState::ReplicaQuasiClosed,
+        ..replica(node, 7)
+    };
+    let mut replicas = [quasi(1), quasi(2), damaged(3, 0)];
+    let nodes = [1, 2, 3].map(|id| node(id, 900));
+    assert_eq!(decide(&container, &replicas, &nodes, |_| 0), deletion(3));
+    assert_eq!(decide(&container, &replicas[1..], &nodes[1..], |_| 0), None);
+    replicas[2].sequence_id = 8;
+    assert_eq!(decide(&container, &replicas, &nodes, |_| 0), None);
+}

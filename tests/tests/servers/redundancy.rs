@@ -102,6 +102,38 @@ impl Fixture {
         });
     }
 
+    /// Stores a key in a block of its own, in a container that also has one of `files`.
+    fn put_beside_files(&mut self) -> BlockLocation {
+        let (key, local) = ("vol/bucket/extra", self.cluster.dir().join("local"));
+        fs::write(&local, bytes(0, FILE_SIZE)).unwrap();
+        let block = wait_for(TIMEOUT, || {
+            self.write(2);
+            self.cluster
+                .succeed(&["sh", "key", "put", key, local.to_str().unwrap()]);
+            let info = self.cluster.succeed(&["sh", "key", "info", key]);
+            let block = BlockLocation::parse_all(&info).remove(0);
+            let is_shared = self
+                .files
+                .iter()
+                .flatten()
+                .any(|it| it.path().parent() == block.path().parent());
+            is_shared.then_some(block).ok_or(info)
+        });
+        self.await_three_copies();
+        wait_for(TIMEOUT, || {
+            let copies = self
+                .disks
+                .iter()
+                .flatten()
+                .filter_map(|dir| block.read(dir))
+                .count();
+            (copies == 3)
+                .then_some(())
+                .ok_or(format!("{copies} copies"))
+        });
+        block
+    }
+
     fn empty_disks(&self, datanode: usize) {
         for dir in &self.disks[datanode - 1] {
             fs::remove_dir_all(dir).unwrap();
@@ -171,4 +203,29 @@ fn new_data_reaches_a_datanode_that_joins_and_avoids_full_disks() {
         fixture.write(8);
         fixture.await_three_copies();
     }
+}
+
+#[test]
+fn a_container_in_which_all_replicas_lack_a_block_is_still_copied() {
+    let mut fixture = Fixture::start(3, None);
+    let lost = fixture.put_beside_files();
+    for file in fixture
+        .disks
+        .iter()
+        .flatten()
+        .filter_map(|dir| lost.file(dir))
+    {
+        fs::remove_file(file).unwrap();
+    }
+    let checked = fixture.cluster.ozone(&["admin", "fsck", "--deep"]);
+    assert_eq!(checked.status.code(), Some(2), "{checked:?}");
+    fixture.cluster.kill9(Daemon::Datanode(1));
+    fixture.empty_disks(1);
+    fixture.cluster.start_one(Daemon::Datanode(1));
+    fixture.await_three_copies();
+    fixture
+        .cluster
+        .doctor()
+        .finds("containers_damaged", &["1 container"]);
+    fixture.cluster.kill9(Daemon::Scm);
 }
