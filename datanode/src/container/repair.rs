@@ -50,6 +50,10 @@ impl Container {
         let Some(from) = self.missing_from(local) else {
             return Ok(Vec::new());
         };
+        self.bad_chunks(local, from)
+    }
+
+    fn bad_chunks(&self, local: i64, from: u64) -> OpResult<Vec<Chunk>> {
         let mut missing = Vec::new();
         let block = self.open_for_write(local)?;
         for chunk in self.db().chunks(self.id, local, from, u64::MAX)? {
@@ -98,9 +102,18 @@ impl Container {
             .sync_data()
             .and_then(|()| self.layout.sync_dir());
         synced.map_err(|error| self.sync_failed(&error))?;
+        let gap = self.missing_from(local);
+        let verified = self.db().block(self.id, local)?.map_or(0, |row| row.size);
+        if !self.chunks_to_fetch(local)?.is_empty() {
+            return Ok(false);
+        }
+        // Commits wait for this lock, so only the chunks that they have added meanwhile are read under it.
         let _rows_guard = self.rows_lock.lock();
         self.check_not_deleted()?;
-        if !self.chunks_to_fetch(local)?.is_empty() {
+        let has_grown = self
+            .missing_from(local)
+            .is_some_and(|from| gap.is_none_or(|old| from < old));
+        if has_grown || !self.bad_chunks(local, verified)?.is_empty() {
             return Ok(false);
         }
         let size = self.db().block(self.id, local)?.map_or(0, |row| row.size);
