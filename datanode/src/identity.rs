@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::error::StartError;
 use crate::layout::VolumeVersion;
 
-const FILE_NAME: &str = "datanode.id";
+pub(crate) const FILE_NAME: &str = "datanode.id";
 
 /// Reads the UUID from `<dir>/datanode.id`. Without that file, it takes the UUID of the data directories or a new one.
 /// Blocking.

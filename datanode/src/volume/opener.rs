@@ -46,14 +46,16 @@ pub(crate) struct VolumeOpener {
     claims: Mutex<HashMap<String, Weak<PathBuf>>>,
 }
 
-/// Without records, expects the empty directories to be mounted in the same way as a formatted one. Returns whether
-/// there is a formatted one. Blocking.
+/// Without records, expects the empty directories to be mounted in the same way as a formatted one. If a datanode that
+/// has run before has no formatted one, each may be a bare mount point. Returns whether it has run before. Blocking.
 fn infer_records(
     disk: &dyn Disk,
-    dirs: &[PathBuf],
+    settings: &Settings,
     records: &mut Records,
 ) -> Result<bool, StartError> {
-    let (empty, formatted): (Vec<_>, Vec<_>) = dirs
+    let has_run = records.are_lost(disk, &settings.id_dir)?;
+    let (empty, formatted): (Vec<_>, Vec<_>) = settings
+        .data_dirs
         .iter()
         .partition(|dir| matches!(VolumeVersion::read(disk, dir), Ok(None)));
     for dir in empty {
@@ -63,7 +65,8 @@ fn infer_records(
             let depth = sibling.strip_prefix(&own).ok()?.components().count();
             (own != here && own.starts_with(&here)).then_some(dir.ancestors().nth(depth)?)
         });
-        if let Some(mount_point) = expected {
+        let own = (has_run && formatted.is_empty()).then_some(dir.as_path());
+        if let Some(mount_point) = expected.or(own) {
             records.set(
                 disk,
                 dir,
@@ -74,7 +77,7 @@ fn infer_records(
             )?;
         }
     }
-    Ok(!formatted.is_empty())
+    Ok(has_run || !formatted.is_empty())
 }
 
 impl VolumeOpener {
@@ -84,9 +87,10 @@ impl VolumeOpener {
         settings: &Settings,
         cache: BlockCache,
     ) -> Result<Self, StartError> {
-        let (disk, dirs) = (&*options.disk, &settings.data_dirs);
+        let disk = &*options.disk;
         let mut records = Records::read(disk, &settings.id_dir)?;
-        let is_first_start = records.all().is_empty() && !infer_records(disk, dirs, &mut records)?;
+        let is_first_start =
+            records.all().is_empty() && !infer_records(disk, settings, &mut records)?;
         Ok(Self {
             disk: options.disk.clone(),
             rng: options.rng.clone(),
@@ -121,7 +125,9 @@ impl VolumeOpener {
             .as_ref()
             .is_some_and(|version| version.storage_id == record.storage_id);
         let is_accepted = self.disk.exists(&dir.join(ACCEPT_FILE)).unwrap_or(false);
-        if !is_expected && !is_accepted && !mount.point.starts_with(&record.mount_point) {
+        // The mount point of a record without a disk may be a guess.
+        let has_returned = is_expected || (version.is_some() && record.storage_id.is_empty());
+        if !has_returned && !is_accepted && !mount.point.starts_with(&record.mount_point) {
             return Err(StartError::NotMounted {
                 dir: dir.to_owned(),
                 mount_point: record.mount_point,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ozone_common::disk::{Disk, replace_file};
+use ozone_common::disk::{Disk, create_dir_durably, replace_file};
 use serde_json::{Value, json};
 
 use crate::error::StartError;
@@ -47,6 +47,22 @@ impl Records {
             Err(error) => return Err(StartError::io("read", &path)(error)),
         };
         Ok(Self { path, by_dir })
+    }
+
+    /// Whether the datanode has run without this file. A new datanode creates the file here, before it has an identity.
+    /// Blocking.
+    pub(super) fn are_lost(&self, disk: &dyn Disk, id_dir: &Path) -> Result<bool, StartError> {
+        let exists = |path: &Path| disk.exists(path).map_err(StartError::io("read", path));
+        if exists(&self.path)? {
+            return Ok(false);
+        }
+        if exists(&id_dir.join(crate::identity::FILE_NAME))? {
+            return Ok(true);
+        }
+        create_dir_durably(disk, id_dir)
+            .and_then(|()| replace_file(disk, &self.path, b"[]\n"))
+            .map_err(StartError::io("write", &self.path))?;
+        Ok(false)
     }
 
     pub(super) fn all(&self) -> &BTreeMap<PathBuf, Record> {

@@ -127,6 +127,19 @@ fn a_bare_mount_point_is_not_used_until_a_disk_is_there_or_the_operator_accepts_
     let disk = Mounted::new(&cluster, "a", &dir);
     wait_for(TIMEOUT, || cluster.ready(FIRST));
 
+    // Earlier builds kept no records.
+    cluster.kill9(FIRST);
+    drop(disk);
+    let records = cluster.dir().join("datanode-1/metadata/volumes.json");
+    fs::remove_file(&records).unwrap();
+    cluster.spawn(FIRST);
+    wait_for(TIMEOUT, || {
+        fs::metadata(&records).map_err(|error| error.to_string())
+    });
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+    let disk = Mounted::new(&cluster, "a", &dir);
+    wait_for(TIMEOUT, || cluster.ready(FIRST));
+
     drop(disk);
     put(&cluster, "meanwhile");
     cluster
