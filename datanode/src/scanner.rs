@@ -16,7 +16,7 @@ use crate::chunk::Chunk;
 use crate::container::{Container, State};
 use crate::error::OpResult;
 use crate::io::Lane;
-use crate::node::{Node, on_container};
+use crate::node::{Node, on_container, run_blocking};
 use crate::options::ScanSettings;
 use crate::volume::Slot;
 
@@ -49,10 +49,20 @@ impl Worker for Scanner {
             return Ok(next);
         };
         let set = &self.node.containers;
+        let (shared, here) = (set.clone(), volume.clone());
+        let promoted = run_blocking(move || {
+            shared.promote_duplicates(&here);
+            Ok(())
+        });
+        if let Err(error) = promoted.await {
+            tracing::warn!(%error, "cannot compare duplicate replicas");
+        }
         self.open_scans_ms
             .retain(|id, _| set.find(*id).is_some_and(|container| is_open(&container)));
         for container in set.list_on(&volume) {
-            if shutdown.is_cancelled() || !self.is_due(&container) {
+            if shutdown.is_cancelled()
+                || !(self.is_due(&container) || set.covers_duplicate(&container))
+            {
                 continue;
             }
             if is_open(&container) {
@@ -116,6 +126,14 @@ impl Scanner {
                 break;
             };
             start = next;
+        }
+        if good && self.node.containers.covers_duplicate(container) {
+            let (set, verified) = (self.node.containers.clone(), container.clone());
+            run_blocking(move || {
+                set.erase_duplicate(&verified);
+                Ok(())
+            })
+            .await?;
         }
         if good && !was_open {
             let now = self.node.clock.wall_ms();

@@ -1,5 +1,7 @@
 //! All containers of a datanode.
 
+mod duplicates;
+
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -19,6 +21,8 @@ use crate::volume::{Volume, VolumeSet};
 #[derive(Debug, Default)]
 pub struct ContainerSet {
     all: DashMap<i64, Arc<Container>>,
+    /// Second replicas on other volumes, which are kept until the scanner has verified the first.
+    duplicates: Mutex<HashMap<i64, Arc<Container>>>,
     /// Serializes the creation and removal of each container.
     id_locks: IdLocks,
     /// Locked before `id_locks`.
@@ -109,7 +113,9 @@ impl ContainerSet {
     /// Reserves a container id for an import until the guard is dropped. Blocking.
     pub fn begin_import(self: &Arc<Self>, id: i64) -> OpResult<ImportGuard> {
         let begun = self.id_locks.run(id, || {
-            !self.all.contains_key(&id) && self.importing.lock().insert(id)
+            !self.all.contains_key(&id)
+                && !self.duplicates.lock().contains_key(&id)
+                && self.importing.lock().insert(id)
         });
         if !begun {
             let text =
@@ -120,37 +126,6 @@ impl ContainerSet {
             set: self.clone(),
             id,
         })
-    }
-
-    /// Adds a loaded or imported container. Of two replicas with the same id, the higher commit sequence id wins, then a
-    /// closed replica. The other is erased if the winner has all its data. Blocking.
-    pub fn adopt(&self, container: Container) {
-        let is_whole =
-            |c: &Container| c.check_readable().is_ok() && c.incomplete_blocks().is_empty();
-        let rank = |c: &Container| {
-            let (counters, is_closed) = (c.counters(), c.state() == State::Closed);
-            (
-                c.check_readable().is_ok(),
-                counters.bcsid,
-                is_closed,
-                is_whole(c),
-                counters.delete_tx,
-            )
-        };
-        let (id, new) = (container.id, Arc::new(container));
-        self.id_locks.run(id, || {
-            let (winner, loser) = match self.find(id) {
-                Some(old) if rank(&old) >= rank(&new) => (old, Some(new)),
-                old => (new, old),
-            };
-            self.all.insert(id, winner.clone());
-            if let Some(loser) = loser.filter(|loser| loser.dir != winner.dir && loser.volume.failure().is_none()) {
-                let is_redundant = is_whole(&winner) && winner.counters().bcsid >= loser.counters().bcsid;
-                let erased = is_redundant && loser.destroy(true).is_ok();
-                tracing::warn!(container = id, dir = %loser.dir.display(), erased, "found a duplicate replica");
-            }
-        });
-        self.mark_changed(id);
     }
 
     /// Returns the containers on a volume, sorted by id.
@@ -166,6 +141,9 @@ impl ContainerSet {
 
     /// Reports the containers of a failed volume as lost, and closes their files. Blocking.
     pub(crate) fn remove_all_on(&self, volume: &Arc<Volume>) {
+        self.duplicates
+            .lock()
+            .retain(|_, it| !Arc::ptr_eq(&it.volume, volume));
         for container in self.list_on(volume) {
             self.remove_lost(&container);
         }
