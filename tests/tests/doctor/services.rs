@@ -153,6 +153,16 @@ fn one_copy_on_three_datanodes_is_a_warning() {
     cluster.stop(Daemon::Om);
     cluster.start_one(Daemon::Om);
     cluster.doctor().clears("single_copy");
+
+    let mut put = crate::fixture::put(&cluster);
+    assert!(
+        put.args(["--replication", "ONE"])
+            .status()
+            .unwrap()
+            .success()
+    );
+    let found = cluster.doctor().finds("single_copy", &["written with"]);
+    assert_eq!(found.severity, "notice");
 }
 
 #[test]

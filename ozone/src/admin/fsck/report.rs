@@ -210,7 +210,7 @@ impl Report {
             ("INCOMPLETE", 3)
         } else if counts.under_replicated > 0 {
             (State::UnderReplicated.name(), 1)
-        } else if counts.unverified_blocks > 0 {
+        } else if counts.unverified_blocks > 0 || counts.unlisted_replicas > 0 {
             ("INCOMPLETE", 3)
         } else if counts.damaged_replicas > 0 {
             ("DAMAGE_FOUND", 1)

@@ -1,10 +1,10 @@
-//! New data gets one copy, although the cluster could store three.
+//! Data has one copy, although the cluster has several datanodes.
 
 use ozone_proto::hdds::NodeOperationalState;
 
 use crate::cluster::Observation;
 use crate::doctor::Finding;
-use crate::doctor::Severity::Warning;
+use crate::doctor::Severity::{Notice, Warning};
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let datanodes = seen
@@ -12,7 +12,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .filter(|node| !node.is_dead() && node.state() == NodeOperationalState::InService)
         .count();
     if datanodes < 3 || seen.om().is_none_or(|om| om.default_replication != 1) {
-        return Vec::new();
+        return stored_once(seen)
+            .filter(|_| datanodes > 1)
+            .into_iter()
+            .collect();
     }
     let cause = format!(
         "ozone.server.default.replication is ONE, although {datanodes} datanodes are in service"
@@ -22,4 +25,16 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         "ozone getconf confKey ozone.server.default.replication   # on the host of each OM";
     let finding = Finding::new(Warning, "new files are stored only once").cause(cause);
     vec![finding.effect(effect).command(command)]
+}
+
+/// Only a notice, because the factor may be deliberate.
+fn stored_once(seen: &Observation) -> Option<Finding> {
+    let survey = seen.survey()?;
+    let lacks_copies = survey.under_replicated.is_some() || survey.unconfirmed.is_some();
+    (survey.fewest_copies == Some(1) && !lacks_copies).then(|| {
+        Finding::new(Notice, "some files are stored only once")
+            .cause("they were written with the replication ONE")
+            .effect("the loss of one disk loses them. Copy them anew with the replication THREE")
+            .command("ozone admin container list")
+    })
 }
