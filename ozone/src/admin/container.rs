@@ -81,6 +81,8 @@ pub(super) enum Command {
         id: i64,
     },
     /// Gives up a container that has lost all replicas. Its files stay unreadable, even if a disk returns.
+    ///
+    /// If replicas remain and all lack the last commits, gives up only these commits.
     Abandon {
         /// Container id.
         id: i64,
@@ -136,7 +138,7 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<(), String> {
         Command::Abandon { id, .. } => {
             call!(admin.abandon_container(AbandonContainerRequest { container_id: id }))?;
             admin.confirm(&format!(
-                "Container {id} is abandoned. Delete the files that `ozone admin fsck` names."
+                "The lost data of container {id} is abandoned. Delete the files that `ozone admin fsck` names."
             ))
         }
         Command::Create { owner, replication } => {

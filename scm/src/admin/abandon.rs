@@ -1,15 +1,15 @@
-//! Gives up a container whose replicas are all lost, so that it no longer counts as missing.
+//! Gives up a container whose replicas are all lost, or the last commits that its replicas all lack.
 
 use ozone_proto::scm::AdminDone;
 
 use crate::container::LifeCycleState::{Closed, Closing, Deleted, Deleting, Open, QuasiClosed};
 use crate::error::ScmError;
 use crate::node::{NodeView, is_decommission};
-use crate::ops::{Command, MoveContainer};
+use crate::ops::{AbandonCommits, Command, MoveContainer};
 use crate::scm::Scm;
 
 impl Scm {
-    /// Idempotent. A replica that returns later keeps its files, because SCM does not force its deletion.
+    /// A replica that returns later keeps its files, because SCM does not force its deletion.
     pub(crate) async fn abandon_container(&self, id: i64) -> Result<AdminDone, ScmError> {
         let container = self.known_container(id)?;
         let steps: &[_] = match container.state {
@@ -34,8 +34,25 @@ impl Scm {
                 node.id
             ));
         }
-        if let Some(replica) = self.replicas.of(&container).first() {
-            return refusal(format!("datanode {} has a replica", replica.node));
+        let replicas = self.replicas.of(&container);
+        if let Some(newest) = replicas.iter().max_by_key(|it| it.sequence_id) {
+            if container.accepts_commits() || newest.sequence_id >= container.sequence_id {
+                return refusal(format!("datanode {} has a replica", newest.node));
+            }
+            let sequence_id = newest.sequence_id;
+            let tail = AbandonCommits {
+                container: container.id.get(),
+                sequence_id,
+            };
+            self.log.propose(Command::AbandonCommits(tail)).await?;
+            tracing::warn!(
+                container = id,
+                after = sequence_id,
+                "an administrator has abandoned lost commits"
+            );
+            self.replicas_changed(vec![container.id]);
+            self.wait_for_pass().await;
+            return Ok(AdminDone {});
         }
         if container.state == Open && container.awaits_first_commit() {
             return refusal("it has no data yet".to_owned());

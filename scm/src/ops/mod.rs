@@ -3,6 +3,7 @@
 //! Operations are pure: they read only the state and the command. The proposer puts timestamps and random values into
 //! the command. A new operation needs a file, a variant of [`Command`] and a line in [`Command::op`].
 
+pub(crate) mod abandon_commits;
 pub(crate) mod add_container;
 pub(crate) mod add_copies;
 pub(crate) mod add_datanode;
@@ -25,6 +26,7 @@ pub(crate) mod store_certificate;
 #[cfg(test)]
 pub(crate) mod testing;
 
+pub(crate) use abandon_commits::AbandonCommits;
 pub(crate) use add_container::AddContainer;
 pub(crate) use add_copies::AddCopies;
 pub(crate) use add_datanode::AddDatanode;
@@ -70,7 +72,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 25"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 25, 26"
     )]
     pub(crate) command: Option<Command>,
 }
@@ -118,6 +120,8 @@ pub(crate) enum Command {
     CondemnReplica(CondemnReplica),
     #[prost(message, tag = "25")]
     RecordCommit(RecordCommit),
+    #[prost(message, tag = "26")]
+    AbandonCommits(AbandonCommits),
 }
 
 impl Command {
@@ -144,6 +148,7 @@ impl Command {
             Self::SetBalancer(op) => op,
             Self::CondemnReplica(op) => op,
             Self::RecordCommit(op) => op,
+            Self::AbandonCommits(op) => op,
         }
     }
 
@@ -156,7 +161,7 @@ impl Command {
             | Self::SetReplicationManager(_)
             | Self::SetBalancer(_)
             | Self::CondemnReplica(_) => 4,
-            Self::RecordCommit(_) => 5,
+            Self::RecordCommit(_) | Self::AbandonCommits(_) => 5,
             _ => FIRST_VERSION,
         }
     }

@@ -210,3 +210,39 @@ fn an_om_whose_disk_hangs_does_not_follow_and_is_no_spare() {
     drop(frozen);
     await_tolerance(&cluster, 0, 1);
 }
+
+#[test]
+fn commits_that_no_replica_has_can_be_abandoned() {
+    let mut cluster = start(options(1));
+    let (data, backup) = (cluster.data_dir(1), cluster.dir().join("backup"));
+    store_key(&cluster);
+    cluster.succeed(&["sh", "key", "rename", "vol/bucket", "key", "old"]);
+    cluster.stop(Daemon::Datanode(1));
+    copy(&data, &backup);
+    cluster.start_one(Daemon::Datanode(1));
+    store_key(&cluster);
+    cluster.succeed(&["admin", "pipeline", "close", "--all"]);
+    until(&cluster, "admin container info 1", |it| {
+        it["containerInfo"]["state"] == "CLOSED"
+    });
+    wait_for(TIMEOUT, || {
+        let log = cluster.log(Daemon::Datanode(1));
+        log.contains("pipeline closed").then_some(()).ok_or(log)
+    });
+    cluster.stop(Daemon::Datanode(1));
+    wipe(&data);
+    copy(&backup, &data);
+    cluster.start_one(Daemon::Datanode(1));
+    cluster
+        .doctor()
+        .finds("containers_damaged", &["1 container"]);
+    cluster.succeed(&["admin", "container", "abandon", "--force", "1"]);
+    cluster.doctor().clears("containers_damaged");
+    assert!(
+        cluster
+            .ozone(&["sh", "key", "cat", "vol/bucket/old"])
+            .status
+            .success()
+    );
+    cluster.kill9(Daemon::Scm);
+}
