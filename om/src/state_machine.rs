@@ -409,6 +409,10 @@ impl StateMachine for OmState {
             .map_err(StateMachineError::new)
     }
 
+    fn clear_corruption(&self) {
+        self.options.alarm.clear();
+    }
+
     fn corruption(&self) -> Option<String> {
         self.options.alarm.cause()
     }

@@ -137,6 +137,9 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
+    /// Resets [`corruption`](Self::corruption), after a later checkpoint has proved intact. Must not block.
+    fn clear_corruption(&self) {}
+
     /// Reads a complete checkpoint in `dir`, and returns the first corruption in it. Runs on another thread, while
     /// applies continue. `pace` receives the bytes read since its last call, and returns whether to continue.
     fn verify(

@@ -165,6 +165,10 @@ impl StateMachine for Store {
         ozone_kv::discard_previous(&RealDisk, &self.path).map_err(StateMachineError::new)
     }
 
+    fn clear_corruption(&self) {
+        self.alarm.clear();
+    }
+
     fn corruption(&self) -> Option<String> {
         self.alarm.cause()
     }

@@ -157,6 +157,10 @@ impl Adapter {
         .await
     }
 
+    pub(crate) fn clear_corruption(&self) {
+        self.0.machine.clear_corruption();
+    }
+
     /// Returns why the state is corrupt, if this process has found that.
     pub(crate) fn corruption(&self) -> Option<String> {
         self.0

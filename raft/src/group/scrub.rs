@@ -31,8 +31,10 @@ impl Group {
             let _ = timeout(pause, self.service.scrub_due.notified()).await;
             pause = config.interval;
             let generation = self.adapter.generation();
+            // The only member gets no new copy, so only a pass that begins after the alarm can reset it.
+            let is_recheck = self.is_sole_voter() && self.adapter.corruption().is_some();
             let obsolete = async {
-                while self.may_scrub(generation) {
+                while self.may_scrub(generation, is_recheck) {
                     sleep(CHECK_INTERVAL).await;
                 }
             };
@@ -41,7 +43,10 @@ impl Group {
                 () = obsolete => None,
                 found = self.scrub(config.bytes_per_second) => Some(found),
             };
-            if let Some(found) = found.filter(|_| self.may_scrub(generation)) {
+            if let Some(found) = found.filter(|_| self.may_scrub(generation, is_recheck)) {
+                if is_recheck && matches!(found, Ok(None)) {
+                    self.adapter.clear_corruption();
+                }
                 self.record_scrub(found).await;
             } else if self.is_disk_full() && !self.is_damaged() {
                 self.adapter.discard_previous().await;
@@ -50,10 +55,11 @@ impl Group {
     }
 
     /// Returns whether the result of a pass still matters, and the disk has room for its checkpoint.
-    fn may_scrub(&self, generation: u64) -> bool {
+    fn may_scrub(&self, generation: u64, is_recheck: bool) -> bool {
         generation == self.adapter.generation()
             && !self.adapter.is_rebuilding()
-            && self.adapter.corruption().is_none()
+            && !self.adapter.is_halted()
+            && (is_recheck || self.adapter.corruption().is_none())
             && !self.is_disk_full()
     }
 
