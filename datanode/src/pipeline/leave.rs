@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_proto::hdds::PipelineState;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_raft::{CloseMode, RaftError};
 use uuid::Uuid;
@@ -50,6 +51,25 @@ pub(crate) async fn leave(node: &Arc<Node>, id: &str) -> OpResult<()> {
         pipelines.warn_unapplied_log(uuid, &failed.reason);
     }
     node.trigger_heartbeat();
+    let shared = node.clone();
+    if let Err(error) = crate::node::run_blocking(move || forget_closed(&shared)).await {
+        tracing::warn!(%error, "cannot remove the rows of closed pipelines");
+    }
+    Ok(())
+}
+
+/// Removes the volumes' rows of all pipelines that the datanode has left, also while a disk was away. Blocking.
+fn forget_closed(node: &Node) -> OpResult<()> {
+    let pipelines = &node.pipelines;
+    for volume in node.volumes()?.iter().filter(|it| it.failure().is_none()) {
+        for id in volume.db().pipelines()? {
+            let info = pipelines.store.pipeline(&id.to_string())?;
+            let is_closed = info.is_some_and(|it| it.state() == PipelineState::PipelineClosed);
+            if is_closed && !pipelines.failed.contains_key(&id) {
+                volume.db().forget_pipeline(id)?;
+            }
+        }
+    }
     Ok(())
 }
 

@@ -175,7 +175,14 @@ impl BlockDb {
         self.record_flush(pipeline, self.flush_sequence(pipeline)?)
     }
 
-    /// Returns the pipelines of which the datanode has been a member while it had this volume.
+    /// Removes the row of a pipeline that SCM has closed. Blocking.
+    pub fn forget_pipeline(&self, pipeline: Uuid) -> OpResult<()> {
+        let mut batch = Batch::new();
+        METADATA.delete(&mut batch, &flush_key(pipeline));
+        self.write_batch(&batch, false)
+    }
+
+    /// Returns the pipelines of which the datanode is a member according to this volume.
     pub fn pipelines(&self) -> OpResult<Vec<Uuid>> {
         let rows = METADATA.scan(&self.db, FLUSH_PREFIX, b"", usize::MAX);
         let rows = rows.map_err(|error| self.failed(&error))?;
