@@ -131,13 +131,16 @@ fn partially_created_containers_are_removed_at_startup() {
 }
 
 #[test]
-fn of_two_replicas_on_one_datanode_the_stale_one_is_erased() {
+fn of_two_replicas_on_one_datanode_the_stale_one_is_kept_until_the_other_is_verified() {
     let (here, returning) = (Fixture::real(), Fixture::real());
     let (stale, closed) = (here.container(), returning.container());
     closed.close(State::Closed).unwrap();
     here.set
         .adopt(load_volume(closed.volume()).unwrap().remove(0));
     assert_eq!(here.set.get(1).unwrap().dir, closed.dir);
+    here.set.promote_duplicates(stale.volume());
+    assert!(stale.dir.exists());
+    here.set.erase_duplicate(&here.container());
     assert!(closed.dir.exists() && !stale.dir.exists());
 }
 
