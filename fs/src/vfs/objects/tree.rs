@@ -246,8 +246,10 @@ impl Tree for ObjectTree<'_> {
         match writer.owners.close(caller.pid, lock_owner).await {
             Closer::Owner => self.publish(writer).await,
             // `touch` never writes, and close(2) does not wait for the release.
-            Closer::Unknown => self.publish_if(writer, |upload| upload.size() == 0).await,
-            Closer::Other => Ok(()),
+            Closer::Unknown if writer.is_creator() => {
+                self.publish_if(writer, |upload| upload.size() == 0).await
+            }
+            Closer::Unknown | Closer::Other => Ok(()),
         }
     }
 

@@ -85,6 +85,11 @@ impl ObjectWriter {
         self.row.lock().clone()
     }
 
+    /// Returns whether this handle has created the file, rather than opened an object.
+    pub(super) fn is_creator(&self) -> bool {
+        self.row.lock().object_id == 0
+    }
+
     /// Updates size and timestamps after a write.
     pub(super) fn record_size(&self, size: u64, now_ns: u64) {
         let mut row = self.row.lock();

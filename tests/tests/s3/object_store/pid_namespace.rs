@@ -32,6 +32,8 @@ fn the_close_of_the_writer_publishes_and_that_of_its_child_does_not() {
     let root = mount.path().join("s3v/bucket");
     fixture.put("file", b"old");
     let mut file = File::create(root.join("file")).unwrap();
+    assert!(Command::new("true").status().unwrap().success());
+    assert_eq!(fixture.get("file").unwrap(), b"old");
     file.write_all(b"first half").unwrap();
     // `command` keeps a duplicate open, so no release can publish the object.
     let mut command = Command::new("true");
