@@ -100,9 +100,15 @@ impl Principal {
     /// that does not exist passes if the caller may see that, and then fails by itself.
     pub(crate) fn check(&self, request: &impl Operation, rows: &dyn Rows) -> Result<Filter> {
         let mut outcome = Ok(Filter::default());
+        let mut source = None;
         request.needs(&mut |right, target| {
             if outcome.is_ok() {
-                outcome = self.check_need(right, target, request.s3_action(), rows);
+                outcome = self
+                    .check_need(right, target, request.s3_action(), rows)
+                    .and_then(|filter| {
+                        self.check_checkpoint_move(right, target, &mut source, rows)?;
+                        Ok(filter)
+                    });
             }
         });
         outcome.map_err(|error| match error.status() {

@@ -5,13 +5,15 @@
 
 use ozone_common::trash::TRASH;
 use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_proto::om::Status;
 
 use super::Principal;
 use super::place::Place;
-use crate::error::Result;
+use super::policy::{self, Question};
+use crate::error::{OmError, Result};
 use crate::layout::ACCESS_LAYOUT;
 use crate::namespace;
-use crate::operation::Right;
+use crate::operation::{Right, Target};
 use crate::rows::Rows;
 
 /// The position of a user's trash in a [`Place`]: after the volume, the bucket and `.Trash`.
@@ -76,6 +78,57 @@ impl Principal {
         };
         let row = place.above.iter().chain(&place.target).nth(USER_LEVEL);
         !self.owns_trash(user.as_bytes(), row)
+    }
+
+    /// Returns the user and the checkpoint, if `place` is a user's whole trash or one checkpoint of it.
+    fn trash_level<'p>(&self, place: &'p Place) -> Option<(&'p str, Option<&'p str>)> {
+        let mut names = self.path_in_trash(place)?.split_terminator('/');
+        let level = (names.next()?, names.next());
+        names.next().is_none().then_some(level)
+    }
+
+    /// Returns the name of a `Deny` that may hold for keys in `place`, if that is a trash or a checkpoint.
+    fn denial_in_checkpoint<'p>(&self, place: &'p Place) -> Option<&'p str> {
+        self.trash_level(place).filter(|_| place.is_directory())?;
+        let question = Question {
+            caller: &self.identity,
+            action: "getobject",
+            is_versioned: false,
+            resource: "",
+            prefix: None,
+        };
+        policy::denial_below(place.rules.policy.as_ref()?, &question)
+    }
+
+    /// Checks one need of a rename. Under a `Deny`, a checkpoint may only get another name in the same trash: anywhere else,
+    /// its keys would lose their former names. `source` carries the place of a `Move` to the `Create` that follows it.
+    pub(super) fn check_checkpoint_move(
+        &self,
+        right: Right,
+        target: Target<'_>,
+        source: &mut Option<Place>,
+        rows: &dyn Rows,
+    ) -> Result<()> {
+        if right == Right::Move && self.is_bound_by_acls() {
+            *source = Place::find(&rows, right, target, self)?;
+        } else if right == Right::Create
+            && let Some(from) = source.take()
+            && let Some(name) = self.denial_in_checkpoint(&from)
+        {
+            let to = Place::find(&rows, right, target, self)?;
+            let level = to.as_ref().and_then(|to| self.trash_level(to));
+            if !matches!((self.trash_level(&from), level), (Some((old, Some(_))), Some((new, Some(_)))) if old == new)
+            {
+                return Err(OmError::refused(
+                    Status::PermissionDenied,
+                    format!(
+                        "User {} doesn't have permission to move {} (statement {name} of the bucket policy may protect keys in it): move its entries one by one",
+                        self.identity.user, from.key
+                    ),
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the keys that `place` may have had before it moved to the trash.

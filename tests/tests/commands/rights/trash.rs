@@ -101,3 +101,30 @@ fn a_trash_serves_only_its_user_whatever_its_mode_and_prefix_grant() {
     let restored = secure.cluster.mountpoint().join("vol/bucket/own/file");
     assert_eq!(fs::read(restored).unwrap(), b"x\n");
 }
+
+#[test]
+fn a_checkpoint_with_a_denied_key_stays_in_its_trash() {
+    let secure = Secure::start();
+    let owner = secure.s3(OWNER);
+    for path in ["/site", "/site/private/pay", "/site/open"] {
+        assert_eq!(owner.call("PUT", path, b"").status, 200);
+    }
+    secure.ok(
+        OWNER,
+        &format!("{FS} -rm /s3v/site/private/pay /s3v/site/open"),
+    );
+    let policy = POLICY.replace("site/*.key", "site/tls.key");
+    let set = owner.call_with_query("PUT", ("/site", &[("policy", "")]), policy.as_bytes());
+    assert!(set.status < 300, "{}", set.text);
+    let trash = format!("/s3v/site/.Trash/{OWNER}");
+    secure.ok(OWNER, &format!("fs -mkdir {trash}/deeper"));
+    for paths in [
+        format!("{trash} /s3v/site/out"),
+        format!("{trash}/Current /s3v/site/out"),
+        format!("{trash}/Current {trash}/deeper"),
+    ] {
+        assert!(!secure.may(OWNER, &format!("fs -mv {paths}")), "{paths}");
+    }
+    secure.ok(OWNER, &format!("fs -mv {trash}/Current {trash}/monday"));
+    secure.ok(OWNER, &format!("fs -mv {trash}/monday/open /s3v/site"));
+}
