@@ -1,17 +1,22 @@
 //! DeleteBucket. Deleting a link does not affect its source.
 
-use ozone_proto::namespace::BucketRow;
+use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::{DeleteBucketRequest, DeleteBucketResponse, Status};
 
 use super::bucket_create::adjust_bucket_count;
+use super::unlink::detach_directory;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
-use crate::namespace;
+use crate::layout::ACCESS_LAYOUT;
+use crate::namespace::{self, implied, layout};
 use crate::operation::{
     Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
 };
 use crate::rows::Rows;
 use crate::{snapshots, tables};
+
+/// The most emptied directories that are deleted with their bucket.
+const MAX_EMPTIED: usize = 1000;
 
 impl Operation for DeleteBucketRequest {
     type Reply = DeleteBucketResponse;
@@ -25,7 +30,7 @@ impl Operation for DeleteBucketRequest {
     }
 
     fn row_bound(&self) -> RowBound {
-        RowBound::Few
+        RowBound::Limited
     }
 }
 
@@ -44,8 +49,43 @@ impl WriteOperation for DeleteBucketRequest {
 }
 
 pub fn apply(request: &DeleteBucketRequest, apply: &mut Apply<'_>) -> Result<DeleteBucketResponse> {
+    let bucket = namespace::bucket_entry(apply, &request.volume_name, &request.bucket_name)?;
+    if apply.command.layout >= ACCESS_LAYOUT && !namespace::is_link(&bucket) {
+        remove_emptied(apply, &bucket)?;
+    }
     delete(apply, &request.volume_name, &request.bucket_name)?;
     Ok(DeleteBucketResponse {})
+}
+
+/// Removes the directories that have outlasted their keys only for their settings, if the bucket has nothing else.
+fn remove_emptied(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
+    let root = namespace::bucket_root(bucket);
+    let (volume_id, bucket_id) = (root.volume_id, root.bucket_id);
+    let (mut pending, mut emptied) = (vec![root], Vec::new());
+    while let Some(dir) = pending.pop() {
+        let children =
+            layout::of(&dir).children(&*apply, &dir, b"", MAX_EMPTIED + 1 - emptied.len())?;
+        if children.is_empty()
+            && dir != root
+            && let Some(location) =
+                namespace::directory_location(apply, volume_id, bucket_id, dir.parent_id)?
+            && !implied::has_settings(apply, &dir, &location)?
+        {
+            return Ok(());
+        }
+        for (name, child) in children {
+            if !implied::is_transient(&child.row) || emptied.len() == MAX_EMPTIED {
+                return Ok(());
+            }
+            let parent_id = child.row.object_id;
+            pending.push(DirRef { parent_id, ..root });
+            emptied.push((dir, name, parent_id));
+        }
+    }
+    for (dir, name, id) in emptied.into_iter().rev() {
+        detach_directory(apply, &dir, &name, volume_id, bucket_id, id)?;
+    }
+    Ok(())
 }
 
 /// Deletes an empty bucket, or a link regardless of its source's content.

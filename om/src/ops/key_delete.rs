@@ -3,13 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use ozone_proto::namespace::{DirRef, InodeKind, LocationRow, OpenHolders};
+use ozone_proto::namespace::{DirRef, InodeKind, OpenHolders};
 use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, Status};
 
 use super::unlink::detach_directory;
 use crate::apply::Apply;
 use crate::error::{OmError, Result};
-use crate::layout::ACCESS_LAYOUT;
 use crate::namespace::{self, StoredInode, implied, layout};
 use crate::operation::{
     Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Visitor,
@@ -140,33 +139,14 @@ impl<'k> Object<'k> {
             apply.touch_directory(&dir, 0)?;
             return Ok(dir.parent_id);
         }
-        let (volume, bucket, id) = (dir.volume_id, dir.bucket_id, found.row.object_id);
-        if namespace::directory_location(apply, volume, bucket, id)?
-            .is_some_and(|location| is_held_by_quota(apply, &location))
-            && namespace::is_empty(
-                apply,
-                &DirRef {
-                    parent_id: id,
-                    ..dir
-                },
-            )?
-        {
-            detach_directory(apply, &dir, name, volume, bucket, id)?;
-            return Ok(dir.parent_id);
-        }
         (found.row.implied, found.row.kept) = (true, false);
         apply.store(&found.slot, &found.row)?;
         Ok(found.row.object_id)
     }
 }
 
-/// A directory with a quota goes only if its own key is deleted while it is empty.
-fn is_held_by_quota(apply: &Apply<'_>, location: &LocationRow) -> bool {
-    apply.command.layout >= ACCESS_LAYOUT && location.quota.is_some()
-}
-
-/// Removes the directories `ids` and their ancestors while they are empty and transient. Goes up level by
-/// level, because each test for emptiness skips all entries that this command has removed there.
+/// Removes the directories `ids` and their ancestors while they are empty, transient and without settings. Goes up
+/// level by level, because each test for emptiness skips all entries that this command has removed there.
 pub(super) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>) -> Result<()> {
     let (volume, bucket) = (root.volume_id, root.bucket_id);
     let dir = |parent_id| DirRef { parent_id, ..*root };
@@ -174,9 +154,9 @@ pub(super) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>
         for id in std::mem::take(&mut ids) {
             if id != root.parent_id
                 && let Some(location) = namespace::directory_location(apply, volume, bucket, id)?
-                && !is_held_by_quota(apply, &location)
                 && implied::is_transient(&namespace::directory(apply, &dir(id))?.row)
                 && namespace::is_empty(apply, &dir(id))?
+                && !implied::has_settings(apply, &dir(id), &location)?
             {
                 let above = dir(location.parent_id);
                 detach_directory(apply, &above, &location.name, volume, bucket, id)?;

@@ -48,7 +48,39 @@ fn a_directory_that_was_configured_or_written_into_outlasts_its_keys() {
     each("DELETE", "new", b"");
     assert_eq!(script(&cluster, "echo *").trim(), kept);
     each("DELETE", "", b"");
-    assert_eq!(script(&cluster, "ls"), "");
+    assert_eq!(script(&cluster, "echo *").trim(), "acl mode native quota");
+}
+
+#[test]
+fn a_recursive_deletion_leaves_only_directories_with_settings_which_go_with_the_bucket() {
+    for acls in ["ozone.acl.enabled=false", "ozone.acl.enabled=true"] {
+        let (cluster, s3) = start(&[acls]);
+        script(
+            &cluster,
+            "mkdir made team native; chmod 2770 team; setfacl -d -m u:games:rx team; mkdir team/made",
+        );
+        cluster.sh("key addacl -a user:games:rw[DEFAULT] s3v/bucket/native");
+        for dir in ["a/closed", "plain", "team/heir", "native/heir/heir"] {
+            assert_eq!(
+                s3.call("PUT", &format!("/bucket/{dir}/key"), b"x").status,
+                200
+            );
+        }
+        script(&cluster, "chmod 700 a/closed");
+        s3.aws(&["s3", "rm", "--recursive", "s3://bucket"]);
+        assert_eq!(s3.call("PUT", "/bucket/a/closed/key", b"x").status, 200);
+        assert_eq!(s3.call("DELETE", "/bucket", b"").status, 409);
+        assert_eq!(
+            script(&cluster, "echo * */*; stat -c %a a/closed"),
+            "a native team a/closed\n700\n"
+        );
+        assert_eq!(s3.call("DELETE", "/bucket/a/closed/key", b"").status, 204);
+        cluster.sh("snapshot create s3v/bucket monday");
+        assert_eq!(s3.call("DELETE", "/bucket", b"").status, 409);
+        script(&cluster, "ls a/closed");
+        cluster.sh("snapshot delete s3v/bucket monday");
+        assert_eq!(s3.call("DELETE", "/bucket", b"").status, 204);
+    }
 }
 
 fn put_in_parts(s3: &S3, path: &str) {
