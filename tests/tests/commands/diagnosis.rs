@@ -175,3 +175,30 @@ fn fetch_key_needs_a_named_om_and_a_running_scm() {
         "{output:?}"
     );
 }
+
+#[test]
+fn an_unenforced_restriction_of_servers_stops_no_client() {
+    let is_refused = |set: &str, command| {
+        let output = Command::new(binary())
+            .args(["--set", set, command])
+            .output()
+            .unwrap();
+        let key = set.split('=').next().unwrap();
+        let text = String::from_utf8_lossy(&output.stderr);
+        !output.status.success() && text.lines().last().unwrap().contains(key)
+    };
+    for set in [
+        "ozone.http.policy=HTTPS_ONLY",
+        "ozone.om.https-bind-host=127.0.0.1",
+    ] {
+        assert!(
+            is_refused(set, "om") && !is_refused(set, "version"),
+            "{set}"
+        );
+    }
+    assert!(is_refused(
+        "ozone.om.http-bind-host.svc.om1=127.0.0.1",
+        "om"
+    ));
+    assert!(is_refused("fs.permissions.umask-mode=077", "version"));
+}

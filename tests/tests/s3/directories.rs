@@ -75,10 +75,14 @@ fn a_recursive_deletion_leaves_only_directories_with_settings_which_go_with_the_
             "a native team a/closed\n700\n"
         );
         assert_eq!(s3.call("DELETE", "/bucket/a/closed/key", b"").status, 204);
-        cluster.sh("snapshot create s3v/bucket monday");
+        let begun = s3.call_with_query("POST", ("/bucket/parts", &[("uploads", "")]), b"");
         assert_eq!(s3.call("DELETE", "/bucket", b"").status, 409);
         script(&cluster, "ls a/closed");
-        cluster.sh("snapshot delete s3v/bucket monday");
+        s3.call_with_query(
+            "DELETE",
+            ("/bucket/parts", &[("uploadId", begun.element("UploadId"))]),
+            b"",
+        );
         assert_eq!(s3.call("DELETE", "/bucket", b"").status, 204);
     }
 }
