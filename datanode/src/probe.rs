@@ -1,6 +1,7 @@
 //! Answers the probes with which SCM obtains a current report (docs/adr/0016-health-by-evidence.md).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use ozone_proto::monitor::datanode_monitor_service_server::DatanodeMonitorService;
@@ -8,7 +9,11 @@ use ozone_proto::monitor::{ProbeRequest, ProbeResponse};
 use tonic::{Request, Response, Status};
 
 use crate::node::Node;
+use crate::scanner::check_files;
 use crate::volume::check_volumes;
+
+/// How long a probe looks for lost block files. The scanner and later probes do the rest.
+const FILE_CHECK_LIMIT: Duration = Duration::from_millis(300);
 
 pub(crate) struct ProbeService(pub(crate) Arc<Node>);
 
@@ -25,12 +30,25 @@ impl DatanodeMonitorService for ProbeService {
         }
         check_volumes(node).await;
         let lagging = |id: String| async move { (!follows(node, &id).await).then_some(id) };
-        let lagging = join_all(request.pipelines.into_iter().map(lagging)).await;
+        let lagging = join_all(request.pipelines.into_iter().map(lagging));
+        let (lagging, ()) = tokio::join!(lagging, find_lost_files(node));
         Ok(Response::new(ProbeResponse {
             started_ms: node.started_ms,
             heartbeat_ticket: node.heartbeat_ticket(),
             lagging_pipelines: lagging.into_iter().flatten().collect(),
         }))
+    }
+}
+
+async fn find_lost_files(node: &Arc<Node>) {
+    let Some(volumes) = node.volumes.get() else {
+        return;
+    };
+    let checks: Vec<_> = volumes.iter().map(|it| check_files(node, it)).collect();
+    tokio::select! {
+        biased;
+        _ = join_all(checks) => {}
+        () = node.clock.sleep(FILE_CHECK_LIMIT) => {}
     }
 }
 

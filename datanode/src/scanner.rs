@@ -18,7 +18,7 @@ use crate::error::OpResult;
 use crate::io::Lane;
 use crate::node::{Node, on_container, run_blocking};
 use crate::options::ScanSettings;
-use crate::volume::Slot;
+use crate::volume::{Slot, Volume};
 
 /// Blocks per database scan.
 const PAGE_SIZE: usize = 256;
@@ -59,7 +59,14 @@ impl Worker for Scanner {
         }
         self.open_scans_ms
             .retain(|id, _| set.find(*id).is_some_and(|container| is_open(&container)));
+        let mut files_due = Duration::ZERO;
         for container in set.list_on(&volume) {
+            // A round can take days.
+            if self.node.clock.monotonic() >= files_due {
+                let check = volume.unless_failed(check_files(&self.node, volume.clone()));
+                shutdown.run_until_cancelled(check).await;
+                files_due = self.node.clock.monotonic() + IDLE_INTERVAL;
+            }
             if shutdown.is_cancelled()
                 || !(self.is_due(&container) || set.covers_duplicate(&container))
             {
@@ -178,9 +185,32 @@ pub(crate) async fn verify_chunk(
     if is_good {
         metrics::counter!(metric::DATANODE_SCANNER_BYTES).increment(bytes);
     } else {
-        metrics::counter!(metric::DATANODE_SCANNER_CORRUPT_BLOCKS).increment(1);
-        node.containers.mark_changed(container.id());
-        node.trigger_repair();
+        report_damage(node, container);
     }
     Ok(is_good)
+}
+
+fn report_damage(node: &Node, container: &Container) {
+    metrics::counter!(metric::DATANODE_SCANNER_CORRUPT_BLOCKS).increment(1);
+    node.containers.mark_changed(container.id());
+    node.trigger_repair();
+}
+
+/// Reports the lost block files of a volume, and queues them for repair. If it is cancelled, the next call continues.
+pub(crate) async fn check_files(node: &Arc<Node>, volume: Arc<Volume>) {
+    for container in node.containers.list_on(&volume) {
+        // The first pass may have begun before this call.
+        for _ in 0..2 {
+            while check_next_files(node.clone(), &container).await {}
+        }
+    }
+}
+
+async fn check_next_files(node: Arc<Node>, container: &Arc<Container>) -> bool {
+    let check = move |c: &Container| c.check_next_files(|| report_damage(&node, c));
+    let checked = on_container(container, Lane::Read, check).await;
+    checked.unwrap_or_else(|error| {
+        tracing::warn!(container = container.id(), %error, "cannot check the block files");
+        false
+    })
 }

@@ -87,6 +87,7 @@ impl Container {
             missing: Mutex::default(),
             damage: Mutex::default(),
             orphan_files: Mutex::default(),
+            file_check: Mutex::default(),
             shared_files: SharedFiles::default(),
         }
     }

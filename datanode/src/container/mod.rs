@@ -10,6 +10,7 @@
 mod commit;
 mod delete;
 mod descriptor;
+mod file_check;
 mod import;
 mod inspect;
 mod layout;
@@ -48,6 +49,7 @@ pub use shared_files::{ShareError, ShareRequest};
 use crate::error::{OpError, OpResult};
 use crate::rows::{BlockDb, BlockRow, Counters};
 use crate::volume::Volume;
+use file_check::FileCheck;
 use repair::Gap;
 use shared_files::SharedFiles;
 
@@ -135,6 +137,8 @@ pub struct Container {
     damage: Mutex<HashMap<i64, String>>,
     /// Block files found at startup although the container had no block rows.
     orphan_files: Mutex<BTreeSet<i64>>,
+    /// Held across I/O. Locked before `rows_lock`.
+    file_check: Mutex<FileCheck>,
     /// Block files shared with clients on this host. Locked after `open`.
     shared_files: SharedFiles,
 }

@@ -104,6 +104,26 @@ fn a_killed_datanode_and_a_wiped_disk_count_at_once() {
 }
 
 #[test]
+fn deleted_block_files_are_restored_on_one_datanode_after_another() {
+    let cluster = start(options(3));
+    store_key(&cluster);
+    await_tolerance(&cluster, 2, 0);
+    for n in 1..=3 {
+        let find = |action: &[&str]| {
+            let mut find = std::process::Command::new("find");
+            find.arg(cluster.data_dir(n))
+                .args(["-name", "*.block", "-printf", "%f %s"]);
+            find.args(action).output().unwrap().stdout
+        };
+        let deleted = find(&["-delete"]);
+        assert!(!deleted.is_empty());
+        until(&cluster, "doctor", |it| {
+            it["survives"]["datanodes"] == 2 && find(&[]) == deleted
+        });
+    }
+}
+
+#[test]
 fn an_open_container_that_has_lost_all_replicas_is_missing_after_a_restart_of_scm() {
     let mut cluster = start(options(1));
     store_key(&cluster);
