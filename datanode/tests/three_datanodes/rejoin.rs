@@ -122,6 +122,8 @@ async fn a_lagging_member_is_reported_and_its_replica_is_completed_or_replaced()
     };
     for member in &rest {
         assert!(fixture.scm.execute(*member, leave()).await.success);
+        let replica = fixture.datanodes[member].containers().find(1).unwrap();
+        assert!(replica.volume().db().pipelines().unwrap().is_empty());
     }
     restart(&mut fixture, behind, GAP).await;
     // The member discovers that the others have left.

@@ -266,3 +266,14 @@ fn commits_that_no_replica_has_can_be_abandoned() {
     );
     cluster.kill9(Daemon::Scm);
 }
+
+#[test]
+fn fsck_is_incomplete_if_a_replica_cannot_be_searched_for_leaks() {
+    let mut cluster = start(options(1));
+    store_key(&cluster);
+    cluster.doctor().clears("datanode_unreachable");
+    cluster.succeed(&["fs", "-rm", "-skipTrash", "/vol/bucket/key"]);
+    cluster.kill9(Daemon::Datanode(1));
+    let (code, report) = run(&cluster, "admin fsck --settle=0s");
+    assert!(code == 3 && report["unlistedReplicas"] == 1, "{report}");
+}

@@ -195,16 +195,23 @@ fn a_stopped_replication_manager_is_started_by_the_named_command() {
 fn a_single_om_is_intact_again_without_a_restart_after_a_transient_read_error() {
     let mut cluster = start(options(1));
     cluster.succeed(&["fs", "-touchz", "/vol/bucket/key"]);
+    cluster.succeed(&["sh", "snapshot", "create", "vol/bucket", "snap"]);
     cluster.stop(Daemon::Om);
     cluster.set("ozone.metadata.scrub.interval", "1s");
     let db = std::path::Path::new(cluster.property("ozone.metadata.dirs")).join("om.db");
-    let file = flip_table(&db, "fileTable");
+    // No compaction reads a snapshot, so the OM does not halt.
+    let snapshot = std::fs::read_dir(db.join("snapshots"))
+        .unwrap()
+        .next()
+        .unwrap();
+    let file = snapshot.unwrap().path().join("CURRENT");
+    flip(&file, 0);
     cluster.spawn(Daemon::Om);
     cluster.doctor().clears("no_leader");
-    let info = ["sh", "key", "info", "vol/bucket/key"];
+    let info = ["sh", "key", "info", "vol/bucket/.snapshot/snap/key"];
     assert!(!cluster.ozone(&info).status.success());
     cluster.doctor().finds("database_corrupt", &[]);
-    flip(&file, 10);
+    flip(&file, 0);
     cluster.doctor().clears("database_corrupt");
     cluster.succeed(&info);
 }
