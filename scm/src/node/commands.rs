@@ -113,8 +113,11 @@ impl CommandQueue {
         sent.map(|(key, _)| key).chain(&self.queued_keys).copied()
     }
 
-    /// Allows a sent command to be repeated from time `at`.
+    /// Allows a sent command to be repeated from time `at`. An unsent one is withdrawn: nobody would await its result.
     pub(crate) fn allow_repeat(&mut self, key: CommandKey, at: Duration) {
+        if self.queued_keys.remove(&key) {
+            self.waiting.retain(|command| command.key != key);
+        }
         if let Some(sent) = self.sent.get_mut(&key) {
             sent.resend_at = sent.resend_at.min(at);
         }
@@ -169,6 +172,16 @@ mod tests {
         assert_eq!(queue.take(10, at(1), numbers()).len(), 2);
         assert!(!queue.push(close(1), at(10)));
         assert!(queue.push(close(1), at(11)));
+    }
+
+    #[test]
+    fn a_command_that_is_given_up_before_it_is_sent_does_not_suppress_a_later_one() {
+        let mut queue = CommandQueue::default();
+        let at = Duration::from_secs;
+        assert!(queue.push(close(1), at(0)));
+        queue.allow_repeat(close(1).key, at(0));
+        assert!(queue.take(10, at(1), numbers()).is_empty());
+        assert!(queue.push(close(1), at(2)));
     }
 
     #[test]
