@@ -169,11 +169,26 @@ impl Daemons {
             .partition(|daemon| matches!(daemon, Daemon::Om | Daemon::OmNode(_)));
         let has_quorum = 2 * oms.iter().copied().filter(|om| runs(*om)).count() > oms.len();
         if has_quorum && others.into_iter().all(runs) && self.options.old_binary.is_none() {
-            FsckOutcome::of(&self.site_file())
+            FsckOutcome::by(self.command_as_root())
         } else {
             eprintln!("no final fsck: a server that it needs does not run");
             FsckOutcome::default()
         }
+    }
+
+    /// Returns an `ozone` command, with a new certificate if the site needs one and names none.
+    fn command_as_root(&self) -> Command {
+        const CERTIFICATE: &str = "ozone.security.client.certificate.file";
+        let is_secure = self
+            .site
+            .get("ozone.security.enabled")
+            .is_some_and(|it| it == "true");
+        if !is_secure || self.site.contains_key(CERTIFICATE) {
+            return self.command(&[]);
+        }
+        let file = self.dir().join("fsck.pem").display().to_string();
+        self.ozone(&["admin", "cert", "client", "root", &file]);
+        self.command(&["--set", &format!("{CERTIFICATE}={file}")])
     }
 
     /// Formats, starts and mounts a cluster.

@@ -121,7 +121,7 @@ fn writers_and_readers_continue_when_any_one_disk_hangs() {
 #[test]
 fn a_volume_fails_when_its_database_cannot_be_written() {
     let disks = [PowerDisk::new()];
-    let cluster = start(&disks, 0);
+    let mut cluster = start(&disks, 0);
     let file = cluster.bucket("vol", "bucket").join("file");
     write_durably(&file, &bytes(1, FILE)).unwrap();
     // ext4 refuses writes to an immutable file, also through open descriptors. Block files stay writable.
@@ -143,4 +143,6 @@ fn a_volume_fails_when_its_database_cannot_be_written() {
     });
     put.kill().unwrap();
     put.wait().unwrap();
+    // The only copy is on the failed volume, so the final fsck would fail.
+    cluster.kill9(Daemon::Datanode(1));
 }
