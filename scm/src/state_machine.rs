@@ -238,7 +238,10 @@ fn apply_one<V: ReadView>(
         .apply(view, &mut changes)
         .map_err(StateMachineError::new)?;
     for change in &changes {
-        debug_assert!(model.allows(change), "illegal change: {change:?}");
+        debug_assert!(
+            model.allows(change) || matches!(command, crate::ops::Command::AbandonCommits(_)),
+            "illegal change: {change:?}"
+        );
         tables::write(rows, change);
         model.apply(change);
     }

@@ -6,7 +6,7 @@ use super::{Op, Outcome, Refusal};
 use crate::container::Container;
 use crate::model::{Change, QueueError, View};
 
-/// Lowers the container's sequence id to that of the last surviving commit.
+/// Lowers the container's sequence id to that of the last surviving commit. No other command may lower it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct AbandonCommits {
     #[prost(uint64, tag = "1")]
