@@ -98,8 +98,8 @@ struct FailedPipeline {
     reason: String,
     /// See [`Pipeline::addresses`].
     addresses: Vec<String>,
-    /// The pipeline has one member, so its log has no other copy.
-    single_member: bool,
+    /// The pipeline has one member and has stored data, so its log may be the only copy of a commit.
+    is_only_copy: bool,
 }
 
 /// All pipelines of a datanode.
@@ -181,7 +181,7 @@ impl Pipelines {
         Ok(members(&info)?.into_iter().map(now).collect())
     }
 
-    /// Returns the pipeline reports for SCM. Includes replicated pipelines that could not be reopened, because SCM
+    /// Returns the pipeline reports for SCM. Includes replaceable pipelines that could not be reopened, because SCM
     /// sends ClosePipeline to the datanodes that report a pipeline.
     pub(crate) fn report(&self) -> Vec<PipelineReport> {
         let report = |pipeline: &Pipeline| {
@@ -197,7 +197,7 @@ impl Pipelines {
         let failed = self
             .failed
             .iter()
-            .filter(|entry| !entry.value().single_member);
+            .filter(|entry| !entry.value().is_only_copy);
         let failed = failed.map(|entry| PipelineReport {
             pipeline_id: entry.key().to_string(),
             member_addresses: entry.value().addresses.clone(),
@@ -222,8 +222,7 @@ impl Pipelines {
 
     /// Returns the pipelines that SCM should close, with the reason:
     /// - the pipeline has stopped on this member;
-    /// - a replicated pipeline could not be reopened (the log of a single-member pipeline is left for the operator to
-    ///   repair);
+    /// - it could not be reopened (a log that may be the only copy of a commit is left for the operator to repair);
     /// - a member lags so far that copying its containers is cheaper than catching up.
     pub(crate) fn actions(&self) -> Vec<PipelineAction> {
         let action = |pipeline: &Pipeline| {
@@ -245,7 +244,7 @@ impl Pipelines {
         let failed = self
             .failed
             .iter()
-            .filter(|entry| !entry.value().single_member);
+            .filter(|entry| !entry.value().is_only_copy);
         let failed = failed.map(|entry| PipelineAction {
             pipeline_id: entry.key().to_string(),
             reason: format!(
@@ -397,11 +396,26 @@ async fn reopen(node: &Arc<Node>, id: Uuid, info: &hdds::Pipeline) {
         let failed = FailedPipeline {
             reason: error.message,
             addresses: info.member_addresses(),
-            single_member: info.members.len() == 1,
+            is_only_copy: info.members.len() == 1 && may_have_data(node, id).await,
         };
         node.pipelines.failed.insert(id, failed);
         node.pipelines.open.remove(&id);
     }
+}
+
+/// Whether this datanode has created a container for a pipeline, or cannot tell.
+async fn may_have_data(node: &Node, id: Uuid) -> bool {
+    let (store, id) = (node.pipelines.store.clone(), id.to_string());
+    if node
+        .containers
+        .list()
+        .iter()
+        .any(|it| it.pipeline_id() == id)
+    {
+        return true;
+    }
+    let created = crate::node::run_blocking(move || store.created(&id)).await;
+    !created.is_ok_and(|created| created.is_empty())
 }
 
 async fn open(node: &Arc<Node>, info: &hdds::Pipeline) -> OpResult<()> {

@@ -20,7 +20,7 @@ impl Pipelines {
             let failed = FailedPipeline {
                 reason: "the datanode has lost its metadata directory".to_owned(),
                 addresses: Vec::new(),
-                single_member: false,
+                is_only_copy: false,
             };
             self.failed.insert(id, failed);
         }

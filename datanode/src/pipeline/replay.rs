@@ -51,7 +51,7 @@ impl Pipelines {
     pub(crate) fn check_no_unreadable_log(&self, container: &Container) -> OpResult<()> {
         let id = container.pipeline_id();
         let mut failed = self.failed.iter();
-        match failed.any(|entry| entry.key().to_string() == id && entry.value().single_member) {
+        match failed.any(|entry| entry.key().to_string() == id && entry.value().is_only_copy) {
             true => Err(not_replayed(&id)),
             false => Ok(()),
         }

@@ -71,6 +71,23 @@ async fn a_pipeline_that_cannot_be_reopened_is_reported_to_scm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_unused_pipeline_of_one_member_is_given_up_with_its_log() {
+    let mut fixture = Fixture::new(&[]).await;
+    let member = fixture.leader;
+    let (pipeline, _) = fixture.scm.pipeline(&[member]).await;
+    fixture.datanodes.remove(&member).unwrap().shutdown().await;
+    let dir = fixture.dirs[&member].path().to_owned();
+    corrupt(&find(&dir.join("meta"), &pipeline).unwrap());
+    let datanode = start(&fixture.scm, &dir, &[]).await;
+    let pipeline_id = fixture.scm.action(member).await.pipeline_id;
+    assert_eq!(pipeline_id, pipeline);
+    let close = Body::ClosePipeline(ClosePipeline { pipeline_id });
+    let closed = fixture.scm.execute(member, close).await;
+    assert!(closed.success, "{}", closed.message);
+    assert!(datanode.pipeline_failures().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_container_stays_open_until_its_only_log_is_repaired() {
     let mut fixture = Fixture::new(&[]).await;
     let member = fixture.leader;
