@@ -379,6 +379,8 @@ fn an_scm_of_another_cluster_at_a_configured_address_is_skipped() {
     [1, 2]
         .into_iter()
         .for_each(|n| assert_readable(&cluster, n));
+    // The final fsck refuses to compare the OM with an SCM of another cluster.
+    cluster.kill9(1);
 }
 
 #[test]

@@ -83,6 +83,7 @@ fn with_tls_servers_enrol_and_serve_while_the_primary_is_down() {
     for command in commands {
         assert_admin_refused(&cluster, command, &["not an administrator"]);
     }
+    cluster.daemons.set(CLIENT_FILE, &root);
 }
 
 #[test]
