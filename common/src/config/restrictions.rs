@@ -71,15 +71,9 @@ pub(super) fn check_for_client(key: &str, value: &str, source: &Source) -> Resul
     }
 }
 
-/// Returns whether `key` ends with `end`, before the service and node ids that a key of the OM or SCM may have.
-fn has_end(key: &str, end: &str) -> bool {
-    let takes_ids = key.starts_with("ozone.om.") || key.starts_with("ozone.scm.");
-    key.ends_with(end) || (takes_ids && key.contains(&format!("{end}.")))
-}
-
 /// Refuses a value with which `key` asks for a restriction that nothing enforces.
 fn check(key: &str, value: &str, source: &Source) -> Result<(), ConfigError> {
-    let Some((_, harmless, remedy)) = RESTRICTIONS.iter().find(|(end, ..)| has_end(key, end))
+    let Some((_, harmless, remedy)) = RESTRICTIONS.iter().find(|(end, ..)| key.ends_with(end))
     else {
         return Ok(());
     };
