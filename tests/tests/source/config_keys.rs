@@ -5,11 +5,11 @@ use std::fs;
 use super::{product_sources, root};
 
 /// Files here declare keys without reading them.
-const TABLES: &str = "common/src/config";
+const TABLES: &str = "libs/common/src/config";
 /// The only file under `TABLES` that reads keys.
-const READER: &str = "common/src/config/ha.rs";
+const READER: &str = "libs/common/src/config/ha.rs";
 /// Holds the table of all keys.
-const KEYS: &str = "common/src/config/keys.rs";
+const KEYS: &str = "libs/common/src/config/keys.rs";
 
 struct Row<'a> {
     name: &'a str,

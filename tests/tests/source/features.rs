@@ -57,7 +57,7 @@ fn each_crate_resolves_the_same_features_as_the_workspace() {
     }
     assert!(
         found.is_empty(),
-        "state these features in features/Cargo.toml:\n{}",
+        "state these features in libs/workspace-hack/Cargo.toml:\n{}",
         found.join("\n")
     );
 }
@@ -67,9 +67,9 @@ fn each_crate_has_a_profile_of_its_own() {
     let manifest = include_str!("../../../Cargo.toml");
     for name in super::layers::dependencies().keys() {
         let section = format!("[profile.dev.package.{name}]\n");
-        // `features` has no code.
+        // `workspace-hack` has no code.
         assert!(
-            manifest.contains(&section) || name == "ozone-features",
+            manifest.contains(&section) || name == "ozone-workspace-hack",
             "Cargo.toml lacks {section}: the crate would be built as a third-party dependency, without overflow checks"
         );
     }

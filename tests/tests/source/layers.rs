@@ -11,7 +11,7 @@ const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 /// Crates of this workspace that `name` may depend on; `None` when any.
 fn allowed(name: &str) -> Option<&'static [&'static str]> {
     match name {
-        "features" | "proto" | "common" | "tables" | "lease-model" => Some(&[]),
+        "workspace-hack" | "proto" | "common" | "tables" | "lease-model" => Some(&[]),
         "kv" => Some(&["common"]),
         "rpc" => Some(&["proto", "common"]),
         "raft" => Some(&["proto", "common", "rpc"]),
@@ -83,8 +83,8 @@ fn short(name: &str) -> &str {
 /// Returns the dependencies in `uses` that break the rules.
 fn violations(crate_name: &str, uses: &[String], ours: &[String]) -> Vec<String> {
     let mut found = Vec::new();
-    // Every crate names `features`, which has no code.
-    for used in uses.iter().filter(|used| short(used) != "features") {
+    // Every crate names `workspace-hack`, which has no code.
+    for used in uses.iter().filter(|used| short(used) != "workspace-hack") {
         if ours.iter().any(|name| name == short(used)) {
             let allowed = allowed(crate_name);
             if allowed.is_some_and(|allowed| !allowed.contains(&short(used))) {

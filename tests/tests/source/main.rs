@@ -26,7 +26,10 @@ fn product_sources(include: &dyn Fn(&str) -> bool) -> String {
         let path = path.strip_prefix(root()).unwrap().to_str().unwrap();
         path.ends_with(".rs") && include(path)
     };
-    let crates = fs::read_dir(root()).unwrap().map(|e| e.unwrap().path());
+    let crates = ["", "libs"]
+        .into_iter()
+        .flat_map(|dir| fs::read_dir(root().join(dir)).unwrap())
+        .map(|e| e.unwrap().path());
     let crates = crates.filter(|dir| dir.join("Cargo.toml").exists() && !dir.ends_with("tests"));
     let files = crates.flat_map(|dir| find(&dir.join("src"), &wanted));
     files

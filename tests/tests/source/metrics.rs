@@ -7,10 +7,11 @@ use super::{product_sources, root};
 
 #[test]
 fn the_code_records_exactly_the_metrics_of_the_table() {
-    let table = fs::read_to_string(root().join("common/src/metric.rs")).unwrap();
+    let table = fs::read_to_string(root().join("libs/common/src/metric.rs")).unwrap();
     // The unit tests of `common` record metrics of their own.
-    let sources =
-        product_sources(&|path| !path.starts_with("common/") || path == "common/src/audit.rs");
+    let sources = product_sources(&|path| {
+        !path.starts_with("libs/common/") || path == "libs/common/src/audit.rs"
+    });
     for (kind, call) in [
         ("Counter", "counter!("),
         ("Gauge", "gauge!("),

@@ -49,7 +49,7 @@ pub(super) fn descriptors() -> DescriptorPool {
         .ancestors()
         .nth(2)
         .unwrap();
-    let dirs = [root.join("proto/protos"), root.join("raft/proto")];
+    let dirs = [root.join("proto/protos"), root.join("libs/raft/proto")];
     let entries = dirs.iter().flat_map(|dir| dir.read_dir().unwrap());
     let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     files.sort();

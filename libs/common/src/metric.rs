@@ -157,7 +157,7 @@ pub(crate) fn describe() {
 mod tests {
     use super::*;
 
-    const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
+    const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
     /// The generated rows follow this line.
     const RULE: &str = "|---|---|---|---|---|\n";
 
