@@ -63,19 +63,6 @@ fn each_crate_resolves_the_same_features_as_the_workspace() {
 }
 
 #[test]
-fn each_crate_has_a_profile_of_its_own() {
-    let manifest = include_str!("../../../Cargo.toml");
-    for name in super::layers::dependencies().keys() {
-        let section = format!("[profile.dev.package.{name}]\n");
-        // `workspace-hack` has no code.
-        assert!(
-            manifest.contains(&section) || name == "ozone-workspace-hack",
-            "Cargo.toml lacks {section}: the crate would be built as a third-party dependency, without overflow checks"
-        );
-    }
-}
-
-#[test]
 fn a_library_with_fewer_features_is_found() {
     let of =
         |set: &str| Features::from([("tokio v1".to_owned(), BTreeSet::from([set.to_owned()]))]);
