@@ -208,7 +208,6 @@ fn split_server(text: &str) -> Result<(&str, &str)> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use ozone_common::config::om_nodes;
 

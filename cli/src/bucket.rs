@@ -420,7 +420,6 @@ impl From<BucketInfo> for FullView {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use ozone_client::wire::hdds::{ReplicationFactor, ReplicationType};
 

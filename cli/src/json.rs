@@ -70,7 +70,6 @@ pub(crate) fn pairs(list: Vec<KeyValue>) -> Pairs {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

@@ -151,7 +151,6 @@ impl ReplicationView {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

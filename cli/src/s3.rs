@@ -179,7 +179,6 @@ async fn confirmed(user_name: &str) -> Result<bool> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use clap::CommandFactory;
 

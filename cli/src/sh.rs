@@ -174,7 +174,6 @@ pub(crate) fn missing<A: CommandFactory>(group: Option<&str>) -> CliError {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -229,7 +229,6 @@ impl From<VolumeInfo> for VolumeView {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::json::pretty;

@@ -136,7 +136,6 @@ fn of_name(error: &ozone_common::names::NameError) -> i32 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -174,7 +174,6 @@ impl Chunk {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 pub(crate) mod tests {
     use ozone_common::checksum::Checksums;
 

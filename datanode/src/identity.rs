@@ -90,7 +90,6 @@ fn write(disk: &dyn Disk, dir: &Path, uuid: Uuid, serial: Option<&str>) -> Resul
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::disk::RealDisk;
     use ozone_common::rng::OsRng;

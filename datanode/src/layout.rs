@@ -196,7 +196,6 @@ fn bad(path: &Path, reason: String) -> StartError {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::disk::RealDisk;
 

@@ -187,7 +187,6 @@ fn resolve(address: &HostPort) -> Result<SocketAddr, StartError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -347,7 +347,6 @@ struct VolumeSettings {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 pub(crate) mod tests {
     use ozone_common::disk::{FaultyDisk, RealDisk};
 

@@ -48,7 +48,6 @@ impl Failures {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use nix::errno::Errno;
 

@@ -118,7 +118,6 @@ fn refusal(request: &[u8]) -> Option<[u8; REPLY_SIZE]> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -134,7 +134,6 @@ pub(crate) fn set_read_ahead(path: &Path, bytes: usize) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

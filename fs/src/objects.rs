@@ -364,7 +364,6 @@ impl Objects {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::vfs::router::TreeKind;

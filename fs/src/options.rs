@@ -236,7 +236,6 @@ fn mebibytes(option: &str, value: &str) -> Result<usize, MountError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

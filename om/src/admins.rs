@@ -200,7 +200,6 @@ async fn check_bucket_owner(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use ozone_proto::om::LookupS3SecretRequest;
 

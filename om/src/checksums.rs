@@ -26,7 +26,6 @@ fn table_checksum(view: &View<'_>, table: Table) -> Result<TableChecksum> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use ozone_proto::om::om_request::Body;
     use ozone_proto::om::{OmRequest, SetS3SecretRequest};

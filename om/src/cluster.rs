@@ -138,7 +138,6 @@ impl Worker for ClusterWatch {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::version_file::NodeType;
 

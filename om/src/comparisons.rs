@@ -38,7 +38,6 @@ impl Comparisons {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

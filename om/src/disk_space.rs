@@ -25,7 +25,6 @@ fn takes_space(body: &Body) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use ozone_proto::hdds::KeyValue;
     use ozone_proto::namespace::*;

@@ -120,7 +120,6 @@ pub fn slice(map: &[Extent], from: u64, to: u64) -> Vec<Extent> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use ozone_proto::namespace::{BlockSource, InlineSource};

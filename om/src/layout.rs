@@ -202,7 +202,6 @@ impl Layout {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::disk::RealDisk;
 

@@ -124,7 +124,6 @@ fn fits(offset: u64, length: u64, limit: u64) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

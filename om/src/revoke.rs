@@ -125,7 +125,6 @@ pub(crate) fn digest(changes: &[Change]) -> u32 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use ozone_proto::namespace::{CreateRequest, DirRef, InodeKind};
     use ozone_proto::om::{CallContext, Status};

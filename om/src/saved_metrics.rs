@@ -87,7 +87,6 @@ impl Worker for SavedMetrics {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use ozone_common::disk::RealDisk;
     use ozone_kv::WriteTarget;

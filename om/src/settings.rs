@@ -81,7 +81,6 @@ pub(crate) fn snapshot_settings(config: &Config) -> Result<snapshots::Settings> 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -56,7 +56,6 @@ fn without_hidden(command: &Command) -> Command {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -60,7 +60,6 @@ fn write_line(out: &mut impl Write, text: impl Display) -> Result<(), String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::fs::File;
 

@@ -191,7 +191,6 @@ fn check_tags(tags: Pairs) -> S3Result<Pairs> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

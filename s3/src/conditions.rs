@@ -160,7 +160,6 @@ pub(crate) fn for_write(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

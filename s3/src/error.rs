@@ -176,7 +176,6 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

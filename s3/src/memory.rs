@@ -163,7 +163,6 @@ impl UploadReservation {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

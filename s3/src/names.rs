@@ -99,7 +99,6 @@ fn bad(key: &str, reason: &str) -> S3Error {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

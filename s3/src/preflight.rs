@@ -125,7 +125,6 @@ fn decode(text: &str, plus: bool) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -117,7 +117,6 @@ fn is_always_allowed(name: &str, presigned: Option<Presigned>) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -34,7 +34,6 @@ pub(crate) fn error_response(request: &Parts) -> Option<Response<Body>> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -273,7 +273,6 @@ pub(crate) fn copy_query_headers(request: &mut Parts) -> S3Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -265,7 +265,6 @@ pub(crate) fn format(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::clock::ManualClock;
     use ozone_common::disk::RealDisk;

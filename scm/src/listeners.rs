@@ -177,7 +177,6 @@ fn group_by_address(requested: Vec<(SocketAddr, Audience)>) -> Vec<(SocketAddr, 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

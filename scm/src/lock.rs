@@ -168,7 +168,6 @@ impl<T> RwLock<T> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -436,7 +436,6 @@ plain_rows!(
 );
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

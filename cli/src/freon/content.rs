@@ -67,7 +67,6 @@ impl AsyncRead for Repeated {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use tokio::io::AsyncReadExt;
 

@@ -257,7 +257,6 @@ fn parse_clause(text: &str) -> Option<ModeClause> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -184,7 +184,6 @@ fn first_braces(text: &str) -> Result<Option<(usize, usize, Vec<usize>)>> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -100,7 +100,6 @@ fn described(command: &Command) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

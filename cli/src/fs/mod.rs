@@ -136,7 +136,6 @@ async fn run(word: &str, words: Vec<String>, config: &Config) -> Result<u8> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -267,7 +267,6 @@ async fn step(level: Vec<Item>, name: &str, last: bool) -> Result<Vec<Item>> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -99,7 +99,6 @@ fn locations(blocks: &[KeyLocation]) -> Vec<LocationView> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use ozone_client::wire::hdds::{
         BlockId, ContainerBlockId, KeyValue, ReplicationFactor, ReplicationType,

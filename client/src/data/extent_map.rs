@@ -205,7 +205,6 @@ fn is_corrupt(extent: &Extent) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_proto::namespace::InlineSource;
 

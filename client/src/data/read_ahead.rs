@@ -197,7 +197,6 @@ pub(super) fn slice(data: &[Bytes], start: u64, want: &Range<u64>) -> Option<Vec
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use parking_lot::Mutex;
 

@@ -157,7 +157,6 @@ impl std::fmt::Display for OfsPath {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -280,7 +280,6 @@ impl OpenBlock {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::disk::{Disk, FaultyDisk, OpenMode, RealDisk};
 

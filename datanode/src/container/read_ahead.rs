@@ -71,7 +71,6 @@ impl ReadAhead {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::io::{self, IoSlice};
 

@@ -347,7 +347,6 @@ fn to_chunk(offset: u64, row: ChunkRow) -> Chunk {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::chunk::tests::chunk_of;

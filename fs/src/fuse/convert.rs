@@ -126,7 +126,6 @@ fn nanoseconds(at: SystemTime) -> i64 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -121,7 +121,6 @@ pub(crate) fn has_writers(file: BorrowedFd<'_>) -> io::Result<bool> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::fs::OpenOptions;
     use std::os::fd::AsFd;

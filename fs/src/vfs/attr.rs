@@ -239,7 +239,6 @@ fn drop_privileges(request: &mut SetAttrRequest, row: &InodeRow, outsider: bool)
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::wire::XAttr;

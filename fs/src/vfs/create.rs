@@ -319,7 +319,6 @@ fn may_access(row: &InodeRow, caller: &Caller, groups: &[u32], wanted: u32) -> b
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -144,7 +144,6 @@ fn scan(extents: &[Extent], mut at: u64, data: bool) -> (Option<u64>, u64) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -139,7 +139,6 @@ fn merge(base: &Bytes, pieces: &[Piece], offset: u64, len: usize) -> Bytes {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -159,7 +159,6 @@ fn value(inode: &Inode, name: &[u8]) -> Option<Bytes> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

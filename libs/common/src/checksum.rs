@@ -239,7 +239,6 @@ fn low_half(digest: &Digest) -> u32 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -161,7 +161,6 @@ impl axum::serve::Listener for AxumListener {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 

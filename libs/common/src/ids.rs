@@ -194,7 +194,6 @@ impl FromStr for BlockId {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

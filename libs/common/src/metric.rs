@@ -153,7 +153,6 @@ pub(crate) fn describe() {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -173,7 +173,6 @@ fn check_character(kind: NameKind, character: char, strict: bool) -> Result<(), 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -77,7 +77,6 @@ impl NetListener for TcpListener {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -63,7 +63,6 @@ impl Rng for SeededRng {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

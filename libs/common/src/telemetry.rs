@@ -167,7 +167,6 @@ impl std::io::Write for LockedFile<'_> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

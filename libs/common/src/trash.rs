@@ -70,7 +70,6 @@ pub fn checkpoint_time(name: &str) -> Option<OffsetDateTime> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

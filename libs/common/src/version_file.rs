@@ -295,7 +295,6 @@ fn take<T>(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::disk::RealDisk;

@@ -233,7 +233,6 @@ impl Loop {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use tokio::sync::mpsc;
 

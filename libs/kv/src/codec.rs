@@ -163,7 +163,6 @@ id_key!(u64: ContainerId, LocalId, ObjectId, SessionId, TransactionIndex);
 id_key!(uuid::Uuid: DatanodeId, PipelineId);
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -248,7 +248,6 @@ impl TableChanges {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::rng::{Rng, SeededRng};
 

@@ -122,7 +122,6 @@ impl<V: ReadView> ReadView for ReadCache<V> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -132,7 +132,6 @@ impl RowCache {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::{Db, DbOptions, Snapshot, TableSpec, WriteTarget};

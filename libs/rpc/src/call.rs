@@ -95,7 +95,6 @@ impl Drop for Call {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::rng::SeededRng;
 

@@ -377,6 +377,5 @@ impl<'a, E> RetryState<'a, E> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 #[path = "failover_test.rs"]
 mod tests;

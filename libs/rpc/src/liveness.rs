@@ -155,7 +155,6 @@ async fn probe(channel: Channel, liveness: &Weak<Liveness>) -> State {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::net::TcpNet;
     use tokio::io::copy_bidirectional;

@@ -183,7 +183,6 @@ impl LocalClient {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::fs::File;
 

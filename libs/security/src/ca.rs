@@ -269,7 +269,6 @@ fn to_datetime(since_epoch: Duration) -> Result<OffsetDateTime, CredentialError>
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 pub(crate) mod tests {
     use std::os::unix::fs::PermissionsExt;
 

@@ -138,7 +138,6 @@ fn take_field(rest: &mut &[u8]) -> Option<Vec<u8>> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::rng::{Rng, SeededRng};
 

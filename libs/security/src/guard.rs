@@ -64,7 +64,6 @@ impl Interceptor for Guard {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::ca::tests::{Cluster, NOW, grant};

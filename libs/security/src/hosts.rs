@@ -72,7 +72,6 @@ pub fn find_unproven_host(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::ca::KeyRequest;

@@ -188,7 +188,6 @@ fn millis(duration: Duration) -> u64 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::rng::SeededRng;
 

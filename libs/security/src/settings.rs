@@ -139,7 +139,6 @@ pub fn local_hostname() -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::ca::tests::{Cluster, NOW};

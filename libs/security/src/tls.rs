@@ -106,7 +106,6 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::clock::{Clock, SystemClock};
     use rustls::pki_types::ServerName;

@@ -333,7 +333,6 @@ fn uuid_from_proto(proto: &UuidProto) -> Uuid {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::time::Duration;
 

@@ -193,7 +193,6 @@ fn copy_pages(rows: &impl Rows, response: &mut FollowResponse) -> Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use ozone_kv::{DbOptions, WriteTarget};
     use rand::{Rng, SeedableRng};

@@ -184,7 +184,6 @@ pub(super) fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Resu
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -269,7 +269,6 @@ fn value(key: &str, port: u16) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::{Mutex, PoisonError};
 

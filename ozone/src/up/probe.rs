@@ -192,7 +192,6 @@ fn is_probe_volume(volume: &str) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

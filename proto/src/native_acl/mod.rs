@@ -294,5 +294,4 @@ impl From<AclEntry> for OzoneAclInfo {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

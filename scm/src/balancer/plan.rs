@@ -134,7 +134,6 @@ pub(super) fn plan(mut nodes: Vec<Node>, config: &BalancerConfig) -> BTreeMap<Co
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::ops::testing::node_id;

@@ -91,7 +91,6 @@ impl LocalIds {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::collections::HashSet;
     use std::sync::Arc;

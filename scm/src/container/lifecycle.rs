@@ -52,7 +52,6 @@ pub(crate) fn step(from: LifeCycleState, to: LifeCycleState) -> Step {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -212,7 +212,6 @@ fn parse(node: DatanodeId, entry: &ContainerReplica) -> Option<Replica> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::container::LifeCycleState;

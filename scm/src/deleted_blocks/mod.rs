@@ -107,7 +107,6 @@ fn group<'a>(blocks: impl Iterator<Item = &'a BlockId>) -> Vec<ContainerBlocks> 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_proto::hdds::ContainerBlockId;
 

@@ -103,7 +103,6 @@ pub(crate) fn admit(scm: &Identity, request: &RegisterRequest) -> Result<(), Adm
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use uuid::Uuid;
 

@@ -136,7 +136,6 @@ impl CommandQueue {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_proto::scm::ClosePipeline;
     use uuid::Uuid;

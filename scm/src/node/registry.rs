@@ -550,7 +550,6 @@ fn view(id: DatanodeId, node: &Node) -> NodeView {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::ops::testing::{details, node_id};

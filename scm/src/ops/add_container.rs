@@ -69,7 +69,6 @@ impl Op for AddContainer {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::testing::{Fixture, add_pipeline, pipeline_id};
     use super::*;

@@ -58,7 +58,6 @@ impl Op for AddCopies {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::AddContainer;
     use super::super::testing::{Fixture, node_id};

@@ -50,7 +50,6 @@ impl Op for AddDatanode {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::testing::{Fixture, add_datanode, node_id};
     use super::*;

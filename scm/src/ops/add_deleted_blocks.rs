@@ -68,7 +68,6 @@ impl Op for AddDeletedBlocks {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::testing::Fixture;
     use super::*;

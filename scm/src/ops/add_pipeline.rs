@@ -90,7 +90,6 @@ impl Op for AddPipeline {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::testing::{Fixture, add_pipeline, pipeline_id};
     use super::*;

@@ -59,7 +59,6 @@ impl Op for ClosePipeline {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use ozone_common::ids::ContainerId;
 

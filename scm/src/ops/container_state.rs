@@ -69,7 +69,6 @@ impl Op for MoveContainer {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::testing::Fixture;
     use super::*;

@@ -42,7 +42,6 @@ impl Op for OpenPipeline {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::testing::Fixture;
     use super::super::{ClosePipeline, OpenPipeline};

@@ -47,7 +47,6 @@ impl Op for RemoveDeletedBlocks {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::testing::Fixture;
     use super::super::{AddDeletedBlocks, ContainerBlocks};

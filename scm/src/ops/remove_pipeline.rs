@@ -36,7 +36,6 @@ impl Op for RemovePipeline {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::ClosePipeline;
     use super::super::testing::Fixture;

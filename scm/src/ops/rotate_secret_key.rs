@@ -61,7 +61,6 @@ impl Op for RotateSecretKey {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::testing::Fixture;
     use super::*;

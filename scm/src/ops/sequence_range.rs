@@ -42,7 +42,6 @@ impl Op for SequenceRange {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::super::testing::Fixture;
     use super::*;

@@ -75,7 +75,6 @@ impl Op for SetOperationalState {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use OperationalState::{Decommissioned, Decommissioning, EnteringMaintenance, InMaintenance};
 

@@ -201,7 +201,6 @@ fn next_three(usable: &[DatanodeId], load: &Load, limit: usize) -> Option<NewPip
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::ops::testing::{node_id, pipeline_id};

@@ -208,7 +208,6 @@ fn leader_of(node: DatanodeId, report: &PipelineReport) -> Option<DatanodeId> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
     use crate::ops::testing::{node_id, pipeline_id};

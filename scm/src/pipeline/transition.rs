@@ -150,7 +150,6 @@ pub(crate) fn decide(view: &PipelineView<'_>) -> Decision {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::MemberStatus::{Lost, Missing, Unreported};
     use super::*;

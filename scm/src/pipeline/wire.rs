@@ -56,7 +56,6 @@ pub(crate) fn to_proto(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

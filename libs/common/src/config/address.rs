@@ -139,7 +139,6 @@ pub fn check_listener(address: SocketAddr, secure: bool) -> Result<(), UnsafeLis
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -226,7 +226,6 @@ fn node_ids(config: &Config, key: &str, service: &str) -> Result<Vec<String>, Co
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

@@ -212,7 +212,6 @@ fn split_set(text: &str) -> Result<(String, String), ConfigError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

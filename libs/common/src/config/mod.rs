@@ -158,7 +158,6 @@ fn canonical(spec: &KeySpec, used: &str) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::path::PathBuf;
 

@@ -290,7 +290,6 @@ fn malformed(path: &Path, reason: &str) -> ConfigError {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

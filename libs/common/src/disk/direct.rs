@@ -122,7 +122,6 @@ fn write_aligned(direct: &File, buf: &[u8], offset: u64) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::path::Path;
 

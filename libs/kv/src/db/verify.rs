@@ -111,7 +111,6 @@ impl<'a> Verifier<'a> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::fs;
 
