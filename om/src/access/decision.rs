@@ -8,8 +8,8 @@ use super::place::{Depth, Place};
 use super::policy::{self, Effect, Question};
 use super::{Principal, actions, rules};
 use crate::error::{OmError, Result};
-use crate::namespace;
-use crate::operation::Right;
+use crate::ops::operation::Right;
+use crate::state::namespace;
 
 /// Why a right is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,14 +5,17 @@
 //! earlier too, so that a refused one disturbs no other user.
 
 mod actions;
+pub mod admins;
 mod decision;
 pub(crate) mod new_objects;
 mod place;
 pub(crate) mod policy;
 mod policy_checks;
 pub(crate) mod policy_document;
+pub mod privileged_attributes;
 pub(crate) mod rules;
 mod trash;
+pub mod users;
 mod views;
 
 use ozone_proto::namespace::{BucketRow, Policy};
@@ -24,11 +27,11 @@ use self::decision::Ground;
 use self::place::Place;
 pub(crate) use self::views::{AsOf, Remembered, Visible};
 use crate::error::{OmError, Result};
-use crate::layout::{ACCESS_LAYOUT, LAYOUT_VERSION};
 use crate::leader::session_of;
-use crate::operation::{Operation, Right, Target};
-use crate::rows::Rows;
-use crate::{namespace, snapshots};
+use crate::ops::operation::{Operation, Right, Target};
+use crate::state::{namespace, snapshots};
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::{ACCESS_LAYOUT, LAYOUT_VERSION};
 
 /// A caller whose rights are checked.
 #[derive(Debug, Clone)]

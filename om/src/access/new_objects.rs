@@ -6,12 +6,12 @@ use ozone_proto::native_acl::AclEdit;
 use ozone_proto::om::{KeyArgs, OzoneAclInfo};
 
 use super::{actions, rules};
-use crate::apply::{Apply, CommandContext};
+use crate::access::privileged_attributes::SETGID;
 use crate::error::{Result, refuse};
-use crate::layout::{ACCESS_LAYOUT, ACL_LAYOUT, FIRST_LAYOUT};
-use crate::namespace;
-use crate::operation::{NeedVisitor, Right, Target};
-use crate::rights::SETGID;
+use crate::ops::operation::{NeedVisitor, Right, Target};
+use crate::state::apply::{Apply, CommandContext};
+use crate::state::namespace;
+use crate::store::storage_dirs::{ACCESS_LAYOUT, ACL_LAYOUT, FIRST_LAYOUT};
 
 /// Maximum number of native entries of an inode. With them, its POSIX ACL stays within its own limit.
 const MAX_ENTRIES: usize = 250;

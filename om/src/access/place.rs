@@ -7,10 +7,11 @@ use ozone_proto::om::Status;
 
 use super::{Principal, rules};
 use crate::error::{Result, refuse};
-use crate::namespace::{self, Level, Slot, locations};
-use crate::operation::{Right, Target};
-use crate::rows::Rows;
-use crate::{key_path, limits, links, snapshots, tables, unlink};
+use crate::ops::operation::{Right, Target};
+use crate::state::namespace::{self, Level, Slot, key_path, links, locations, unlink};
+use crate::state::{limits, snapshots};
+use crate::store::rows::Rows;
+use crate::tables;
 
 /// The level of a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

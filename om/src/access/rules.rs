@@ -4,10 +4,10 @@ use ozone_proto::namespace::{AclEntry, BucketRow, BucketRules};
 use ozone_proto::om::Status;
 use prost::Message;
 
-use crate::apply::Apply;
 use crate::error::{OmError, Result};
-use crate::namespace::ROW_VERSION;
-use crate::rows::Rows;
+use crate::state::apply::Apply;
+use crate::state::namespace::ROW_VERSION;
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum size of the row in bytes. Every checked request in the bucket reads it.

@@ -11,10 +11,10 @@ use super::Principal;
 use super::place::Place;
 use super::policy::{self, Question};
 use crate::error::{OmError, Result};
-use crate::layout::ACCESS_LAYOUT;
-use crate::namespace;
-use crate::operation::{Right, Target};
-use crate::rows::Rows;
+use crate::ops::operation::{Right, Target};
+use crate::state::namespace;
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::ACCESS_LAYOUT;
 
 /// The position of a user's trash in a [`Place`]: after the volume, the bucket and `.Trash`.
 const USER_LEVEL: usize = 3;

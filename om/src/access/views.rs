@@ -8,8 +8,8 @@ use prost::Message;
 
 use super::{Filter, Principal};
 use crate::error::Result;
-use crate::namespace::{self, Slot, StoredInode};
-use crate::rows::{Row, Rows, decode};
+use crate::state::namespace::{self, Slot, StoredInode};
+use crate::store::rows::{Row, Rows, decode};
 use crate::tables::{self, Table};
 
 /// Remembers the first few names that the check of a request resolves, because its read resolves them again.

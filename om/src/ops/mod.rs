@@ -1,81 +1,30 @@
 //! The OM's operations, and the registry: the only place that switches on the type of a request.
 //!
-//! To add a verb, declare its messages in `OmClientProtocol.proto`, implement the traits of `crate::operation` in a new
+//! To add a verb, declare its messages in `OmClientProtocol.proto`, implement the traits of `crate::ops::operation` in a new
 //! module here, and add one line to the table below.
 
-mod acl;
-pub mod allocate_blocks;
-pub mod batch;
-pub mod bucket_create;
-pub mod bucket_delete;
-mod bucket_policy;
-mod bucket_read;
-mod check_access;
-mod checksum;
-pub mod commit;
-pub mod create;
-pub(crate) mod delegation_tokens;
-pub mod fence;
-mod fsck;
-mod get_attr;
-mod get_extents;
-mod keep_alive;
-pub mod key_commit;
-pub mod key_copy;
-pub mod key_create;
-pub mod key_delete;
-mod key_list;
-pub mod key_put;
-mod key_read;
-pub mod key_rename;
-pub mod key_tags;
-mod leaked_blocks_delete;
-pub mod link;
-pub mod lock;
-mod lookup;
-mod members;
+pub mod admin;
+pub mod bucket;
+pub mod credentials;
+pub mod inode;
+pub mod key;
 pub mod multipart;
-mod multipart_list;
-mod multipart_write;
-mod objects_delete;
-mod open;
-mod open_files_list;
-mod owner_usage;
-pub mod pack_inline;
-mod preallocate;
-pub mod purge;
-mod read_dir;
-pub mod rename;
-mod reserve_upload;
-pub(crate) mod s3_keys;
-pub mod s3_secret;
-mod secret_key;
+pub(crate) mod operation;
+pub mod quota;
+pub mod rights;
 pub mod session;
-pub mod set_attr;
-mod set_property;
-pub mod snapshot_create;
-pub mod snapshot_delete;
-mod snapshot_diff;
-mod snapshot_read;
-pub mod snapshot_reclaim;
-pub mod snapshot_rename;
-mod stat_fs;
-mod tmpfile;
-pub mod unlink;
-mod usage;
-pub mod volume_create;
-pub mod volume_delete;
-mod volume_read;
+pub mod snapshot;
+pub mod volume;
 
 use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 
-use crate::apply::Apply;
 use crate::error::{Result, refuse};
-use crate::operation::dispatch::registry;
-use crate::operation::{Kind, ReadOperation, WriteOperation};
-use crate::rows::Rows;
+use crate::ops::operation::dispatch::registry;
+use crate::ops::operation::{Kind, ReadOperation, WriteOperation};
+use crate::state::apply::Apply;
+use crate::store::rows::Rows;
 
 registry! {
     write {

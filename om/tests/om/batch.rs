@@ -1,8 +1,10 @@
 //! Batches of buffered changes, whose parts succeed or fail independently.
 
 use bytes::Bytes;
-use ozone_om::file_id::FileId;
-use ozone_om::{file_map, namespace, tables};
+use ozone_om::state::content::file_map;
+use ozone_om::state::namespace;
+use ozone_om::state::namespace::file_id::FileId;
+use ozone_om::tables;
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;

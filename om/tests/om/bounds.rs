@@ -1,10 +1,13 @@
 //! Bounds on the cost of a request and on the size of its reply.
 
 use bytes::Bytes;
-use ozone_om::background::deletable_blocks;
-use ozone_om::ops::session;
-use ozone_om::rows::Rows;
-use ozone_om::{file_map, namespace, ops, reads, tables};
+use ozone_om::ops::{self, session};
+use ozone_om::state::content::file_map;
+use ozone_om::state::limits::MAX_DEPTH;
+use ozone_om::state::{namespace, reads};
+use ozone_om::store::rows::Rows;
+use ozone_om::tables;
+use ozone_om::workers::deletable_blocks;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -197,7 +200,7 @@ fn a_batch_of_creates_in_a_directory_that_is_too_deep_ends_early() {
             ..Default::default()
         })
     };
-    let chain = (first..=first + ozone_om::limits::MAX_DEPTH as u64).map(|id| {
+    let chain = (first..=first + MAX_DEPTH as u64).map(|id| {
         let change = Some(create(deepest, id));
         deepest.parent_id = id;
         BatchPart {
@@ -354,7 +357,8 @@ fn a_session_with_many_blocks_is_cleaned_up_incrementally() {
         ..Default::default()
     };
     om.call(Body::AllocateBlocks(request));
-    let rest = |om: &Om| session::find_incomplete_cleanup(&*om.state.store().unwrap()).unwrap();
+    let rest =
+        |om: &Om| session::lifecycle::find_incomplete_cleanup(&*om.state.store().unwrap()).unwrap();
     assert_eq!(rest(&om), None);
     let mut ends = 0;
     loop {

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use ozone_kv::WriteTarget;
-use ozone_om::rows::Row;
-use ozone_om::{namespace, reads, tables};
+use ozone_om::state::{namespace, reads};
+use ozone_om::store::rows::Row;
+use ozone_om::tables;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
 use ozone_proto::om::Status;

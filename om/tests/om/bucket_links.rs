@@ -1,6 +1,7 @@
 //! Bucket links: aliases of other buckets.
 
-use ozone_om::{OmError, namespace, reads, tables};
+use ozone_om::state::{namespace, reads, snapshots};
+use ozone_om::{OmError, tables};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -265,7 +266,7 @@ fn a_snapshot_through_a_link_belongs_to_the_source() {
     assert_eq!(response.status(), Status::Ok, "{:?}", response.message);
     let store = om.state.store().unwrap();
     for bucket in ["bucket", "link"] {
-        let row = ozone_om::snapshots::find(&*store, "vol", bucket, "snap1").unwrap();
+        let row = snapshots::find(&*store, "vol", bucket, "snap1").unwrap();
         assert_eq!((row.bucket_id, &*row.bucket), (root.bucket_id, "bucket"));
     }
     drop(store);

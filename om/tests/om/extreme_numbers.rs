@@ -5,9 +5,11 @@ use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-use ozone_om::rows::Rows;
-use ozone_om::state_machine::OmState;
-use ozone_om::{file_map, namespace, ops, tables};
+use ozone_om::request::state_machine::OmState;
+use ozone_om::state::content::file_map;
+use ozone_om::state::namespace;
+use ozone_om::store::rows::Rows;
+use ozone_om::{ops, tables};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;

@@ -1,7 +1,7 @@
 //! A namespace that contains one object of every kind.
 
-use ozone_om::apply::CommandContext;
 use ozone_om::ops;
+use ozone_om::state::apply::CommandContext;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -157,7 +157,9 @@ impl Fixture {
             ..Default::default()
         };
         match &request.body {
-            Some(Body::Batch(batch)) => ops::batch::apply(batch, &command, &mut rows).map(drop),
+            Some(Body::Batch(batch)) => {
+                ops::inode::batch::apply(batch, &command, &mut rows).map(drop)
+            }
             _ => command
                 .apply(&mut rows, |apply| ops::apply(request, apply))
                 .map(drop),

@@ -1,7 +1,7 @@
 //! The secrets of GDPR buckets in the OM's tables.
 
-use ozone_om::layout::GDPR_LAYOUT;
-use ozone_om::namespace;
+use ozone_om::state::namespace;
+use ozone_om::store::storage_dirs::GDPR_LAYOUT;
 use ozone_proto::bucket::{gdpr_flag, is_gdpr};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{DirRef, Extent, InodeKind, OpenHolders, Secret};

@@ -1,8 +1,11 @@
 //! Inline packing preserves file content and leaks no rows or blocks.
 
 use bytes::Bytes;
-use ozone_om::inline_packing::batch::{Batch, QueueScan, collect_due};
-use ozone_om::{file_map, inline_packing, namespace, tables};
+use ozone_om::state::content::{file_map, packing_queue};
+use ozone_om::state::namespace;
+use ozone_om::tables;
+use ozone_om::workers::inline_packing;
+use ozone_om::workers::inline_packing::batch::{Batch, QueueScan, collect_due};
 use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
@@ -231,7 +234,7 @@ fn a_file_with_many_small_appends_is_due_at_once_and_ends_as_one_extent() {
     let (root, session) = om.bucket();
     let log = file(&mut om, root, "log");
     let due = |om: &Om| {
-        let due = inline_packing::queue::due(&*om.state.store().unwrap(), 1, (None, 10)).unwrap();
+        let due = packing_queue::due(&*om.state.store().unwrap(), 1, (None, 10)).unwrap();
         due.into_iter().map(|(_, file)| file).collect::<Vec<_>>()
     };
     let mut expected = Vec::new();

@@ -8,8 +8,8 @@ use std::time::Duration;
 use ozone_common::clock::SystemClock;
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
-use ozone_om::blocks::{Blocks, BlocksOptions};
-use ozone_om::tokens::Tokens;
+use ozone_om::replica::block_tokens::Tokens;
+use ozone_om::replica::scm_client::{Blocks, BlocksOptions};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::{
     ScmBlockLocationProtocolService, ScmBlockLocationProtocolServiceServer,
 };

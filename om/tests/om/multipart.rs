@@ -1,8 +1,10 @@
 //! Multipart uploads and copies, which share reference-counted blocks.
 
-use ozone_om::file_id::FileId;
-use ozone_om::rows::{Rows, decode};
-use ozone_om::{file_map, namespace, ops, tables};
+use ozone_om::state::content::{etag, file_map};
+use ozone_om::state::namespace;
+use ozone_om::state::namespace::file_id::FileId;
+use ozone_om::store::rows::{Rows, decode};
+use ozone_om::{ops, tables};
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
@@ -173,7 +175,7 @@ fn a_completed_upload_refers_to_the_blocks_of_its_parts() {
     let key = row(&om, &inside, "key");
     assert_eq!(key.size, 5 * MIB + 4);
     assert_eq!(map(&om, &key), [(0, 5 * MIB, 2, 0), (5 * MIB, 4, 0, 0)]);
-    assert_eq!(ozone_om::etag::of(&key), "whole-2");
+    assert_eq!(etag::of(&key), "whole-2");
     assert_eq!(used_bytes(&om), 5 * MIB + 4);
     assert_eq!(
         om.rows(tables::MULTIPART_INFO) + om.rows(tables::MULTIPART_PARTS),
@@ -290,7 +292,7 @@ fn a_copy_shares_blocks_and_has_inline_bytes_of_its_own() {
     let (source, copied) = (row(&om, &bucket, "source"), row(&om, &bucket, "copy"));
     assert_ne!(source.object_id, copied.object_id);
     assert_eq!(map(&om, &copied), [(0, 100, 1, 7), (100, 4, 0, 0)]);
-    assert_eq!(ozone_om::etag::of(&copied), "digest");
+    assert_eq!(etag::of(&copied), "digest");
     assert_eq!(om.rows(tables::INLINE), 2);
 
     let delete = |om: &mut Om, key: &str| {

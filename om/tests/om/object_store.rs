@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ozone_om::rows::Rows;
-use ozone_om::snapshots::change_log::Changes;
-use ozone_om::snapshots::diff::compute::Comparison;
-use ozone_om::snapshots::diff::entry::DiffEntry;
-use ozone_om::snapshots::diff::store::ReportStore;
-use ozone_om::state_machine::OmState;
-use ozone_om::{namespace, reads, tables};
-use ozone_om::{ops, snapshots};
+use ozone_om::request::state_machine::OmState;
+use ozone_om::state::snapshots::change_log::Changes;
+use ozone_om::state::snapshots::diff::compute::Comparison;
+use ozone_om::state::snapshots::diff::entry::DiffEntry;
+use ozone_om::state::snapshots::diff::store::ReportStore;
+use ozone_om::state::{namespace, reads, snapshots};
+use ozone_om::store::rows::Rows;
+use ozone_om::{ops, tables};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;

@@ -1,6 +1,6 @@
 //! How the object interface shows changes from a mount.
 
-use ozone_om::{namespace, reads};
+use ozone_om::state::{namespace, reads};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{ListKeysRequest, Status};

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ozone_om::rows::Rows;
-use ozone_om::{etag, ops, reads, tables};
+use ozone_om::state::content::etag;
+use ozone_om::state::{namespace, reads};
+use ozone_om::store::rows::Rows;
+use ozone_om::{ops, tables};
 use ozone_proto::hdds::{KeyValue, ReplicationFactor, ReplicationType};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
@@ -273,7 +275,7 @@ fn an_empty_directory_is_listed() {
     om.create(bucket, "empty", InodeKind::Directory);
     om.create(bucket, "pipe", InodeKind::Fifo);
     assert_eq!(put(&mut om, "implied/key"), Status::Ok);
-    let inside = ozone_om::namespace::child(&*om.state.store().unwrap(), &bucket, b"implied");
+    let inside = namespace::child(&*om.state.store().unwrap(), &bucket, b"implied");
     let inside = DirRef {
         parent_id: inside.unwrap().unwrap().row.object_id,
         ..bucket
@@ -320,12 +322,12 @@ fn preconditions_are_checked_in_apply() {
         Status::Ok
     );
     let store = om.state.store().unwrap();
-    let found = ozone_om::namespace::child(&*store, &bucket, b"key");
+    let found = namespace::child(&*store, &bucket, b"key");
     drop(store);
     let row = found.unwrap().unwrap().row;
     assert_eq!(etag::of(&row), "two");
     // A write through the filesystem interface invalidates the digest.
-    let inode = ozone_om::namespace::inode(&bucket, b"key", row);
+    let inode = namespace::inode(&bucket, b"key", row);
     om.commit(&inode, session, vec![inline(0, b"!")]);
     assert_eq!(
         put_with(&mut om, matching("two", digest("three"))),

@@ -10,7 +10,7 @@ use ozone_common::config::Config;
 use ozone_common::disk::RealDisk;
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
-use ozone_om::layout::{ClusterIdentity, Layout};
+use ozone_om::store::storage_dirs::{ClusterIdentity, Layout};
 use ozone_om::{OmOptions, OmServer};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::{
     ScmBlockLocationProtocolService, ScmBlockLocationProtocolServiceServer,

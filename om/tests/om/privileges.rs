@@ -1,6 +1,7 @@
 //! An ordinary caller cannot gain privileges by writing files.
 
-use ozone_om::namespace;
+use ozone_om::ops::credentials;
+use ozone_om::state::namespace;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;
@@ -158,7 +159,7 @@ fn a_stored_temporary_key_is_void_if_another_user_has_obtained_it() {
             assert_eq!(om.call(body).status(), Status::Ok);
         }
         let store = om.state.store().unwrap();
-        let found = ozone_om::ops::s3_secret::lookup(&LookupS3SecretRequest { access_id }, &*store);
+        let found = credentials::s3_secret::lookup(&LookupS3SecretRequest { access_id }, &*store);
         assert_eq!(found.unwrap().secret_key.is_some(), is_valid, "{parent}");
     }
 }

@@ -1,10 +1,10 @@
 //! Usage counters, quotas, reservations and recounts.
 
-use ozone_om::layout::ACCESS_LAYOUT;
-use ozone_om::namespace::{self, layout};
 use ozone_om::ops;
-use ozone_om::rows::Rows;
-use ozone_om::usage::recount;
+use ozone_om::state::namespace::{self, bucket_layout};
+use ozone_om::state::usage::{self, owners, recount};
+use ozone_om::store::rows::Rows;
+use ozone_om::store::storage_dirs::ACCESS_LAYOUT;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -82,7 +82,7 @@ fn delete_tree(key: &str) -> Body {
 /// All entries at any depth: path, directory, name and row.
 fn walk(rows: &impl Rows, dir: DirRef, path: &str) -> Vec<(String, DirRef, String, InodeRow)> {
     let mut all = Vec::new();
-    for (name, found) in layout::of(&dir)
+    for (name, found) in bucket_layout::of(&dir)
         .children(rows, &dir, b"", usize::MAX)
         .unwrap()
     {
@@ -128,7 +128,7 @@ fn assert_counted(om: &Om, root: DirRef) {
         );
     }
     for (top, .., row) in all.iter().filter(|(.., row)| namespace::is_dir(row)) {
-        let below = ozone_om::usage::below(&*om.state.store().unwrap(), &root, row.object_id);
+        let below = usage::below(&*om.state.store().unwrap(), &root, row.object_id);
         assert_eq!(
             below.unwrap().link_balance != 0,
             has_outside_links(&all, top),
@@ -215,7 +215,7 @@ fn corrections(om: &Om, root: DirRef) -> Vec<Correction> {
 }
 
 fn owner_corrections(om: &Om, root: DirRef) -> Vec<OwnerUsage> {
-    ozone_om::usage::owners::compare(&*om.state.store().unwrap(), &root, &|| Ok(())).unwrap()
+    owners::compare(&*om.state.store().unwrap(), &root, &|| Ok(())).unwrap()
 }
 
 fn purge_all(om: &mut Om) {
@@ -369,7 +369,7 @@ fn commands_of_the_previous_layout_keep_its_rules_for_links_and_implicit_directo
         name: "link".into(),
     };
     assert_eq!(om.call(Body::Link(link)).status(), Status::Ok);
-    let below = ozone_om::usage::below(&*om.state.store().unwrap(), &root, home.parent_id);
+    let below = usage::below(&*om.state.store().unwrap(), &root, home.parent_id);
     assert_eq!(below.unwrap().link_balance, 0);
     assert_eq!(delete(&mut om, "home/key"), Status::Ok);
     assert_eq!(om.rows(ozone_om::tables::DIRECTORY), 0);

@@ -1,6 +1,7 @@
 //! Checks that the leader makes before it proposes a request.
 
-use ozone_om::{OmServer, limits, namespace};
+use ozone_om::OmServer;
+use ozone_om::state::{limits, namespace};
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::{BatchRequest, CloseSessionRequest, InodeRef, SetAttrRequest};
 use ozone_proto::om::om_request::Body;

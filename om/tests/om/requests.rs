@@ -1,8 +1,9 @@
 //! One request of each kind against the fixture.
 
 use bytes::Bytes;
-use ozone_om::rows::Rows;
-use ozone_om::{namespace, tables};
+use ozone_om::state::namespace;
+use ozone_om::store::rows::Rows;
+use ozone_om::tables;
 use ozone_proto::hdds::{BlockId, ContainerBlockId, KeyValue};
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::extent::Source;

@@ -1,7 +1,10 @@
 //! Invariants of the state machine.
 
 use bytes::Bytes;
-use ozone_om::state_machine::OmState;
+use ozone_om::request::state_machine::OmState;
+use ozone_om::state::content::file_map;
+use ozone_om::state::namespace;
+use ozone_om::state::reads::inode;
 use ozone_om::tables;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
@@ -15,11 +18,10 @@ use crate::support::{Om, extent, file_id, id, inline, rename, unlink};
 /// Returns the block and block offset for each byte of the file.
 fn content(om: &Om, file: &Inode, size: u64) -> Vec<Option<(u64, u64)>> {
     let store = om.state.store().unwrap();
-    let found = ozone_om::namespace::find(&*store, file.r#ref.as_ref().unwrap()).unwrap();
+    let found = namespace::find(&*store, file.r#ref.as_ref().unwrap()).unwrap();
     assert_eq!(found.row.size, size);
     let (extents, more) =
-        ozone_om::file_map::read(&*store, file_id(file), &found.row, 0, u64::MAX, usize::MAX)
-            .unwrap();
+        file_map::read(&*store, file_id(file), &found.row, 0, u64::MAX, usize::MAX).unwrap();
     assert!(!more);
     let mut bytes = vec![None; size as usize];
     for e in extents {
@@ -375,7 +377,7 @@ fn only_the_sessions_that_keep_an_orphan_can_open_it() {
             session,
             write: false,
         };
-        ozone_om::reads::inode::open(&request, &*om.state.store().unwrap()).is_ok()
+        inode::open(&request, &*om.state.store().unwrap()).is_ok()
     };
     assert!(opens(keeper) && !opens(keeper + 1));
 }
@@ -538,7 +540,7 @@ fn a_recursively_deleted_subtree_accepts_no_new_entries() {
     om.purge();
     om.purge();
     let store = om.state.store().unwrap();
-    assert!(ozone_om::namespace::find(&*store, thesis.r#ref.as_ref().unwrap()).is_ok());
+    assert!(namespace::find(&*store, thesis.r#ref.as_ref().unwrap()).is_ok());
 }
 
 #[test]

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use ozone_om::file_id::FileId;
-use ozone_om::namespace;
-use ozone_om::rows::{Row, Rows};
-use ozone_om::state_machine::OmState;
+use ozone_om::request::state_machine::OmState;
+use ozone_om::state::namespace;
+use ozone_om::state::namespace::file_id::FileId;
+use ozone_om::store::rows::{Row, Rows};
 use ozone_om::tables::{self, Table};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;

@@ -10,7 +10,7 @@ use ozone_common::config::Config;
 use ozone_common::net::TcpNet;
 use ozone_datanode::DatanodeServer;
 use ozone_om::OmServer;
-use ozone_om::layout::Layout;
+use ozone_om::store::storage_dirs::Layout;
 use ozone_recon::ReconServer;
 use ozone_s3::S3Server;
 use ozone_scm::{CertificateFor, ScmOptions, ScmServer};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ozone_common::config::Config;
 use ozone_common::disk::{Disk, RealDisk};
-use ozone_om::disk_space::RESERVE;
+use ozone_om::request::disk_space::RESERVE;
 use ozone_security::settings::CLIENT_FILE;
 
 use super::{Cluster, UpArgs};

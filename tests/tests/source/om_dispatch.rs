@@ -73,7 +73,7 @@ fn only_the_registry_switches_on_the_request_type() {
         let found = switches(&source);
         assert!(
             found.is_empty(),
-            "{name} switches on the request type: use a trait method of om/src/operation: {found:#?}"
+            "{name} switches on the request type: use a trait method of om/src/ops/operation: {found:#?}"
         );
     }
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use ozone_om::rows::Rows;
-use ozone_om::snapshots::change_log::Changes;
-use ozone_om::snapshots::diff::compute::Comparison;
-use ozone_om::snapshots::diff::store::{Report, ReportStore};
-use ozone_om::{snapshots, tables};
+use ozone_om::state::snapshots;
+use ozone_om::state::snapshots::change_log::Changes;
+use ozone_om::state::snapshots::diff::compute::Comparison;
+use ozone_om::state::snapshots::diff::store::{Report, ReportStore};
+use ozone_om::store::rows::Rows;
+use ozone_om::tables;
 use ozone_raft::{ApplyBatch, StateMachine};
 
 use super::model::Model;

@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 
-use ozone_om::rows::{Row, Rows};
-use ozone_om::snapshots::diff::store::ReportStore;
+use ozone_om::state::snapshots::diff::store::ReportStore;
+use ozone_om::state::{namespace, snapshots};
+use ozone_om::store::rows::{Row, Rows};
 use ozone_om::tables::Table;
-use ozone_om::{namespace, snapshots};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 

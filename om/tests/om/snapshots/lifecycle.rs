@@ -1,6 +1,7 @@
 //! Snapshots keep their content and blocks through random histories, crashes and restores.
 
-use ozone_om::{namespace, snapshots, tables};
+use ozone_om::state::{namespace, snapshots};
+use ozone_om::tables;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_raft::StateMachine;

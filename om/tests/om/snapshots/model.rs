@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ozone_om::rows::Rows;
-use ozone_om::{namespace, tables};
+use ozone_om::state::namespace;
+use ozone_om::store::rows::Rows;
+use ozone_om::tables;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;

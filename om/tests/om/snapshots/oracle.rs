@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ozone_om::file_id::FileId;
-use ozone_om::rows::Rows;
-use ozone_om::snapshots::diff::entry::DiffEntry;
-use ozone_om::{file_map, namespace, reads};
+use ozone_om::state::content::file_map;
+use ozone_om::state::namespace::file_id::FileId;
+use ozone_om::state::snapshots::diff::entry::DiffEntry;
+use ozone_om::state::{namespace, reads};
+use ozone_om::store::rows::Rows;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
 

@@ -79,7 +79,7 @@ pub(super) async fn assert_intact(cluster: &Daemons, root: &User) {
 pub(super) async fn inodes(root: &User, depth: usize) -> Vec<InodeRow> {
     let top = InodeRef {
         dir: Some(DirRef::default()),
-        object_id: ozone_om::namespace::ROOT_ID,
+        object_id: ozone_om::state::namespace::ROOT_ID,
         ..Default::default()
     };
     let Reply::GetAttr(top) = root

@@ -1,0 +1,98 @@
+//! Grants leases on the inodes and names in a reply.
+
+use ozone_proto::namespace::{DirRef, Inode};
+
+use super::{Leases, ReadStamp};
+use crate::request::targets;
+use crate::state::namespace;
+
+/// The parts of a reply that a session may cache.
+#[derive(Default)]
+pub(crate) struct Leasable<'r> {
+    /// The directory whose names the reply describes.
+    directory: Option<u64>,
+    inodes: Vec<&'r mut Inode>,
+    /// The reply's flag for a leased negative lookup.
+    absence: Option<&'r mut bool>,
+    may_reveal_buckets: bool,
+}
+
+impl<'r> Leasable<'r> {
+    /// Inodes that the request's targets already cover.
+    pub(crate) fn inodes(inodes: impl IntoIterator<Item = &'r mut Inode>) -> Self {
+        Self {
+            inodes: inodes.into_iter().collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Inodes that were found or created by name, and may be buckets. The lease also covers `dir`, if given.
+    pub(crate) fn entries(
+        dir: Option<&DirRef>,
+        inodes: impl IntoIterator<Item = &'r mut Inode>,
+    ) -> Self {
+        Self {
+            directory: dir.map(namespace::id_of),
+            may_reveal_buckets: true,
+            ..Self::inodes(inodes)
+        }
+    }
+
+    /// The absence of a name in `dir`. `leased` receives whether the lease was granted.
+    pub(crate) fn absence(dir: Option<&DirRef>, leased: &'r mut bool) -> Self {
+        Self {
+            directory: dir.map(namespace::id_of),
+            absence: Some(leased),
+            ..Self::default()
+        }
+    }
+
+    /// Also covers the absence of other names in the directory. `leased` receives whether the lease was granted.
+    pub(crate) fn with_absence(self, leased: &'r mut bool) -> Self {
+        Self {
+            absence: Some(leased),
+            ..self
+        }
+    }
+
+    /// Returns the object ids of the inodes.
+    pub(crate) fn inode_ids(&self) -> impl Iterator<Item = u64> {
+        self.inodes.iter().map(|inode| id_of(inode))
+    }
+
+    /// Returns the buckets among the entries. They may have been created after the targets were resolved.
+    pub(crate) fn buckets(&self) -> Vec<u64> {
+        let entries = self.inodes.iter().filter(|_| self.may_reveal_buckets);
+        entries
+            .filter_map(|inode| targets::buckets::as_bucket(inode))
+            .collect()
+    }
+}
+
+impl Leases {
+    /// Grants `session` leases on a reply that was read after `read_stamp`, and marks them in the reply. `is_unshared`
+    /// returns whether no other session has a write delegation of a file.
+    pub(crate) fn grant_reply(
+        &self,
+        session: u64,
+        read_stamp: ReadStamp,
+        reply: Leasable<'_>,
+        is_unshared: impl Fn(u64) -> bool,
+    ) {
+        let objects: Vec<u64> = reply.inode_ids().chain(reply.directory).collect();
+        if !self.grant(session, read_stamp, &objects) {
+            return;
+        }
+        for inode in reply.inodes {
+            inode.leased = true;
+            inode.unshared = is_unshared(id_of(inode));
+        }
+        if let Some(leased) = reply.absence {
+            *leased = true;
+        }
+    }
+}
+
+fn id_of(inode: &Inode) -> u64 {
+    inode.row.as_ref().map_or(0, |row| row.object_id)
+}

@@ -1,0 +1,271 @@
+//! The leader's soft state about file locks: waiting requests, their order, and recalls of delegations.
+//!
+//! Mutual exclusion depends on the durable table alone ([`crate::ops::session::lock`]). A mount repeats a waiting request
+//! every [`POLL_TIMEOUT`], so a new leader needs nothing from the old one.
+
+mod deadlock;
+mod expiring;
+
+use std::time::Duration;
+
+use ozone_proto::namespace::{
+    DelegateLocksRequest, FileLock, LockOutcome, LockQuery, LockResponse, QueryLockRequest,
+    SetLocksRequest,
+};
+use tokio::sync::Notify;
+
+use self::deadlock::Waiters;
+use self::expiring::Expiring;
+use crate::error::{Result, refuse};
+use crate::leader::Leader;
+use crate::leader::waits::Wait;
+use crate::ops::session::lock::{bucket_locks, conflict, file_locks, reply};
+
+/// Longest time that a query waits.
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a woken waiter has precedence over other sessions.
+const PRECEDENCE: Duration = Duration::from_millis(50);
+/// How long a test waits for the release that may follow a close.
+const CLOSE_GRACE: Duration = Duration::from_millis(250);
+/// How long a lock request keeps its bucket from being delegated to another session.
+const CONTENTION_WINDOW: Duration = Duration::from_secs(10);
+/// A session that ignores the recall of a delegation for this long is expired, even if it sends renewals.
+const RECALL_LIMIT: Duration = Duration::from_secs(60);
+const STRIPES: u64 = 256;
+
+pub struct Locks {
+    /// By file id modulo [`STRIPES`]: signals a change of locks.
+    changed: Vec<Notify>,
+    waiters: Waiters,
+    /// By file: the session whose waiter was woken first.
+    woken: Expiring<u64>,
+    /// Files of which a descriptor with locks was just closed.
+    closing: Expiring<()>,
+    /// By bucket: the session of the last request.
+    last_user: Expiring<u64>,
+    /// Buckets that must not be delegated.
+    contended: Expiring<()>,
+    /// By bucket: the delegate, and the time of the first of an unbroken series of recalls.
+    recalls: Expiring<(u64, Duration)>,
+}
+
+impl Default for Locks {
+    fn default() -> Self {
+        Self {
+            changed: (0..STRIPES).map(|_| Notify::new()).collect(),
+            waiters: Waiters::default(),
+            woken: Expiring::new(PRECEDENCE),
+            closing: Expiring::new(CLOSE_GRACE),
+            last_user: Expiring::new(CONTENTION_WINDOW),
+            contended: Expiring::new(CONTENTION_WINDOW),
+            recalls: Expiring::new(CONTENTION_WINDOW),
+        }
+    }
+}
+
+impl Locks {
+    /// Wakes the waiters of a file after the request was applied.
+    pub fn applied(&self, request: &SetLocksRequest) {
+        self.woken.remove(request.object_id, request.session);
+        self.stripe(request.object_id).notify_waiters();
+    }
+
+    /// Wakes all waiters, after the end of a session or a delegation.
+    pub fn wake_all(&self) {
+        self.changed.iter().for_each(Notify::notify_waiters);
+    }
+
+    /// The sessions that must expire because they do not return a delegation. Each is reported once per bucket.
+    pub fn take_overdue(&self, now: Duration) -> Vec<u64> {
+        let overdue = self
+            .recalls
+            .take_if(now, |(_, since)| now >= since + RECALL_LIMIT);
+        overdue.into_iter().map(|(session, _)| session).collect()
+    }
+
+    fn note_recall(&self, bucket: u64, session: u64, now: Duration) {
+        let since = match self.recalls.get(bucket, now) {
+            Some(((recalled, since), _)) if recalled == session => since,
+            _ => now,
+        };
+        self.recalls.insert(bucket, (session, since), now);
+    }
+
+    fn note_return(&self, bucket: u64, session: u64, now: Duration) {
+        if let Some(((_, since), _)) = self.recalls.get(bucket, now) {
+            self.recalls.remove(bucket, (session, since));
+        }
+    }
+
+    fn stripe(&self, file: u64) -> &Notify {
+        &self.changed[usize::try_from(file % STRIPES).unwrap_or(0)]
+    }
+
+    fn note_use(&self, bucket: u64, session: u64, now: Duration) {
+        if self
+            .last_user
+            .get(bucket, now)
+            .is_some_and(|(last, _)| last != session)
+        {
+            self.contended.insert(bucket, (), now);
+        }
+        self.last_user.insert(bucket, session, now);
+    }
+}
+
+/// Lets a woken waiter go first. Otherwise a process that unlocks and locks in a loop would starve other mounts.
+pub(crate) async fn prepare_set(request: &SetLocksRequest, leader: &Leader) {
+    let (locks, now) = (&leader.locks, leader.now());
+    locks.note_use(request.bucket_id, request.session, now);
+    let changed = locks.stripe(request.object_id).notified();
+    if let Some((first, until)) = locks.woken.get(request.object_id, now)
+        && first != request.session
+    {
+        tokio::select! {
+            () = changed => {}
+            () = leader.clock.sleep(until.saturating_sub(now)) => {}
+        }
+    }
+}
+
+/// Decides whether recent requests of other sessions forbid the delegation.
+pub(crate) fn prepare_delegate(request: &mut DelegateLocksRequest, leader: &Leader) {
+    let (locks, now) = (&leader.locks, leader.now());
+    locks.note_use(request.bucket_id, request.session, now);
+    if !request.acquire {
+        locks.note_return(request.bucket_id, request.session, now);
+    }
+    request.contended = locks.contended.get(request.bucket_id, now).is_some();
+}
+
+/// Answers QueryLock within [`POLL_TIMEOUT`]. Fails if the session has ended.
+pub(crate) async fn query(request: &QueryLockRequest, leader: &Leader) -> Result<LockResponse> {
+    let (locks, now, file) = (&leader.locks, leader.now(), request.object_id);
+    if leader.open_files.keep_alive(request.session, now).is_none() {
+        return Err(refuse::session(request.session));
+    }
+    locks.note_use(request.bucket_id, request.session, now);
+    match request.query() {
+        LockQuery::Closing => {
+            locks.closing.insert(file, (), now);
+            Ok(reply(LockOutcome::Granted))
+        }
+        LockQuery::Test => {
+            let until = locks.closing.get(file, now).map_or(now, |((), end)| end);
+            wait_until_free(request, until, leader).await
+        }
+        LockQuery::Wait => {
+            locks.contended.insert(request.bucket_id, (), now);
+            let response = tokio::select! {
+                biased;
+                response = wait_until_free(request, now + POLL_TIMEOUT, leader) => response?,
+                found = locks.waiters.detect(request, leader) => found.map(|()| reply(LockOutcome::Deadlock))?,
+            };
+            let now = leader.now();
+            if response.outcome() == LockOutcome::Granted {
+                leader.waits.end(file, request.session);
+                if locks.woken.get(file, now).is_none() {
+                    locks.woken.insert(file, request.session, now);
+                }
+            }
+            Ok(response)
+        }
+    }
+}
+
+/// Waits for conflicting locks until `until`, and for the return of a delegation for [`POLL_TIMEOUT`].
+async fn wait_until_free(
+    request: &QueryLockRequest,
+    until: Duration,
+    leader: &Leader,
+) -> Result<LockResponse> {
+    let (began, mut recalled) = (leader.now(), false);
+    // A mount tests its own locks itself. It waits for them here only for the sake of deadlock detection.
+    let counts = |session| request.query() == LockQuery::Wait || session != request.session;
+    loop {
+        let changed = leader.locks.stripe(request.object_id).notified();
+        let (response, until) = match blockers(*request, leader).await? {
+            Blockers::Delegate(session) if counts(session) => {
+                if !std::mem::replace(&mut recalled, true) {
+                    leader.locks.note_recall(request.bucket_id, session, began);
+                    leader.leases.recall_locks(session, request.bucket_id);
+                }
+                (reply(LockOutcome::Delegated), began + POLL_TIMEOUT)
+            }
+            Blockers::Delegate(_) => return Ok(reply(LockOutcome::Granted)),
+            Blockers::Locks(held) => match held.into_iter().find(|lock| counts(lock.session)) {
+                Some(lock) => {
+                    if request.query() == LockQuery::Wait {
+                        let (file, waiter) = (request.object_id, request.session);
+                        let wait = Wait {
+                            file,
+                            waiter,
+                            holder: lock.session,
+                            lock_pid: Some(lock.pid),
+                        };
+                        leader.waits.note(wait, leader.now());
+                    }
+                    (conflict(lock), until)
+                }
+                None => return Ok(reply(LockOutcome::Granted)),
+            },
+        };
+        let left = until.saturating_sub(leader.now());
+        if left.is_zero() {
+            return Ok(response);
+        }
+        tokio::select! {
+            () = changed => {}
+            () = leader.clock.sleep(left) => {}
+        }
+    }
+}
+
+enum Blockers {
+    /// Only this session knows the locks of the bucket.
+    Delegate(u64),
+    /// The conflicting locks.
+    Locks(Vec<FileLock>),
+}
+
+fn wanted(request: &QueryLockRequest) -> FileLock {
+    FileLock {
+        session: request.session,
+        ..request.lock.unwrap_or_default()
+    }
+}
+
+async fn blockers(request: QueryLockRequest, leader: &Leader) -> Result<Blockers> {
+    let wanted = wanted(&request);
+    leader
+        .read_cached(
+            move |rows| match bucket_locks(rows, request.bucket_id)?.delegate {
+                0 => {
+                    let mut locks = file_locks(rows, request.bucket_id, request.object_id)?;
+                    locks.retain(|lock| lock.conflicts_with(&wanted));
+                    Ok(Blockers::Locks(locks))
+                }
+                session => Ok(Blockers::Delegate(session)),
+            },
+        )
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_delegate_that_ignores_recalls_for_the_whole_limit_is_overdue() {
+        let locks = Locks::default();
+        for now in (0..RECALL_LIMIT.as_secs()).map(Duration::from_secs) {
+            locks.note_recall(1, 11, now);
+            locks.note_recall(2, 12, now);
+            assert!(locks.take_overdue(now).is_empty());
+        }
+        locks.note_return(1, 12, RECALL_LIMIT);
+        locks.note_return(2, 12, RECALL_LIMIT);
+        assert_eq!(locks.take_overdue(RECALL_LIMIT), [11]);
+        assert!(locks.take_overdue(RECALL_LIMIT).is_empty());
+    }
+}

@@ -1,0 +1,60 @@
+//! Checksum: compares all OMs by the checksums of their tables at one log index.
+
+use std::time::Duration;
+
+use ozone_proto::om::{ChecksumRequest, ChecksumResponse, ReplicaChecksum, Status, TableChecksum};
+use ozone_raft::{Comparison, MemberRole};
+
+use crate::error::{OmError, Result};
+use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
+use crate::request::runner::Runner;
+
+/// Longest wait of one request for the scan. Well below the client's timeout for one attempt.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Operation for ChecksumRequest {
+    type Reply = ChecksumResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Background
+    }
+}
+
+impl LeaderOperation for ChecksumRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let leader = &runner.leader;
+        let group = leader.group.clone();
+        let comparison = leader
+            .comparisons
+            .get_or_start(self.scan_id, async move { group.compare_replicas().await });
+        tokio::select! {
+            comparison = comparison => comparison.map(reply).map_err(|why| OmError::refused(Status::RatisError, why)),
+            () = leader.clock.sleep(POLL_TIMEOUT) => Ok(ChecksumResponse::default()),
+        }
+    }
+}
+
+fn reply(comparison: Comparison) -> ChecksumResponse {
+    let table =
+        |ozone_raft::TableChecksum { name, rows, crc32c }| TableChecksum { name, rows, crc32c };
+    let replicas = comparison
+        .replicas
+        .into_iter()
+        .map(|(member, tables)| ReplicaChecksum {
+            leader: member.role == MemberRole::Leader,
+            corruption: comparison.corrupt.get(&member.id).cloned(),
+            node_id: member.info.name,
+            tables: tables.into_iter().flatten().map(table).collect(),
+        });
+    ChecksumResponse {
+        done: true,
+        applied_index: comparison.index,
+        replicas: replicas.collect(),
+    }
+}

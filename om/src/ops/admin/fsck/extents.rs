@@ -1,0 +1,349 @@
+//! Lists the extents below a path. For each bucket: its names, orphans and uploads, and then the names of each snapshot.
+//!
+//! Names are visited in table order, which the rename of a directory does not change. The rename of a file may move it
+//! behind the cursor, so a second sweep lists the files that have changed since the first page.
+
+use ozone_proto::fsck::{ExtentCursor, ExtentPage, ListExtents, PartialFile, Scope, Stage};
+use ozone_proto::namespace::{
+    BucketRow, DirRef, InodeKind, InodeRow, MultipartRow, OrphanRow, PartRow,
+};
+
+use super::page::Page;
+use super::scope;
+use crate::error::{OmError, Result};
+use crate::state::{limits, namespace, snapshots};
+use crate::store::checkpoints::Checkpoints;
+use crate::store::rows::{Row, Rows, decode};
+use crate::tables::{self, Table};
+
+/// Returns the next page. It may be empty although more follow.
+pub(crate) fn list(
+    request: ListExtents,
+    live: &impl Rows,
+    checkpoints: &Checkpoints,
+) -> Result<ExtentPage> {
+    let last = live.get_raw(tables::TRANSACTION_INFO, tables::LAST_COMMAND_KEY)?;
+    let [index] = last
+        .as_deref()
+        .and_then(tables::parse_number_key)
+        .unwrap_or([0]);
+    let at = match request.cursor {
+        Some(cursor) => cursor,
+        None => ExtentCursor {
+            scope: Some(scope::resolve(&request.path, live, checkpoints)?),
+            started: index,
+            ..ExtentCursor::default()
+        },
+    };
+    let mut walk = Walk {
+        scope: at.scope.clone().unwrap_or_default(),
+        at,
+        page: Page::new(live, request.limit),
+    };
+    let mut more = true;
+    while more && !walk.page.is_full() {
+        if walk.at.stage() == Stage::NextBucket {
+            more = walk.next_bucket(live)? || walk.begin_second_sweep(index);
+        } else if let Err(error) = walk.visit_bucket(live, checkpoints) {
+            if !request.skip_faults {
+                return Err(error);
+            }
+            walk.skip_tree(&error);
+        }
+        walk.page.charge(1);
+    }
+    Ok(ExtentPage {
+        files: walk.page.into_files(),
+        next: more.then_some(walk.at),
+    })
+}
+
+struct Walk<'a> {
+    scope: Scope,
+    at: ExtentCursor,
+    page: Page<'a>,
+}
+
+/// The live tree of a bucket, or one of its snapshots.
+struct Tree<'a> {
+    rows: &'a dyn Rows,
+    root: DirRef,
+    path: String,
+    /// The id and the path of the directory that was visited last.
+    directory: Option<(u64, String)>,
+}
+
+impl Walk<'_> {
+    fn enter(&mut self, stage: Stage) {
+        self.at.set_stage(stage);
+        self.at.after.clear();
+        self.at.partial = None;
+    }
+
+    fn skip_tree(&mut self, error: &OmError) {
+        let mut path = String::from_utf8_lossy(&self.at.bucket).into_owned();
+        if self.at.snapshot != 0 {
+            path = format!("{path}/{}/#{}", snapshots::DIRECTORY, self.at.snapshot);
+        }
+        self.page.add_fault(
+            path,
+            format!("its remaining files are not checked: {error}"),
+        );
+        self.enter(match self.at.stage() {
+            Stage::NextSnapshot => Stage::NextBucket,
+            _ => Stage::NextSnapshot,
+        });
+    }
+
+    /// Returns false after the last bucket.
+    fn next_bucket(&mut self, live: &impl Rows) -> Result<bool> {
+        let wanted = &self.scope.buckets[..];
+        let next = live
+            .scan(tables::BUCKET, wanted, Some(&self.at.bucket), 1)?
+            .pop();
+        let Some((key, _)) = next.filter(|(key, _)| wanted.ends_with(b"/") || key == wanted) else {
+            return Ok(false);
+        };
+        self.at.bucket = key.into();
+        self.at.snapshot = self.scope.snapshot();
+        self.enter(match self.at.snapshot {
+            snapshots::LIST => Stage::NextSnapshot,
+            _ => Stage::Names,
+        });
+        Ok(true)
+    }
+
+    /// Returns false if none is needed.
+    fn begin_second_sweep(&mut self, index: u64) -> bool {
+        self.at.bucket.clear();
+        let is_done = std::mem::replace(&mut self.at.second_sweep, true);
+        !is_done && index != self.at.started && self.scope.snapshot() == 0
+    }
+
+    /// Skips a bucket or a snapshot that was deleted meanwhile.
+    fn visit_bucket(&mut self, live: &impl Rows, checkpoints: &Checkpoints) -> Result<()> {
+        let bucket: Option<BucketRow> = live.get(tables::BUCKET, &self.at.bucket)?;
+        let Some(bucket) = bucket.filter(|row| !namespace::is_link(row)) else {
+            self.enter(Stage::NextBucket);
+            return Ok(());
+        };
+        let tree = Tree {
+            rows: live,
+            root: namespace::bucket_root(&bucket),
+            path: format!("/{}/{}", bucket.volume, bucket.name),
+            directory: None,
+        };
+        if self.at.stage() == Stage::NextSnapshot {
+            return self.next_snapshot(live, tree.root.bucket_id);
+        }
+        if self.at.snapshot == 0 {
+            return self.visit_tree(tree);
+        }
+        match snapshots::at(live, tree.root.bucket_id, self.at.snapshot) {
+            Ok(row) => self.visit_tree(Tree {
+                rows: &checkpoints.open(&row)?,
+                path: format!("{}/{}/{}", tree.path, snapshots::DIRECTORY, row.name),
+                ..tree
+            }),
+            Err(error) if error.is_refusal() => self.next_snapshot(live, tree.root.bucket_id),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn next_snapshot(&mut self, live: &impl Rows, bucket: u64) -> Result<()> {
+        let wants_all = matches!(self.scope.snapshot, None | Some(snapshots::LIST));
+        let before = match self.at.snapshot {
+            0 | snapshots::LIST => self.at.started.saturating_add(1),
+            index => index,
+        };
+        match snapshots::newest_before(live, bucket, before)? {
+            Some(index) if wants_all && !self.at.second_sweep => {
+                self.at.snapshot = index;
+                self.enter(Stage::Names);
+            }
+            _ => self.enter(Stage::NextBucket),
+        }
+        Ok(())
+    }
+
+    fn visit_tree(&mut self, mut tree: Tree<'_>) -> Result<()> {
+        let after_names = if self.at.snapshot == 0 && self.scope.snapshot.is_none() {
+            Stage::Orphans
+        } else {
+            Stage::NextSnapshot
+        };
+        while !self.page.is_full() {
+            self.page.charge(1);
+            if let Some(rest) = self.at.partial.take() {
+                let row = InodeRow {
+                    extents_in_table: true,
+                    ..InodeRow::default()
+                };
+                let file = (tree.root.bucket_id, &row);
+                self.at.partial = self.page.add(&tree.rows, file, rest, true)?;
+                continue;
+            }
+            let (more, then) = match self.at.stage() {
+                Stage::Names if tree.root.is_object_store() => (self.next_key(&tree)?, after_names),
+                Stage::Names => (self.next_file(&mut tree)?, after_names),
+                Stage::Orphans => (self.next_orphan(&tree)?, Stage::Uploads),
+                Stage::Uploads => (self.next_part(&tree)?, Stage::NextSnapshot),
+                Stage::NextSnapshot | Stage::NextBucket => break,
+            };
+            if !more {
+                self.enter(then);
+            }
+        }
+        Ok(())
+    }
+
+    fn next_row(&mut self, tree: &Tree<'_>, table: Table, prefix: &[u8]) -> Result<Option<Row>> {
+        let row = tree
+            .rows
+            .scan(table, prefix, Some(&self.at.after), 1)?
+            .pop();
+        Ok(row.inspect(|(key, _)| self.at.after = key.clone().into()))
+    }
+
+    fn next_key(&mut self, tree: &Tree<'_>) -> Result<bool> {
+        let prefix = [&self.at.bucket[..], b"/", &self.scope.name].concat();
+        let Some((key, value)) = self.next_row(tree, tables::KEY, &prefix)? else {
+            return Ok(false);
+        };
+        if self.scope.name.is_empty() || matches!(key.get(prefix.len()), None | Some(b'/')) {
+            let below = String::from_utf8_lossy(&key[self.at.bucket.len()..]);
+            let path = format!("{}{below}", tree.path);
+            self.add(tree, path, &decode(tables::KEY, &value)?)?;
+        }
+        Ok(true)
+    }
+
+    fn next_file(&mut self, tree: &mut Tree<'_>) -> Result<bool> {
+        let (volume, bucket) = (tree.root.volume_id, tree.root.bucket_id);
+        let wants_one = !self.scope.name.is_empty();
+        let prefix = if wants_one {
+            tables::child_key(volume, bucket, self.scope.directory, &self.scope.name)
+        } else {
+            tables::inodes_prefix(volume, bucket)
+        };
+        let row = self.next_row(tree, tables::FILE, &prefix)?;
+        let Some((key, value)) = row.filter(|(key, _)| !wants_one || *key == prefix) else {
+            return Ok(false);
+        };
+        let entry = tables::parse_child_key(&key)
+            .ok_or_else(|| OmError::Storage("fileTable: bad key".into()))?;
+        if tree
+            .directory
+            .as_ref()
+            .is_none_or(|(id, _)| *id != entry.parent)
+        {
+            let path = self.directory_path(tree, entry.parent)?;
+            tree.directory = path.map(|path| (entry.parent, path));
+        }
+        let Some((_, above)) = &tree.directory else {
+            // Skips the directory: `0` is the byte after the slash that ends its id.
+            let id = tables::id_key(volume, bucket, entry.parent);
+            self.at.after = [&id[..], b"0"].concat().into();
+            return Ok(true);
+        };
+        let path = format!("{above}/{}", String::from_utf8_lossy(entry.name));
+        let inode = decode(tables::FILE, &value)
+            .and_then(|row| namespace::follow(&tree.rows, volume, bucket, tables::FILE, key, row));
+        match inode {
+            Ok(inode) => self.add(tree, path, &inode.row)?,
+            Err(error) => self.page.add_fault(path, error.message()),
+        }
+        Ok(true)
+    }
+
+    /// Returns `None` for a directory outside the scope, or below a deleted one.
+    fn directory_path(&mut self, tree: &Tree<'_>, mut id: u64) -> Result<Option<String>> {
+        let (volume, bucket) = (tree.root.volume_id, tree.root.bucket_id);
+        let (mut names, mut is_inside) = (Vec::new(), self.scope.directory == 0);
+        loop {
+            is_inside |= id == self.scope.directory;
+            if id == bucket {
+                break;
+            }
+            if names.len() > limits::MAX_DEPTH {
+                // Renames can nest directories deeper than any path reaches.
+                names.push(format!("#{id}"));
+                is_inside = true;
+                break;
+            }
+            self.page.charge(1);
+            let Some(row) = namespace::directory_location(&tree.rows, volume, bucket, id)? else {
+                return Ok(None);
+            };
+            names.push(String::from_utf8_lossy(&row.name).into_owned());
+            id = row.parent_id;
+        }
+        names.push(tree.path.clone());
+        names.reverse();
+        Ok(is_inside.then(|| names.join("/")))
+    }
+
+    fn next_orphan(&mut self, tree: &Tree<'_>) -> Result<bool> {
+        let prefix = tables::inodes_prefix(tree.root.volume_id, tree.root.bucket_id);
+        let Some((_, value)) = self.next_row(tree, tables::ORPHAN, &prefix)? else {
+            return Ok(false);
+        };
+        let orphan: OrphanRow = decode(tables::ORPHAN, &value)?;
+        let mut row = orphan.inode.unwrap_or_default();
+        row.update_id = row.update_id.max(orphan.death);
+        let path = format!("{}/#{} (unlinked and open)", tree.path, row.object_id);
+        self.add(tree, path, &row)?;
+        Ok(true)
+    }
+
+    /// The cursor passes an upload only after its last part.
+    fn next_part(&mut self, tree: &Tree<'_>) -> Result<bool> {
+        let prefix = [&self.at.bucket[..], b"/"].concat();
+        let after = Some(&self.at.after[..]);
+        let Some((key, value)) = tree
+            .rows
+            .scan(tables::MULTIPART_INFO, &prefix, after, 1)?
+            .pop()
+        else {
+            return Ok(false);
+        };
+        let upload: MultipartRow = decode(tables::MULTIPART_INFO, &value)?;
+        let prefix = tables::parts_prefix(&upload.upload_id);
+        let after = std::mem::take(&mut self.at.after_part);
+        let after = Some(&after[..]).filter(|after| after.starts_with(&prefix));
+        match tree
+            .rows
+            .scan(tables::MULTIPART_PARTS, &prefix, after, 1)?
+            .pop()
+        {
+            Some((key, value)) => {
+                self.at.after_part = key.into();
+                let part: PartRow = decode(tables::MULTIPART_PARTS, &value)?;
+                let path = format!(
+                    "{}/{} (part {} of upload {})",
+                    tree.path, upload.key_name, part.number, upload.upload_id
+                );
+                self.add(tree, path, &part.inode.unwrap_or_default())?;
+            }
+            None => self.at.after = key.into(),
+        }
+        Ok(true)
+    }
+
+    fn add(&mut self, tree: &Tree<'_>, path: String, row: &InodeRow) -> Result<()> {
+        let repeated = self.at.second_sweep;
+        if namespace::kind(row) != InodeKind::File || (repeated && row.update_id <= self.at.started)
+        {
+            return Ok(());
+        }
+        let whole = PartialFile {
+            path,
+            object: row.object_id,
+            from: 0,
+            to: row.size,
+        };
+        let file = (tree.root.bucket_id, row);
+        self.at.partial = self.page.add(&tree.rows, file, whole, repeated)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! Fsck: the OM's answers to `ozone admin fsck` (docs/adr/0020). Each is bounded and leaves no state in the OM.
+
+pub(crate) mod blocks;
+pub(crate) mod extents;
+mod page;
+mod scope;
+
+use ozone_proto::fsck::fsck_request::Query;
+use ozone_proto::fsck::{FsckRequest, FsckResponse, MAX_ITEMS};
+
+use crate::error::{Result, refuse};
+use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
+use crate::replica::Replica;
+use crate::request::runner::Runner;
+use crate::store::rows::Rows;
+
+/// The local id in a token for a whole container.
+const WHOLE_CONTAINER: u64 = 0;
+
+impl Operation for FsckRequest {
+    type Reply = FsckResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    /// Names no bucket, so that mounts keep their delegations.
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for FsckRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let query = self.query.clone().ok_or_else(refuse::not_supported)?;
+        let leader = runner.leader.clone();
+        runner
+            .leader
+            .read(move |store| answer(query, &store.view(), &leader))
+            .await
+    }
+}
+
+fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckResponse> {
+    let mut reply = FsckResponse {
+        cluster_id: replica.blocks.cluster_id().to_owned(),
+        ..FsckResponse::default()
+    };
+    match query {
+        Query::Extents(list) => {
+            reply.extents = Some(extents::list(list, rows, &replica.state.checkpoints)?);
+        }
+        Query::Referenced(list) => reply.referenced = Some(blocks::referenced(rows, &list)?),
+        Query::Freed(list) => reply.freed = Some(blocks::freed(rows, &list.after)?),
+        Query::Uses(list) => {
+            for block in bounded(list.blocks)? {
+                reply.push_uses(blocks::use_of(rows, block)?);
+            }
+        }
+        Query::File(block) => reply.file = blocks::live_file(rows, block)?,
+        Query::Tokens(list) => {
+            let sign = |id| replica.blocks.tokens.read(id, WHOLE_CONTAINER, Vec::new());
+            let tokens = bounded(list.containers)?.into_iter().map(sign);
+            reply.tokens = tokens.collect::<Result<_>>()?;
+        }
+    }
+    Ok(reply)
+}
+
+pub(super) fn bounded<T>(ids: Vec<T>) -> Result<Vec<T>> {
+    if ids.len() > MAX_ITEMS {
+        let message = format!("a query with {} ids: the limit is {MAX_ITEMS}", ids.len());
+        return Err(refuse::invalid(message));
+    }
+    Ok(ids)
+}

@@ -1,0 +1,115 @@
+//! One page of extents, with the budget that bounds its cost and its size.
+
+use ozone_proto::fsck::{Block, BlockExtent, FileExtents, MAX_ITEMS, PartialFile};
+use ozone_proto::namespace::{Extent, InodeRow, extent::Source};
+
+use crate::error::Result;
+use crate::state::content::{extents, file_map};
+use crate::state::namespace::file_id::FileId;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Bytes of a path that cost as much as a row.
+const PATH_BYTES: usize = 1024;
+
+pub(super) struct Page<'a> {
+    /// Holds the block references of snapshots too.
+    live: &'a dyn Rows,
+    budget: usize,
+    files: Vec<FileExtents>,
+}
+
+impl<'a> Page<'a> {
+    pub(super) fn new(live: &'a dyn Rows, limit: u32) -> Self {
+        Self {
+            live,
+            budget: (limit as usize).clamp(1, MAX_ITEMS),
+            files: Vec::new(),
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.budget == 0
+    }
+
+    pub(super) fn charge(&mut self, rows: usize) {
+        self.budget = self.budget.saturating_sub(rows);
+    }
+
+    pub(super) fn into_files(self) -> Vec<FileExtents> {
+        self.files
+    }
+
+    /// Adds a range of a file in `tree`. Returns the rest if it does not fit, which happens only to maps in
+    /// `extentTable`. The page contains neither inline data nor the secrets of GDPR buckets.
+    pub(super) fn add(
+        &mut self,
+        tree: &impl Rows,
+        (bucket, row): (u64, &InodeRow),
+        range: PartialFile,
+        repeated: bool,
+    ) -> Result<Option<PartialFile>> {
+        let file = FileId {
+            bucket,
+            object: range.object,
+        };
+        let limit = self.budget.max(row.extents.len()).max(1);
+        let (extents, more) = file_map::read(tree, file, row, range.from, range.to, limit)?;
+        self.charge(extents.len() + range.path.len() / PATH_BYTES);
+        let mut listed = FileExtents {
+            path: range.path.clone(),
+            repeated,
+            ..FileExtents::default()
+        };
+        for extent in &extents {
+            self.add_extent(tree, file, extent, &mut listed)?;
+        }
+        self.files.push(listed);
+        let rest = extents.last().filter(|_| more).map(extents::end);
+        Ok(rest.map(|from| PartialFile { from, ..range }))
+    }
+
+    /// Adds a file whose extents cannot be found.
+    pub(super) fn add_fault(&mut self, path: String, fault: String) {
+        self.charge(path.len() / PATH_BYTES);
+        self.files.push(FileExtents {
+            path,
+            fault: Some(fault),
+            ..FileExtents::default()
+        });
+    }
+
+    fn add_extent(
+        &self,
+        tree: &impl Rows,
+        file: FileId,
+        extent: &Extent,
+        listed: &mut FileExtents,
+    ) -> Result<()> {
+        listed.bytes = listed.bytes.saturating_add(extent.length);
+        match &extent.source {
+            Some(Source::Block(source)) => {
+                let (container, local) = (source.container, source.local);
+                let block = Block { container, local };
+                let reference = tables::number_key(&[container, local, file.bucket, file.object]);
+                if !self.live.any(tables::BLOCK_REF, &reference)? {
+                    listed.fault = Some(format!("blockRefTable lacks the reference to {block}"));
+                }
+                listed.extents.push(BlockExtent {
+                    block: Some(block),
+                    end: source.offset.saturating_add(extent.length),
+                    bcsid: source.bcsid,
+                });
+            }
+            Some(Source::Inline(inline)) => {
+                listed.inline_extents += 1;
+                let length = extent.length as usize;
+                if let Err(error) = file_map::inline_bytes(tree, file, inline, length) {
+                    listed.fault = Some(error.message());
+                }
+            }
+            None => listed.fault = Some("an extent has no source".to_owned()),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,44 @@
+//! DeleteLeakedBlocks: hands blocks that `ozone admin fsck` has found leaked to SCM for deletion. Idempotent.
+
+use ozone_proto::fsck::{BlockUse, DeleteLeakedBlocksRequest, DeleteLeakedBlocksResponse};
+
+use super::fsck::bounded;
+use crate::error::{Result, refuse};
+use crate::ops::admin::fsck::blocks::use_of;
+use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
+use crate::request::runner::Runner;
+
+impl Operation for DeleteLeakedBlocksRequest {
+    type Reply = DeleteLeakedBlocksResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for DeleteLeakedBlocksRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let blocks = bounded(self.blocks.clone())?;
+        // No commit can refer to a stored block again once it is unused.
+        let unused = runner.leader.read(move |store| {
+            let (rows, mut unused) = (store.view(), Vec::new());
+            for block in blocks {
+                if use_of(&rows, block)? != BlockUse::None {
+                    return Err(refuse::invalid(format!("block {block} is in use")));
+                }
+                unused.push([block.container, block.local]);
+            }
+            Ok(unused)
+        });
+        let unused = unused.await?;
+        runner.leader.blocks.delete(&unused).await?;
+        tracing::info!(blocks = ?unused, "leaked blocks are queued for deletion");
+        Ok(DeleteLeakedBlocksResponse {})
+    }
+}

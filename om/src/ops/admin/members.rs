@@ -1,0 +1,131 @@
+//! ServiceList, TransferLeadership and RemoveOm: the OMs of the service.
+
+use ozone_common::config::HostPort;
+use ozone_proto::hdds::NodeType;
+use ozone_proto::om::{
+    OmRoleInfo, RemoveOmRequest, RemoveOmResponse, ServiceInfo, ServiceListRequest,
+    ServiceListResponse, ServicePort, TransferLeadershipRequest, TransferLeadershipResponse,
+    service_port,
+};
+use ozone_raft::{Member, RaftError};
+
+use crate::error::{OmError, Result, refuse};
+use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
+use crate::request::runner::Runner;
+
+impl Operation for ServiceListRequest {
+    type Reply = ServiceListResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for ServiceListRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let members = runner.leader.group.members();
+        Ok(ServiceListResponse {
+            service_info: members.into_iter().filter_map(service_info).collect(),
+            ..Default::default()
+        })
+    }
+}
+
+fn service_info(member: Member) -> Option<ServiceInfo> {
+    let address = HostPort::parse_with(&member.info.client_address, 0).ok()?;
+    Some(ServiceInfo {
+        node_type: NodeType::Om.into(),
+        hostname: address.host,
+        service_ports: vec![ServicePort {
+            r#type: service_port::Type::Rpc.into(),
+            value: address.port.into(),
+        }],
+        om_role: Some(OmRoleInfo {
+            node_id: member.info.name,
+            server_role: member.role.as_str().to_owned(),
+        }),
+        om_version: Some(0),
+    })
+}
+
+impl Operation for TransferLeadershipRequest {
+    type Reply = TransferLeadershipResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for TransferLeadershipRequest {
+    /// Success ends the tenure, and with it this request. The client then repeats it at the new leader.
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let (group, name) = (&runner.leader.group, &self.new_leader_id);
+        let members = group.members();
+        let Some(member) = members.iter().find(|member| member.info.name == *name) else {
+            let names: Vec<_> = members.iter().map(|member| &*member.info.name).collect();
+            return Err(refuse::invalid(format!(
+                "no OM has the node id {name:?}: choose one of {}",
+                names.join(", ")
+            )));
+        };
+        group
+            .transfer_leadership(member.id)
+            .await
+            .map_err(|error| refusal(error, member))?;
+        Ok(TransferLeadershipResponse {})
+    }
+}
+
+impl Operation for RemoveOmRequest {
+    type Reply = RemoveOmResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for RemoveOmRequest {
+    /// Succeeds if there is no such OM, because the request may be a retry.
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let group = &runner.leader.group;
+        for member in group
+            .members()
+            .iter()
+            .filter(|member| member.info.name == self.node_id)
+        {
+            group
+                .remove_member(member.id)
+                .await
+                .map_err(|error| refusal(error, member))?;
+        }
+        Ok(RemoveOmResponse {})
+    }
+}
+
+/// Makes an invalid change final, and names the member by its node id.
+fn refusal(error: RaftError, member: &Member) -> OmError {
+    match error {
+        RaftError::Members(why) => {
+            refuse::invalid(why.replace(&member.id.to_string(), &member.info.name))
+        }
+        other => other.into(),
+    }
+}

@@ -1,0 +1,8 @@
+//! Operations that inspect and maintain the OM service.
+
+pub(crate) mod checksum;
+pub(crate) mod fsck;
+pub(crate) mod leaked_blocks_delete;
+pub(crate) mod members;
+pub(crate) mod open_files_list;
+pub(crate) mod secret_key;

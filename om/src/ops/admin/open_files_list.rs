@@ -1,0 +1,185 @@
+//! ListOpenFiles: the keys that are not committed yet, and then the files that sessions have open.
+
+use ozone_proto::hdds::KeyValue;
+use ozone_proto::namespace::{InodeRow, LocateRequest, OpenKeyRow};
+use ozone_proto::om::{KeyInfo, ListOpenFilesRequest, ListOpenFilesResponse};
+
+use crate::error::{Result, refuse};
+use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Target, Visitor};
+use crate::request::runner::Runner;
+use crate::state::namespace::{self, locations};
+use crate::state::reads::key_info::{self, Names};
+use crate::state::reads::paths;
+use crate::store::rows::{Rows, decode};
+use crate::tables;
+
+/// Maximum number of entries in a reply.
+const PAGE: usize = 1000;
+/// Maximum number of open keys that a request counts, and of open files that it compares with the prefix.
+const MAX_VISITED: usize = 10_000;
+/// Marks a file whose content is visible while it is open, as after Ozone's `hsync`.
+const HSYNC_CLIENT_ID: &str = "hsyncClientId";
+
+/// An object id, and a session that has the object open. Its token is `object:session`.
+type Open = (u64, u64);
+
+impl Operation for ListOpenFilesRequest {
+    type Reply = ListOpenFilesResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    /// Recalls the delegation of the bucket in the prefix, under which a mount reports no opens.
+    fn targets(&self, visit: Visitor<'_>) {
+        let mut names = self.path().trim_start_matches('/').split('/');
+        if let (Some(volume), Some(bucket)) =
+            (names.next(), names.next().filter(|it| !it.is_empty()))
+        {
+            visit(Target::Bucket(volume, bucket));
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for ListOpenFilesRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let after = parse_open(self.token())?;
+        let (total, opens) = runner.leader.open_files.page(after, MAX_VISITED + 1);
+        let mut page = Page {
+            prefix: format!("/{}", self.path().trim_start_matches('/')),
+            limit: (self.count() as usize).clamp(1, PAGE),
+            reply: ListOpenFilesResponse::default(),
+        };
+        let token = self.token().to_owned();
+        let read = runner.leader.read(move |rows| {
+            if after.is_none() {
+                page.add_keys(rows, &token)?;
+            }
+            page.add_files(rows, &opens)?;
+            let keys = rows.scan(tables::OPEN_KEY, &[], None, MAX_VISITED)?.len();
+            let has_more = page.reply.has_more();
+            Ok(ListOpenFilesResponse {
+                total_open_key_count: Some((keys + total) as u64),
+                continuation_token: page.reply.continuation_token.filter(|_| has_more),
+                ..page.reply
+            })
+        });
+        read.await
+    }
+}
+
+/// Returns `None` for the empty token, and for that of an open key, which is the key of its row.
+fn parse_open(token: &str) -> Result<Option<Open>> {
+    if token.is_empty() || token.starts_with('/') {
+        return Ok(None);
+    }
+    let open = token
+        .split_once(':')
+        .and_then(|(object, session)| object.parse().ok().zip(session.parse().ok()));
+    let invalid =
+        || refuse::invalid("invalid continuation token: use the one from the previous page");
+    open.map(Some).ok_or_else(invalid)
+}
+
+struct Page {
+    prefix: String,
+    limit: usize,
+    reply: ListOpenFilesResponse,
+}
+
+impl Page {
+    /// Returns false if the page is full.
+    fn add(&mut self, client: u64, info: KeyInfo) -> bool {
+        if self.reply.key_info.len() == self.limit {
+            self.reply.has_more = Some(true);
+            return false;
+        }
+        self.reply.client_id.push(client);
+        self.reply.key_info.push(info);
+        true
+    }
+
+    fn add_keys(&mut self, rows: &impl Rows, token: &str) -> Result<()> {
+        let after = Some(token.as_bytes()).filter(|token| *token >= self.prefix.as_bytes());
+        for (key, value) in rows.scan(
+            tables::OPEN_KEY,
+            self.prefix.as_bytes(),
+            after,
+            self.limit + 1,
+        )? {
+            let row: OpenKeyRow = decode(tables::OPEN_KEY, &value)?;
+            let token = String::from_utf8_lossy(&key).into_owned();
+            let path = token.rsplit_once('/').unwrap_or_default().0;
+            if self.add(row.client_id, describe(path, row.inode.unwrap_or_default())) {
+                self.reply.continuation_token = Some(token);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_files(&mut self, rows: &impl Rows, opens: &[Open]) -> Result<()> {
+        if self.reply.has_more() {
+            return Ok(());
+        }
+        for &(object, session) in opens.iter().take(MAX_VISITED) {
+            if let Some((path, row)) =
+                find(rows, object)?.filter(|(path, _)| path.starts_with(&self.prefix))
+            {
+                let mut info = describe(&path, row);
+                info.metadata.push(KeyValue {
+                    key: HSYNC_CLIENT_ID.to_owned(),
+                    value: Some(session.to_string()),
+                });
+                if !self.add(session, info) {
+                    return Ok(());
+                }
+            }
+            self.reply.continuation_token = Some(format!("{object}:{session}"));
+        }
+        self.reply.has_more = Some(opens.len() > MAX_VISITED);
+        Ok(())
+    }
+}
+
+/// Returns the path and the inode of an object, or `None` if it has no name.
+fn find(rows: &impl Rows, object_id: u64) -> Result<Option<(String, InodeRow)>> {
+    let found = locations::locate(&LocateRequest { object_id }, rows).and_then(|located| {
+        let inode = located.r#ref.unwrap_or_default();
+        let row = namespace::find(rows, &inode)?.row;
+        let above = inode.dir.and_then(|dir| paths::directory(rows, &dir));
+        Ok(above.map(|above| {
+            (
+                format!("{above}/{}", String::from_utf8_lossy(&inode.name)),
+                row,
+            )
+        }))
+    });
+    match found {
+        Err(error) if error.is_refusal() => Ok(None),
+        found => found,
+    }
+}
+
+/// Leaves out the locations, tags and metadata, which may be large.
+fn describe(path: &str, row: InodeRow) -> KeyInfo {
+    let mut parts = path.splitn(4, '/').skip(1);
+    let [volume, bucket, key] = [(); 3].map(|()| parts.next().unwrap_or_default());
+    KeyInfo {
+        key_location_list: Vec::new(),
+        metadata: Vec::new(),
+        tags: Vec::new(),
+        ..key_info::of(
+            Names {
+                volume,
+                bucket,
+                key,
+            },
+            row,
+            None,
+        )
+    }
+}

@@ -1,0 +1,42 @@
+//! RefetchSecretKey: the leader fetches the keys for block tokens from SCM now.
+
+use ozone_proto::hdds;
+use ozone_proto::om::{RefetchSecretKeyRequest, RefetchSecretKeyResponse, Status};
+
+use crate::error::{OmError, Result};
+use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
+use crate::request::runner::Runner;
+
+impl Operation for RefetchSecretKeyRequest {
+    type Reply = RefetchSecretKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for RefetchSecretKeyRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let fetched = runner.leader.blocks.tokens.refresh().await;
+        let id = fetched.and_then(|id| id.ok_or_else(|| "it has no valid key yet".into()));
+        let id = id.map_err(|error| {
+            let message = format!(
+                "cannot fetch the secret key from SCM: {error}. See `ozone admin scm roles`"
+            );
+            OmError::refused(Status::InternalError, message)
+        })?;
+        let (high, low) = id.as_u64_pair();
+        Ok(RefetchSecretKeyResponse {
+            id: Some(hdds::Uuid {
+                most_sig_bits: high.cast_signed(),
+                least_sig_bits: low.cast_signed(),
+            }),
+        })
+    }
+}

@@ -1,0 +1,279 @@
+//! CreateBucket: a bucket, or a link to one.
+
+use ozone_common::names;
+use ozone_proto::bucket::{GDPR, OBJECT_STORE, gdpr_flag};
+use ozone_proto::namespace::{Accounting, BucketRow, InodeKind, InodeRow, Replication, VolumeRow};
+use ozone_proto::om::{
+    BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, OzoneAclInfo, Status,
+};
+
+use crate::access::new_objects;
+use crate::access::privileged_attributes::Owner;
+use crate::error::{OmError, Result};
+use crate::ops::operation::{
+    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::ops::volume::create::container_inode;
+use crate::state::apply::Apply;
+use crate::state::limits;
+use crate::state::namespace::{self, ROW_VERSION, Slot};
+use crate::state::usage::limits as quotas;
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::{
+    ACCESS_LAYOUT, ACL_LAYOUT, GDPR_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT,
+};
+use crate::tables;
+
+/// The properties of a new bucket.
+pub struct NewBucket {
+    pub name: String,
+    pub owner: String,
+    pub layout: BucketLayoutProto,
+    /// Whether its blocks are encrypted.
+    pub gdpr: bool,
+    /// `None` selects the cluster's default.
+    pub replication: Option<Replication>,
+    /// -1 for no quota.
+    pub quota_bytes: i64,
+    /// -1 for no quota.
+    pub quota_namespace: i64,
+}
+
+impl Operation for CreateBucketRequest {
+    type Reply = CreateBucketResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Create)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        let info = &self.bucket_info;
+        visit(Target::BucketMetadata(&info.volume_name, &info.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for CreateBucketRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut self.bucket_info.acls
+    }
+
+    fn since_layout(&self) -> u32 {
+        if self.bucket_info.exact_acl() {
+            return ACCESS_LAYOUT;
+        }
+        match self.bucket_info.metadata.contains(&gdpr_flag()) {
+            true => GDPR_LAYOUT,
+            false => new_objects::since_layout(&self.bucket_info.acls),
+        }
+    }
+
+    fn new_owner(&self) -> Option<&str> {
+        self.bucket_info.owner.as_deref()
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.check_name(self.bucket_info.owner.as_deref(), "buckets")
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(self.bucket_info.owner())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::GLOBAL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<CreateBucketResponse> {
+    let info = &request.bucket_info;
+    let volume = namespace::volume(apply, &info.volume_name)?;
+    let owner = info
+        .owner
+        .clone()
+        .unwrap_or_else(|| apply.command.caller.user.clone());
+    if !info.source_bucket().is_empty() || !info.source_volume().is_empty() {
+        let source = (info.source_volume(), info.source_bucket());
+        link(apply, volume, (&info.bucket_name, owner), source)?;
+        return Ok(CreateBucketResponse {});
+    }
+    let layout = info
+        .bucket_layout
+        .map_or(BucketLayoutProto::FileSystemOptimized, |_| {
+            info.bucket_layout()
+        });
+    let quota = |q: Option<i64>| q.filter(|q| *q > 0).unwrap_or(-1);
+    let new = NewBucket {
+        name: info.bucket_name.clone(),
+        owner,
+        layout,
+        gdpr: apply.command.layout >= GDPR_LAYOUT && info.metadata.contains(&gdpr_flag()),
+        replication: info
+            .default_replication_config
+            .as_ref()
+            .map(|r| Replication {
+                r#type: r.r#type,
+                factor: r.factor.unwrap_or_default(),
+            }),
+        quota_bytes: quota(info.quota_in_bytes),
+        quota_namespace: quota(info.quota_in_namespace),
+    };
+    let parent = volume.inode.clone().unwrap_or_default();
+    let mut row = create(apply, volume, new)?;
+    new_objects::init_container(apply, &mut row, &parent, &info.acls)?;
+    if info.exact_acl() {
+        new_objects::set_exact(apply, &mut row, &new_objects::entries(&info.acls))?;
+    }
+    let slot = Slot::Bucket {
+        volume: info.volume_name.clone(),
+        bucket: info.bucket_name.clone(),
+    };
+    apply.store_unchanged(&slot, row)?;
+    Ok(CreateBucketResponse {})
+}
+
+/// Creates a bucket and returns its inode.
+pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Result<InodeRow> {
+    // It is stored as a tree, and so serves keys and files, as in Ozone with ozone.om.enable.filesystem.paths.
+    if new.layout == BucketLayoutProto::Legacy && apply.command.layout < ACL_LAYOUT {
+        return Err(OmError::refused(
+            Status::NotSupportedOperation,
+            "an OM does not support the bucket layout LEGACY: upgrade it, or use FILE_SYSTEM_OPTIMIZED",
+        ));
+    }
+    new.replication
+        .as_ref()
+        .map_or(Ok(()), limits::check_replication)?;
+    check_name(apply, &volume, &new.name)?;
+    let mut row = container_inode(apply)?;
+    if new.layout == BucketLayoutProto::ObjectStore {
+        row.object_id |= OBJECT_STORE;
+    }
+    if new.gdpr {
+        row.object_id |= GDPR;
+    }
+    let volume_id = volume.inode.as_ref().map_or(0, |i| i.object_id);
+    let bucket = BucketRow {
+        version: ROW_VERSION,
+        inode: Some(row.clone()),
+        name: new.name,
+        volume: volume.name.clone(),
+        volume_id,
+        owner: new.owner,
+        layout: new.layout as u32,
+        quota_bytes: new.quota_bytes,
+        quota_namespace: new.quota_namespace,
+        used_bytes: 0,
+        used_namespace: 0,
+        replication: new.replication,
+        accounting: (apply.command.layout >= QUOTA_LAYOUT).then(|| Accounting {
+            counted: true,
+            owners_counted: apply.command.layout >= OWNER_LAYOUT,
+            links_counted: apply.command.layout >= ACCESS_LAYOUT,
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    insert(apply, volume.clone(), &bucket)?;
+    let unlimited =
+        "Bucket space quota in this volume should be set as volume space quota is already set.";
+    quotas::check_volume_space(apply, &volume, unlimited)?;
+    Ok(row)
+}
+
+/// Creates a bucket link. Its source need not exist yet.
+fn link(
+    apply: &mut Apply<'_>,
+    volume: VolumeRow,
+    (name, owner): (&str, String),
+    (source_volume, source_bucket): (&str, &str),
+) -> Result<()> {
+    names::validate_volume_name(source_volume, true)
+        .map_err(|e| OmError::refused(Status::InvalidVolumeName, e.to_string()))?;
+    names::validate_bucket_name(source_bucket, true)
+        .map_err(|e| OmError::refused(Status::InvalidBucketName, e.to_string()))?;
+    check_name(apply, &volume, name)?;
+    let target = format!("../{source_volume}/{source_bucket}");
+    // A mount shows the link as an ordinary symbolic link.
+    let row = InodeRow {
+        kind: InodeKind::Symlink.into(),
+        mode: 0o777,
+        nlink: 1,
+        size: target.len() as u64,
+        symlink_target: target.into(),
+        ..container_inode(apply)?
+    };
+    let bucket = BucketRow {
+        version: ROW_VERSION,
+        inode: Some(row),
+        name: name.to_owned(),
+        volume: volume.name.clone(),
+        volume_id: volume.inode.as_ref().map_or(0, |i| i.object_id),
+        owner,
+        layout: BucketLayoutProto::FileSystemOptimized as u32,
+        quota_bytes: -1,
+        quota_namespace: -1,
+        source_volume: source_volume.to_owned(),
+        source_bucket: source_bucket.to_owned(),
+        ..Default::default()
+    };
+    insert(apply, volume, &bucket)
+}
+
+/// Refuses a bucket name that is invalid or already in use.
+fn check_name(apply: &Apply<'_>, volume: &VolumeRow, name: &str) -> Result<()> {
+    names::validate_bucket_name(name, true)
+        .map_err(|e| OmError::refused(Status::InvalidBucketName, e.to_string()))?;
+    let key = tables::bucket_key(&volume.name, name);
+    match apply.get_raw(tables::BUCKET, &key)? {
+        None => Ok(()),
+        Some(_) => Err(OmError::refused(
+            Status::BucketAlreadyExists,
+            "Bucket already exist",
+        )),
+    }
+}
+
+/// Inserts a bucket or a link into its volume.
+fn insert(apply: &mut Apply<'_>, volume: VolumeRow, bucket: &BucketRow) -> Result<()> {
+    quotas::check_volume_names(apply, &volume)?;
+    apply.put_bucket(bucket);
+    apply.put_raw(
+        tables::BUCKET_ID,
+        &tables::bucket_id_key(bucket.volume_id, bucket.id()),
+        tables::bucket_key(&bucket.volume, &bucket.name),
+    );
+    let dir = namespace::inside_volume(bucket.volume_id);
+    namespace::locations::set(apply, bucket.id(), &dir, bucket.name.as_bytes());
+    apply.name_changed(&dir, bucket.name.as_bytes());
+    adjust_bucket_count(apply, volume, bucket, 1)
+}
+
+/// Adds `change` to the volume's bucket count. A bucket link is no directory, so it leaves `nlink` unchanged.
+pub fn adjust_bucket_count(
+    apply: &mut Apply<'_>,
+    mut volume: VolumeRow,
+    bucket: &BucketRow,
+    change: i32,
+) -> Result<()> {
+    volume.used_namespace = apply.adjust("bucket count", volume.used_namespace, change.into());
+    apply.put_volume(&volume);
+    let mut inode = volume.inode.unwrap_or_default();
+    if !namespace::is_link(bucket) {
+        apply.adjust_nlink(&mut inode, change);
+    }
+    inode.mtime_ns = apply.time_ns;
+    inode.ctime_ns = apply.time_ns;
+    apply.store(&Slot::Volume(volume.name), &inode)
+}

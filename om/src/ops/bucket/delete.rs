@@ -1,0 +1,142 @@
+//! DeleteBucket. Deleting a link does not affect its source.
+
+use ozone_proto::namespace::{BucketRow, DirRef};
+use ozone_proto::om::{DeleteBucketRequest, DeleteBucketResponse, Status};
+
+use super::create::adjust_bucket_count;
+use crate::error::{OmError, Result};
+use crate::ops::inode::unlink::detach_directory;
+use crate::ops::operation::{
+    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::namespace::{self, bucket_layout, implied};
+use crate::state::snapshots;
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::ACCESS_LAYOUT;
+use crate::tables;
+
+/// The most emptied directories that are deleted with their bucket.
+const MAX_EMPTIED: usize = 1000;
+
+impl Operation for DeleteBucketRequest {
+    type Reply = DeleteBucketResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Delete)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Bucket(&self.volume_name, &self.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for DeleteBucketRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::GLOBAL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+pub fn apply(request: &DeleteBucketRequest, apply: &mut Apply<'_>) -> Result<DeleteBucketResponse> {
+    let bucket = namespace::bucket_entry(apply, &request.volume_name, &request.bucket_name)?;
+    if apply.command.layout >= ACCESS_LAYOUT && !namespace::is_link(&bucket) {
+        remove_emptied(apply, &bucket)?;
+    }
+    delete(apply, &request.volume_name, &request.bucket_name)?;
+    Ok(DeleteBucketResponse {})
+}
+
+/// Removes the directories that have outlasted their keys only for their settings, if the bucket has nothing else.
+fn remove_emptied(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
+    let root = namespace::bucket_root(bucket);
+    let (volume_id, bucket_id) = (root.volume_id, root.bucket_id);
+    let (mut pending, mut emptied) = (vec![root], Vec::new());
+    while let Some(dir) = pending.pop() {
+        let children = bucket_layout::of(&dir).children(
+            &*apply,
+            &dir,
+            b"",
+            MAX_EMPTIED + 1 - emptied.len(),
+        )?;
+        if children.is_empty()
+            && dir != root
+            && let Some(location) =
+                namespace::directory_location(apply, volume_id, bucket_id, dir.parent_id)?
+            && !implied::has_settings(apply, &dir, &location)?
+        {
+            return Ok(());
+        }
+        for (name, child) in children {
+            if !implied::is_transient(&child.row) || emptied.len() == MAX_EMPTIED {
+                return Ok(());
+            }
+            let parent_id = child.row.object_id;
+            pending.push(DirRef { parent_id, ..root });
+            emptied.push((dir, name, parent_id));
+        }
+    }
+    for (dir, name, id) in emptied.into_iter().rev() {
+        detach_directory(apply, &dir, &name, volume_id, bucket_id, id)?;
+    }
+    Ok(())
+}
+
+/// Deletes an empty bucket, or a link regardless of its source's content.
+pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()> {
+    let bucket = namespace::bucket_entry(apply, volume_name, name)?;
+    if !namespace::is_link(&bucket) {
+        check_empty(apply, &bucket)?;
+    }
+    let id = bucket.id();
+    if bucket.has_rules {
+        apply.delete(tables::META, &tables::rules_key(id));
+    }
+    apply.delete(tables::BUCKET, &tables::bucket_key(volume_name, name));
+    apply.delete(
+        tables::BUCKET_ID,
+        &tables::bucket_id_key(bucket.volume_id, id),
+    );
+    let dir = namespace::inside_volume(bucket.volume_id);
+    namespace::locations::remove(apply, id, &dir);
+    apply.name_changed(&dir, name.as_bytes());
+    apply.inode_changed(id);
+    let volume = namespace::volume(apply, volume_name)?;
+    adjust_bucket_count(apply, volume, &bucket, -1)
+}
+
+/// Refuses a bucket that has entries, unfinished uploads or snapshots.
+fn check_empty(apply: &Apply<'_>, bucket: &BucketRow) -> Result<()> {
+    let (volume_name, name) = (&bucket.volume, &bucket.name);
+    if !namespace::is_empty(apply, &namespace::bucket_root(bucket))? {
+        return Err(OmError::refused(
+            Status::BucketNotEmpty,
+            format!("Bucket {name} is not empty"),
+        ));
+    }
+    if apply.any(
+        tables::MULTIPART_INFO,
+        &tables::multipart_prefix(volume_name, name),
+    )? {
+        let message = format!("Bucket {name} has multipart uploads that are not completed");
+        return Err(OmError::refused(Status::BucketNotEmpty, message));
+    }
+    if snapshots::any(apply, bucket.id())? {
+        return Err(OmError::refused(
+            Status::ContainsSnapshot,
+            format!("Bucket {name} can't be deleted when it has snapshots: delete them first"),
+        ));
+    }
+    Ok(())
+}

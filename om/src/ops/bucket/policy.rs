@@ -1,0 +1,131 @@
+//! SetBucketPolicy and GetBucketPolicy.
+
+use ozone_proto::om::{
+    GetBucketPolicyRequest, GetBucketPolicyResponse, SetBucketPolicyRequest,
+    SetBucketPolicyResponse, Status,
+};
+
+use crate::access::admins::ACL_KEY;
+use crate::access::{policy, policy_document, rules};
+use crate::error::{OmError, Result};
+use crate::ops::operation::{
+    Access, LeaseEffects, Operation, Prepare, ReadOperation, Right, RowBound, Space, Target,
+    Visitor, WriteOperation,
+};
+use crate::replica::Replica;
+use crate::state::apply::Apply;
+use crate::state::namespace;
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::ACL_LAYOUT;
+
+impl Operation for SetBucketPolicyRequest {
+    type Reply = SetBucketPolicyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        Some(if self.document.is_empty() {
+            "deletebucketpolicy"
+        } else {
+            "putbucketpolicy"
+        })
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Bucket(&self.volume_name, &self.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for SetBucketPolicyRequest {
+    fn space(&self) -> Space {
+        // Access must be revocable on a full disk.
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        ACL_LAYOUT
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let parse = || policy_document::parse(&self.document, Some(&self.bucket_name));
+        self.policy = (!self.document.is_empty()).then(parse).transpose()?;
+        let statements = self.policy.as_ref().map_or(&[][..], |it| &it.statements);
+        for statement in statements {
+            if statement.deny {
+                check_denial(&statement.users, ctx.leader).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let bucket = namespace::bucket(apply, &self.volume_name, &self.bucket_name)?;
+        let mut rules = rules::of(apply, &bucket)?;
+        (rules.policy, rules.policy_text) = (self.policy.clone(), self.document.clone());
+        rules::store(apply, bucket, rules)?;
+        Ok(SetBucketPolicyResponse {})
+    }
+}
+
+/// Refuses a Deny that would not bind the users that it names.
+async fn check_denial(users: &[String], replica: &Replica) -> Result<()> {
+    let refuse = |message: String| Err(OmError::refused(Status::MalformedPolicy, message));
+    if !replica.admins.enforces_acls {
+        return refuse(format!(
+            "a Deny would not be enforced: set {ACL_KEY} to true on the OMs"
+        ));
+    }
+    for user in users {
+        let account = replica.users.find(user).await?;
+        let groups = account.as_ref().map_or(&[][..], |it| &it.groups);
+        if replica.admins.is_admin_with(user, groups) {
+            return refuse(format!(
+                "a Deny does not bind the administrator {user}: give it a key with a session policy"
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl Operation for GetBucketPolicyRequest {
+    type Reply = GetBucketPolicyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        Some("getbucketpolicy")
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(&self.volume_name, &self.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl ReadOperation for GetBucketPolicyRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        let rules = rules::of(
+            rows,
+            &namespace::bucket(rows, &self.volume_name, &self.bucket_name)?,
+        )?;
+        Ok(GetBucketPolicyResponse {
+            is_public: rules.policy.as_ref().map(policy::is_public),
+            document: rules.policy.map(|_| rules.policy_text),
+        })
+    }
+}

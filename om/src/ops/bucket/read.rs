@@ -1,0 +1,70 @@
+//! InfoBucket and ListBuckets.
+
+use ozone_proto::om::{
+    InfoBucketRequest, InfoBucketResponse, ListBucketsRequest, ListBucketsResponse,
+};
+
+use crate::error::Result;
+use crate::ops::operation::{
+    Access, NeedVisitor, Operation, ReadOperation, Right, RowBound, Target, Visitor,
+};
+use crate::state::reads::listing;
+use crate::store::rows::Rows;
+
+impl Operation for InfoBucketRequest {
+    type Reply = InfoBucketResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Read)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Bucket(&self.volume_name, &self.bucket_name));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        match &self.key_to_write {
+            Some(key) => visit(
+                Right::Put,
+                Target::Key(&self.volume_name, &self.bucket_name, key),
+            ),
+            None => self.targets(&mut |bucket| visit(Right::Read, bucket)),
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+}
+
+impl ReadOperation for InfoBucketRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        listing::info_bucket(self, rows)
+    }
+}
+
+impl Operation for ListBucketsRequest {
+    type Reply = ListBucketsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::List)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketList(self));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for ListBucketsRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        listing::list_buckets(self, rows)
+    }
+}

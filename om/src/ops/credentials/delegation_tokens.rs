@@ -1,0 +1,218 @@
+//! GetDelegationToken, RenewDelegationToken and CancelDelegationToken (docs/security.md).
+//!
+//! A job authenticates with a certificate that names a token. The token's row decides whether that is still valid.
+
+use std::time::Duration;
+
+use ozone_common::config::{Config, ConfigError};
+use ozone_proto::namespace::{
+    CancelDelegationTokenRequest, DelegationToken, DelegationTokenResponse,
+    GetDelegationTokenRequest, RenewDelegationTokenRequest,
+};
+use ozone_proto::om::{OmRequest, Status};
+use ozone_security::identity::Subject;
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::operation::{Access, Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
+use crate::state::apply::Apply;
+use crate::state::limits;
+use crate::store::rows::{Rows, decode};
+use crate::store::storage_dirs::OWNER_LAYOUT;
+use crate::tables;
+
+/// Ended tokens that each new token removes.
+const ENDED_PER_TOKEN: usize = 8;
+/// The random bits of an id, below the hour of its creation. SCM signs any id for its caller, so a thief of short-lived
+/// credentials must not guess one.
+const RANDOM_BITS: u32 = 43;
+const HOUR_MS: u64 = 3_600_000;
+
+/// How long tokens last, in milliseconds.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Periods {
+    renewal_ms: i64,
+    lifetime_ms: i64,
+}
+
+impl Periods {
+    pub(crate) fn from_config(config: &Config) -> Result<Self, ConfigError> {
+        let millis = |period: Duration| i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
+        let period = |key| config.get_duration(key).map(millis);
+        Ok(Self {
+            renewal_ms: period("ozone.manager.delegation.token.renew-interval")?,
+            lifetime_ms: period("ozone.manager.delegation.token.max-lifetime")?,
+        })
+    }
+}
+
+fn refused(message: String) -> OmError {
+    OmError::refused(Status::PermissionDenied, message)
+}
+
+/// Returns a token that is neither cancelled nor expired.
+fn find(rows: &impl Rows, id: u64, now_ms: i64) -> Result<DelegationToken> {
+    let found: Option<DelegationToken> = rows.get(tables::META, &tables::token_key(id))?;
+    found.filter(|token| now_ms < token.expires_ms).ok_or_else(|| {
+        refused(format!(
+            "delegation token {id} has expired or was cancelled: get a new one with `ozone sh token get`"
+        ))
+    })
+}
+
+/// Refuses a request that comes with the certificate of an invalid token, or that would obtain credentials which
+/// outlast the token.
+pub(crate) async fn admit(leader: &Leader, holder: &Subject, request: &OmRequest) -> Result<()> {
+    let access = request.body.as_ref().map(Operation::access);
+    if let Some(Access::OwnCredentials | Access::SecretOwner(_) | Access::AllSecrets) = access {
+        let message = "Delegation tokens and S3 secrets are issued and renewed only with kerberos or a client \
+                       certificate, not with a delegation token: unset HADOOP_TOKEN_FILE_LOCATION";
+        return Err(refused(message.to_owned()));
+    }
+    let id = holder.token_id().unwrap_or_default();
+    let now_ms = leader.clock.wall_ms().cast_signed();
+    let read = || leader.read_cached(move |rows| find(rows, id, now_ms));
+    let token = match read().await {
+        Ok(token) => token,
+        // A newer leader may have issued or renewed it.
+        Err(_) => {
+            leader.tenure.read_barrier().await?;
+            read().await?
+        }
+    };
+    match token.owner == holder.id {
+        true => Ok(()),
+        false => Err(refused(format!(
+            "delegation token {id} is not that of {}",
+            holder.id
+        ))),
+    }
+}
+
+fn store(apply: &mut Apply<'_>, mut token: DelegationToken) -> DelegationTokenResponse {
+    token.expires_ms = apply
+        .time_ms()
+        .saturating_add(token.renewal_ms)
+        .min(token.max_ms);
+    apply.put(tables::META, &tables::token_key(token.id), &token);
+    DelegationTokenResponse { token: Some(token) }
+}
+
+macro_rules! token_operations {
+    ($($request:ty => $access:ident),*) => {$(
+        impl Operation for $request {
+            type Reply = DelegationTokenResponse;
+
+            fn access(&self) -> Access<'_> {
+                Access::$access
+            }
+
+            fn targets(&self, _visit: Visitor<'_>) {}
+
+            fn row_bound(&self) -> RowBound {
+                RowBound::Limited
+            }
+        }
+    )*};
+}
+
+token_operations!(
+    GetDelegationTokenRequest => OwnCredentials,
+    RenewDelegationTokenRequest => OwnCredentials,
+    CancelDelegationTokenRequest => Authenticated
+);
+
+impl WriteOperation for GetDelegationTokenRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn since_layout(&self) -> u32 {
+        OWNER_LAYOUT
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(&self.renewer)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let periods = ctx.leader.token_periods;
+        (self.renewal_ms, self.lifetime_ms) = (periods.renewal_ms, periods.lifetime_ms);
+        let hour = ctx.leader.clock.wall_ms() / HOUR_MS;
+        self.id = hour << RANDOM_BITS | ctx.leader.rng.u64() >> (u64::BITS - RANDOM_BITS);
+        Ok(())
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        for (key, row) in apply.scan(tables::META, tables::TOKEN_PREFIX, None, ENDED_PER_TOKEN)? {
+            if decode::<DelegationToken>(tables::META, &row)?.max_ms <= apply.time_ms() {
+                apply.delete(tables::META, &key);
+            }
+        }
+        if apply
+            .get_raw(tables::META, &tables::token_key(self.id))?
+            .is_some()
+        {
+            return Err(refuse::invalid(
+                "the new token's id is taken: repeat the command",
+            ));
+        }
+        let owner = apply.command.caller.user.clone();
+        let renewer = Some(&self.renewer).filter(|name| !name.is_empty());
+        let token = DelegationToken {
+            id: self.id,
+            renewer: renewer.unwrap_or(&owner).clone(),
+            owner,
+            issued_ms: apply.time_ms(),
+            max_ms: apply.time_ms().saturating_add(self.lifetime_ms),
+            renewal_ms: self.renewal_ms,
+            expires_ms: 0,
+        };
+        Ok(store(apply, token))
+    }
+}
+
+impl WriteOperation for RenewDelegationTokenRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        OWNER_LAYOUT
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let token = find(apply, self.id, apply.time_ms())?;
+        let user = &apply.command.caller.user;
+        if *user != token.renewer {
+            let (id, renewer) = (self.id, &token.renewer);
+            return Err(refused(format!(
+                "{user} tries to renew token {id} with non-matching renewer {renewer}"
+            )));
+        }
+        Ok(store(apply, token))
+    }
+}
+
+impl WriteOperation for CancelDelegationTokenRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        OWNER_LAYOUT
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let token = find(apply, self.id, apply.time_ms())?;
+        let caller = &apply.command.caller;
+        if caller.ordinary && caller.user != token.owner && caller.user != token.renewer {
+            let (user, id) = (&caller.user, self.id);
+            return Err(refused(format!(
+                "{user} is not authorized to cancel token {id}: only its owner, its renewer and administrators are"
+            )));
+        }
+        apply.delete(tables::META, &tables::token_key(self.id));
+        Ok(DelegationTokenResponse { token: Some(token) })
+    }
+}

@@ -1,0 +1,219 @@
+//! CreateS3Key, ListS3Keys and DeleteS3Key: the further keys of a user, and the temporary ones that AssumeRole issues.
+//! They are rows of the table of secrets. `metaTable` indexes the former by user, and the latter by their expiry.
+
+use ozone_proto::namespace::S3SecretRow;
+use ozone_proto::om::{
+    CreateS3KeyRequest, CreateS3KeyResponse, DeleteS3KeyRequest, DeleteS3KeyResponse,
+    ListS3KeysRequest, ListS3KeysResponse, S3Key,
+};
+
+use super::s3_secret::{check_id, find, not_found, random_hex};
+use crate::access::policy_document;
+use crate::error::{Result, refuse};
+use crate::ops::operation::{
+    Access, Operation, Prepare, ReadOperation, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::namespace::ROW_VERSION;
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::ACL_LAYOUT;
+use crate::tables::{self, S3_EXPIRY_PREFIX};
+
+/// Maximum number of further keys of one user.
+const MAX_KEYS: usize = 100;
+/// The lifetimes of a temporary key in seconds. AWS has the same maximum.
+const LIFETIMES: std::ops::RangeInclusive<u32> = 1..=12 * 3600;
+/// Expired keys that each new temporary key removes.
+const EXPIRED_PER_KEY: usize = 8;
+/// The prefixes of generated access ids, and the number of random bytes that follow in hexadecimal.
+const PERMANENT: &str = "OZAK";
+const TEMPORARY: &str = "OZTK";
+const ID_BYTES: usize = 10;
+
+/// Returns whether the access id is that of a further or temporary key, and not the name of a user.
+pub(crate) fn is_generated(access_id: &str) -> bool {
+    let mut digits = [PERMANENT, TEMPORARY]
+        .into_iter()
+        .filter_map(|prefix| access_id.strip_prefix(prefix));
+    digits.any(|digits| digits.len() == 2 * ID_BYTES)
+}
+
+impl Operation for CreateS3KeyRequest {
+    type Reply = CreateS3KeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::SecretOwner(&self.user)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.user));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for CreateS3KeyRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn since_layout(&self) -> u32 {
+        ACL_LAYOUT
+    }
+
+    fn validate(&self) -> Result<()> {
+        if self
+            .lifetime_seconds
+            .is_some_and(|seconds| !LIFETIMES.contains(&seconds))
+        {
+            return Err(refuse::invalid(format!(
+                "a temporary key lasts at most {} seconds",
+                LIFETIMES.end()
+            )));
+        }
+        check_id(&self.user)?;
+        self.parent.as_deref().map_or(Ok(()), check_id)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let (rng, is_temporary) = (&*ctx.leader.rng, self.lifetime_seconds.is_some());
+        let parse = |document: &String| policy_document::parse(document, None);
+        self.policy = self.document.take().as_ref().map(parse).transpose()?;
+        let kind = if is_temporary { TEMPORARY } else { PERMANENT };
+        self.key = Some(S3Key {
+            access_id: format!("{kind}{}", random_hex::<ID_BYTES>(rng).to_uppercase()),
+            secret: Some(random_hex::<32>(rng)),
+            session_token: is_temporary.then(|| random_hex::<32>(rng)),
+            ..Default::default()
+        });
+        Ok(())
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let mut key = self
+            .key
+            .clone()
+            .ok_or_else(|| refuse::invalid("the command contains no generated key"))?;
+        key.created_ms = Some(apply.time_ms());
+        key.expires_ms = self
+            .lifetime_seconds
+            .map(|seconds| key.created_ms().saturating_add(i64::from(seconds) * 1000));
+        let index = match key.expires_ms {
+            Some(expires_ms) => {
+                remove_expired(apply)?;
+                tables::s3_expiry_key(expires_ms, &key.access_id)
+            }
+            None if access_ids(apply, &self.user)?.len() >= MAX_KEYS => {
+                return Err(refuse::invalid(format!(
+                    "a user may have {MAX_KEYS} keys: delete one"
+                )));
+            }
+            None => tables::s3_user_key(&self.user, &key.access_id),
+        };
+        let row = S3SecretRow {
+            version: ROW_VERSION,
+            secret: key.secret().to_owned(),
+            user: self.user.clone(),
+            created_ms: key.created_ms(),
+            expires_ms: key.expires_ms(),
+            session_token: key.session_token().to_owned(),
+            parent: self.parent().to_owned(),
+            parent_secret: super::s3_secret::find(apply, self.parent())?
+                .unwrap_or_default()
+                .secret,
+            policy: self.policy.clone(),
+        };
+        apply.put(tables::S3_SECRET, key.access_id.as_bytes(), &row);
+        apply.put_raw(tables::META, &index, key.access_id.clone().into_bytes());
+        Ok(CreateS3KeyResponse { key })
+    }
+}
+
+fn remove_expired(apply: &mut Apply<'_>) -> Result<()> {
+    let now = tables::s3_expiry_key(apply.time_ms(), "");
+    let oldest = apply.scan(tables::META, S3_EXPIRY_PREFIX, None, EXPIRED_PER_KEY)?;
+    for (index, access_id) in oldest.into_iter().filter(|(index, _)| *index < now) {
+        apply.delete(tables::META, &index);
+        apply.delete(tables::S3_SECRET, &access_id);
+    }
+    Ok(())
+}
+
+fn access_ids(rows: &impl Rows, user: &str) -> Result<Vec<String>> {
+    let found = rows.scan(tables::META, &tables::s3_user_key(user, ""), None, MAX_KEYS)?;
+    Ok(found
+        .iter()
+        .map(|(_, id)| String::from_utf8_lossy(id).into_owned())
+        .collect())
+}
+
+impl Operation for ListS3KeysRequest {
+    type Reply = ListS3KeysResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::SecretOwner(&self.user)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.user));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for ListS3KeysRequest {
+    /// The first key is that of `getsecret`, whose access id is the user's name.
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        let mut keys = Vec::new();
+        for access_id in std::iter::once(self.user.clone()).chain(access_ids(rows, &self.user)?) {
+            keys.extend(find(rows, &access_id)?.map(|row| S3Key {
+                access_id,
+                created_ms: Some(row.created_ms).filter(|ms| *ms != 0),
+                ..Default::default()
+            }));
+        }
+        Ok(ListS3KeysResponse { keys })
+    }
+}
+
+impl Operation for DeleteS3KeyRequest {
+    type Reply = DeleteS3KeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::SecretOwner(&self.user)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.user));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for DeleteS3KeyRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        ACL_LAYOUT
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let id = &self.access_id;
+        if !find(apply, id)?
+            .is_some_and(|row| row.user == self.user || (row.user.is_empty() && *id == self.user))
+        {
+            return Err(not_found(id));
+        }
+        apply.delete(tables::S3_SECRET, id.as_bytes());
+        apply.delete(tables::META, &tables::s3_user_key(&self.user, id));
+        Ok(DeleteS3KeyResponse {})
+    }
+}

@@ -1,0 +1,266 @@
+//! S3 secrets, with which users sign requests. The leader generates a secret and stores it in the command, so that all
+//! replicas agree.
+
+use std::fmt::Write;
+
+use ozone_proto::namespace::S3SecretRow;
+use ozone_proto::om::{
+    GetS3SecretRequest, GetS3SecretResponse, LookupS3SecretRequest, LookupS3SecretResponse,
+    RevokeS3SecretRequest, RevokeS3SecretResponse, S3Secret, SetS3SecretRequest,
+    SetS3SecretResponse, Status,
+};
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::operation::{
+    Access, Operation, Prepare, ReadOperation, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::namespace::ROW_VERSION;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Minimum length of a secret in bytes.
+const MIN_SECRET_LEN: usize = 8;
+/// Maximum length of an access id or a secret in bytes.
+const MAX_LEN: usize = 1024;
+
+impl Operation for GetS3SecretRequest {
+    type Reply = GetS3SecretResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::SecretOwner(&self.kerberos_id)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.kerberos_id));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for GetS3SecretRequest {
+    fn space(&self) -> Space {
+        Space::takes_if(self.create_if_not_exist())
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        prepare(self, ctx.leader);
+        Ok(())
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        get(self, ctx)
+    }
+}
+
+impl Operation for SetS3SecretRequest {
+    type Reply = SetS3SecretResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::SecretOwner(&self.access_id)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.access_id));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for SetS3SecretRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        set(self, ctx)
+    }
+}
+
+impl Operation for RevokeS3SecretRequest {
+    type Reply = RevokeS3SecretResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::SecretOwner(&self.kerberos_id)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.kerberos_id));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for RevokeS3SecretRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        revoke(self, ctx)
+    }
+}
+
+impl Operation for LookupS3SecretRequest {
+    type Reply = LookupS3SecretResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::AllSecrets
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.access_id));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+}
+
+impl ReadOperation for LookupS3SecretRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        lookup(self, rows)
+    }
+}
+
+/// Runs on the leader: generates a secret, overwriting any value from the client.
+pub fn prepare(request: &mut GetS3SecretRequest, leader: &Leader) {
+    request.generated = Some(random_hex::<32>(&*leader.rng));
+}
+
+/// Returns `N` random bytes in hexadecimal.
+pub(super) fn random_hex<const N: usize>(rng: &dyn ozone_common::rng::Rng) -> String {
+    let mut bytes = [0; N];
+    rng.fill(&mut bytes);
+    bytes.iter().fold(String::new(), |mut hex, byte| {
+        // Writing to a string does not fail.
+        let _ = write!(hex, "{byte:02x}");
+        hex
+    })
+}
+
+/// Creates and returns a user's secret. An existing secret is never returned: that fails with
+/// `S3_SECRET_ALREADY_EXISTS`.
+pub fn get(request: &GetS3SecretRequest, apply: &mut Apply<'_>) -> Result<GetS3SecretResponse> {
+    let id = &request.kerberos_id;
+    check_id(id)?;
+    if find(apply, id)?.is_some() {
+        let message = format!("Secret for '{id}' already exists");
+        return Err(OmError::refused(Status::S3SecretAlreadyExists, message));
+    }
+    if !request.create_if_not_exist() {
+        return Err(not_found(id));
+    }
+    let secret = request.generated.clone();
+    let secret =
+        secret.ok_or_else(|| refuse::invalid("the command contains no generated secret"))?;
+    store(apply, id, &secret);
+    Ok(GetS3SecretResponse {
+        s3_secret: S3Secret {
+            kerberos_id: id.clone(),
+            aws_secret: secret,
+        },
+    })
+}
+
+/// Sets or replaces a secret.
+pub fn set(request: &SetS3SecretRequest, apply: &mut Apply<'_>) -> Result<SetS3SecretResponse> {
+    check_id(&request.access_id)?;
+    if request.secret_key.is_empty() {
+        return Err(refuse::invalid("secretKey cannot be null or empty."));
+    }
+    if !(MIN_SECRET_LEN..=MAX_LEN).contains(&request.secret_key.len()) {
+        let message = format!("Secret key length should be at least {MIN_SECRET_LEN} characters");
+        return Err(refuse::invalid(message));
+    }
+    store(apply, &request.access_id, &request.secret_key);
+    Ok(SetS3SecretResponse {
+        access_id: request.access_id.clone(),
+        secret_key: request.secret_key.clone(),
+    })
+}
+
+/// Deletes a secret. Fails with `S3_SECRET_NOT_FOUND`.
+pub fn revoke(
+    request: &RevokeS3SecretRequest,
+    apply: &mut Apply<'_>,
+) -> Result<RevokeS3SecretResponse> {
+    let id = &request.kerberos_id;
+    if find(apply, id)?.is_none() {
+        return Err(not_found(id));
+    }
+    apply.delete(tables::S3_SECRET, id.as_bytes());
+    Ok(RevokeS3SecretResponse {})
+}
+
+/// The secret of an access id, if it has one.
+pub fn lookup(request: &LookupS3SecretRequest, rows: &impl Rows) -> Result<LookupS3SecretResponse> {
+    let row = match find(rows, &request.access_id)? {
+        Some(row) if has_valid_parent(rows, &row)? => row,
+        _ => return Ok(LookupS3SecretResponse::default()),
+    };
+    Ok(LookupS3SecretResponse {
+        secret_key: Some(row.secret),
+        user: Some(row.user).filter(|user| !user.is_empty()),
+        expires_ms: Some(row.expires_ms).filter(|ms| *ms != 0),
+        session_token: Some(row.session_token).filter(|token| !token.is_empty()),
+        policy: row
+            .policy
+            .map(|policy| prost::Message::encode_to_vec(&policy).into()),
+    })
+}
+
+/// A temporary key needs the key that has obtained it, with the same secret and user. Earlier releases issued keys of
+/// `ann` to `ann@example.org`.
+fn has_valid_parent(rows: &impl Rows, key: &S3SecretRow) -> Result<bool> {
+    if key.parent.is_empty() {
+        return Ok(true);
+    }
+    Ok(find(rows, &key.parent)?.is_some_and(|parent| {
+        let user = if parent.user.is_empty() {
+            &key.parent
+        } else {
+            &parent.user
+        };
+        parent.secret == key.parent_secret && *user == key.user
+    }))
+}
+
+pub(super) fn find(rows: &impl Rows, id: &str) -> Result<Option<S3SecretRow>> {
+    rows.get(tables::S3_SECRET, id.as_bytes())
+}
+
+fn store(apply: &mut Apply<'_>, id: &str, secret: &str) {
+    let row = S3SecretRow {
+        version: ROW_VERSION,
+        secret: secret.to_owned(),
+        ..Default::default()
+    };
+    apply.put(tables::S3_SECRET, id.as_bytes(), &row);
+}
+
+pub(super) fn check_id(id: &str) -> Result<()> {
+    let fits = !id.is_empty() && id.len() <= MAX_LEN;
+    if fits && !id.contains(|c: char| c.is_control() || c == '/' || c == ' ') {
+        return Ok(());
+    }
+    Err(refuse::invalid(format!("{id:?} is not a valid access id")))
+}
+
+pub(super) fn not_found(id: &str) -> OmError {
+    OmError::refused(
+        Status::S3SecretNotFound,
+        format!("Secret for '{id}' doesn't exist"),
+    )
+}

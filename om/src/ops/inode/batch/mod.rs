@@ -1,0 +1,326 @@
+//! Batch: applies a mount's write-back queue as one command.
+//!
+//! Each part sees the effects of the earlier parts, and succeeds or fails independently: one name conflict does not
+//! lose the other files. After a refusal, the batch ends before the next part with a precondition, so that the mount can
+//! cancel it. Outcomes omit the parent directory, which saves a lookup for each part.
+
+mod precondition;
+
+use std::collections::HashSet;
+
+use ozone_proto::namespace::batch_part::Change as Part;
+use ozone_proto::namespace::{BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, Inode};
+use ozone_proto::om::Status;
+use prost::Message;
+
+use super::{commit, create, link, rename, set_attr, unlink};
+use crate::access::privileged_attributes::Owner;
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::leader::leases::Leasable;
+use crate::leader::write_delegation::Grantor;
+use crate::ops::inode::incremental_truncate::Steps;
+use crate::ops::operation::{
+    Access, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Visitor,
+    WriteOperation,
+};
+use crate::request::runner::Runner;
+use crate::state::apply::{Apply, BatchOverlay, CommandContext};
+use crate::state::namespace;
+use crate::state::reads::inode::without_map;
+
+/// Bytes of outcomes after which a batch ends. Each outcome has a whole inode, however small its part is.
+const MAX_REPLY: usize = 1 << 20;
+/// Extents and ancestor directories read, after which a batch ends. A small part can rewrite a large row of extents.
+const MAX_ITEMS_READ: usize = 100_000;
+/// The weight of a part's check of rights towards that limit.
+const CHECK_COST: usize = 500;
+/// Maximum number of parts. Each reads, writes and returns a whole inode, however small the part is.
+const MAX_PARTS: usize = 1000;
+
+impl Operation for BatchRequest {
+    type Reply = BatchResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Write)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        for part in &self.parts {
+            match &part.change {
+                Some(Part::Create(r)) => r.targets(visit),
+                Some(Part::SetAttr(r)) => r.targets(visit),
+                Some(Part::Commit(r)) => r.targets(visit),
+                Some(Part::Unlink(r)) => r.targets(visit),
+                Some(Part::Rename(r)) => r.targets(visit),
+                Some(Part::Link(r)) => r.targets(visit),
+                None => {}
+            }
+        }
+    }
+
+    /// Each part is checked when it is applied: it may depend on earlier ones.
+    fn needs(&self, _: NeedVisitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        let items = self.parts.iter().map(|part| match &part.change {
+            Some(Part::SetAttr(r)) => set_attr::item_count(r),
+            Some(Part::Commit(r)) => commit::item_count(r),
+            _ => 0,
+        });
+        RowBound::PerItem(self.parts.len() + items.sum::<usize>())
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        let inodes = reply.outcomes.iter_mut().filter_map(|o| o.inode.as_mut());
+        Some(Leasable::entries(None, inodes))
+    }
+
+    fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
+        for (part, outcome) in self.parts.iter().zip(&mut reply.outcomes) {
+            if let Some(Part::Create(r)) = &part.change {
+                grantor.grant_created(r, outcome.inode.as_mut());
+            }
+        }
+    }
+}
+
+impl WriteOperation for BatchRequest {
+    fn space(&self) -> Space {
+        // The mount has already acknowledged these changes, and their size is bounded.
+        Space::Frees
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        for part in &mut self.parts {
+            if let Some(Part::Create(r)) = &mut part.change {
+                r.restrict(owner)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn validate(&self) -> Result<()> {
+        let parts = self.parts.len();
+        if parts > MAX_PARTS {
+            let message = format!("a batch of {parts} parts: the limit is {MAX_PARTS}");
+            return Err(refuse::invalid(message));
+        }
+        self.parts.iter().try_for_each(validate_part)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        for part in &mut self.parts {
+            let expected = part.precondition.unwrap_or_default();
+            let removed = Some(expected.removed_id).filter(|id| *id != 0);
+            if let Some(id) = removed.filter(|_| expected.removed_is_open) {
+                ctx.record_open(id);
+            }
+            match &mut part.change {
+                Some(Part::Unlink(r)) => r.holders = ctx.begin_unlink(removed),
+                Some(Part::Rename(r)) => r.holders = ctx.begin_unlink(removed),
+                Some(Part::SetAttr(r)) => r.prepare(ctx).await?,
+                Some(Part::Commit(r)) => r.prepare(ctx).await?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
+        for part in &self.parts {
+            match &part.change {
+                Some(Part::SetAttr(r)) => r.run_steps(steps).await?,
+                Some(Part::Commit(r)) => r.run_steps(steps).await?,
+                _ => {}
+            }
+            steps.next_part();
+        }
+        Ok(())
+    }
+
+    fn accepted_parts(&self, reply: &Self::Reply) -> Vec<bool> {
+        reply.outcomes.iter().map(is_accepted).collect()
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects {
+            write_back: true,
+            ..LeaseEffects::DEFAULT
+        }
+    }
+
+    fn apply(&self, _ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        // A batch is not atomic: the state machine calls `apply_parts`.
+        Err(refuse::not_applicable())
+    }
+
+    fn apply_parts(
+        &self,
+        command: &CommandContext,
+        rows: &mut BatchOverlay,
+    ) -> Option<Result<(Self::Reply, Vec<Change>)>> {
+        Some(apply(self, command, rows))
+    }
+
+    fn register_opens(&self, reply: &Self::Reply, leader: &Leader) {
+        for (part, outcome) in self.parts.iter().zip(&reply.outcomes) {
+            if let Some(Part::Create(r)) = &part.change {
+                create::register_open(r, outcome.inode.as_ref(), leader);
+            }
+        }
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        let outcomes = reply.into_iter().flat_map(|reply| &reply.outcomes);
+        for (part, outcome) in self.parts.iter().zip(outcomes) {
+            if let (Some(Part::Rename(r)), Some(expected)) = (&part.change, part.precondition)
+                && let Some(dir) = r.to_dir.filter(|_| is_accepted(outcome))
+            {
+                let opens = &runner.leader.open_files;
+                opens.record_rename(expected.moved_id, dir, &r.to_name);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn validate_part(part: &BatchPart) -> Result<()> {
+    match &part.change {
+        Some(Part::Create(r)) => r.validate(),
+        Some(Part::SetAttr(r)) => r.validate(),
+        Some(Part::Commit(r)) => r.validate(),
+        Some(Part::Unlink(r)) => r.validate(),
+        Some(Part::Rename(r)) => r.validate(),
+        Some(Part::Link(r)) => r.validate(),
+        None => Ok(()),
+    }
+}
+
+/// Applies the parts in order. Stops when the reply is full or the work is too much: parts without an outcome have had
+/// no effect, and the client sends them again.
+pub fn apply(
+    request: &BatchRequest,
+    command: &CommandContext,
+    rows: &mut BatchOverlay,
+) -> Result<(BatchResponse, Vec<Change>)> {
+    // Refuse the whole batch, so that the mount can resend it in its next session.
+    command.apply(rows, |apply| commit::check_session(apply, command.session))?;
+    let mut outcomes = Vec::with_capacity(request.parts.len());
+    let mut changes = Vec::new();
+    // Parts share the command's index, under which inline values are numbered.
+    let mut inline_values = 0;
+    // Parts remove only empty directories, so all others stay reachable.
+    let mut reachable_dirs = HashSet::new();
+    let (mut reply_bytes, mut any_refused) = (0, false);
+    for part in &request.parts {
+        if any_refused && part.precondition.is_some() {
+            break;
+        }
+        let applied = command.apply(rows, |apply| {
+            apply.inline_values = inline_values;
+            apply.reachable_dirs = std::mem::take(&mut reachable_dirs);
+            let inode = apply_part(part, apply);
+            apply.usage.is_buffered = true;
+            reachable_dirs = std::mem::take(&mut apply.reachable_dirs);
+            Ok((inode?, apply.inline_values))
+        });
+        let outcome = match applied {
+            Ok(((inode, values), new)) => {
+                inline_values = values;
+                changes.extend(new);
+                done(inode)
+            }
+            Err(refusal) if refusal.is_refusal() => refused(&refusal),
+            Err(fault) => return Err(fault),
+        };
+        any_refused |= !is_accepted(&outcome);
+        reply_bytes += outcome.encoded_len();
+        outcomes.push(outcome);
+        if reply_bytes >= MAX_REPLY || command.items_read.get() >= MAX_ITEMS_READ {
+            break;
+        }
+    }
+    Ok((BatchResponse { outcomes }, deduplicate(changes)))
+}
+
+/// Applies one part, and returns the resulting inode.
+fn apply_part(part: &BatchPart, apply: &mut Apply<'_>) -> Result<Option<Inode>> {
+    if part.time_ns != 0 {
+        apply.time_ns = part.time_ns;
+    }
+    let Some(change) = &part.change else {
+        return Err(refuse::invalid("a batch part must have a change"));
+    };
+    if let Some(principal) = &apply.command.principal {
+        match change {
+            Part::Create(r) => principal.check(r, apply),
+            Part::SetAttr(r) => principal.check(r, apply),
+            Part::Commit(r) => principal.check(r, apply),
+            Part::Link(r) => principal.check(r, apply),
+            Part::Unlink(r) => principal.check(r, apply),
+            Part::Rename(r) => principal.check(r, apply),
+        }?;
+        // Each check walks up to the bucket's root.
+        apply.command.count_items_read(CHECK_COST);
+    }
+    match (&part.precondition, change) {
+        (Some(expected), _) => precondition::check(change, expected, apply)?,
+        (None, Part::Unlink(_) | Part::Rename(_)) => {
+            let message = "an Unlink or Rename in a batch must have a precondition";
+            return Err(refuse::invalid(message));
+        }
+        (None, _) => {}
+    }
+    match change {
+        Part::Create(r) => create::apply(r, apply).map(|created| created.inode),
+        Part::SetAttr(r) => set_attr::apply(r, apply).map(|set| set.inode),
+        Part::Commit(r) => commit::apply(r, apply).map(|committed| committed.inode),
+        Part::Link(r) => link::apply(r, apply).map(|linked| linked.inode),
+        Part::Unlink(r) if r.dir.is_some_and(|dir| dir.bucket_id == 0) => Err(refuse::invalid(
+            "a batch cannot remove a volume or a bucket",
+        )),
+        Part::Unlink(r) => unlink::apply(r, apply).map(|_| None),
+        Part::Rename(r) => {
+            rename::apply(r, apply)?;
+            let dir = namespace::dir_of(r.to_dir.as_ref())?;
+            let moved = namespace::child(apply, dir, &r.to_name)?;
+            Ok(moved.map(|found| namespace::inode(dir, &r.to_name, without_map(found.row))))
+        }
+    }
+}
+
+fn is_accepted(outcome: &BatchOutcome) -> bool {
+    outcome.status == Status::Ok as u32
+}
+
+fn done(inode: Option<Inode>) -> BatchOutcome {
+    BatchOutcome {
+        status: Status::Ok as u32,
+        message: String::new(),
+        inode,
+    }
+}
+
+fn refused(refusal: &OmError) -> BatchOutcome {
+    BatchOutcome {
+        status: match refusal.status() {
+            Status::QuotaReserved => Status::QuotaExceeded,
+            other => other,
+        } as u32,
+        message: refusal.message(),
+        inode: None,
+    }
+}
+
+/// Removes duplicate invalidations, such as those of a directory in which many files were created.
+fn deduplicate(mut changes: Vec<Change>) -> Vec<Change> {
+    let mut known = HashSet::new();
+    changes.retain(|change| known.insert(change.clone()));
+    changes
+}

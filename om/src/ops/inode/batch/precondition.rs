@@ -1,0 +1,49 @@
+//! Fencing of queued removals. A mount that was paused sends its queue late: its unlinks, renames and truncations must
+//! not destroy what other clients have created or written since.
+
+use ozone_proto::namespace::batch_part::Change as Part;
+use ozone_proto::namespace::{DirRef, InodeRow, Precondition};
+
+use crate::error::{Result, refuse};
+use crate::state::apply::Apply;
+use crate::state::content::fencing;
+use crate::state::namespace;
+
+/// Refuses `part` if the names or the content that it would destroy are not as the mount knew them.
+pub(super) fn check(part: &Part, expected: &Precondition, apply: &Apply<'_>) -> Result<()> {
+    let victim = match part {
+        Part::Unlink(r) => removed(r.dir.as_ref(), &r.name, expected, apply)?,
+        Part::Rename(r) => {
+            let source = entry(r.from_dir.as_ref(), &r.from_name, apply)?;
+            if source.is_none_or(|row| row.object_id != expected.moved_id) {
+                return Err(refuse::stale(expected.moved_id));
+            }
+            removed(r.to_dir.as_ref(), &r.to_name, expected, apply)?
+        }
+        Part::SetAttr(r) if r.size.is_some() => {
+            let (location, _) = namespace::ref_of(r.r#ref.as_ref())?;
+            Some(namespace::find(apply, location)?.row)
+        }
+        _ => None,
+    };
+    let mut stamp = victim.and_then(|row| row.content_stamp);
+    fencing::check_and_stamp(&mut stamp, Some(expected.content_token), apply.command)
+}
+
+/// Returns the inode that would lose `name`. Refuses any but the expected one.
+fn removed(
+    dir: Option<&DirRef>,
+    name: &[u8],
+    expected: &Precondition,
+    apply: &Apply<'_>,
+) -> Result<Option<InodeRow>> {
+    match entry(dir, name, apply)? {
+        Some(row) if row.object_id != expected.removed_id => Err(refuse::exists(name)),
+        row => Ok(row),
+    }
+}
+
+fn entry(dir: Option<&DirRef>, name: &[u8], apply: &Apply<'_>) -> Result<Option<InodeRow>> {
+    let found = namespace::child(apply, namespace::dir_of(dir)?, name)?;
+    Ok(found.map(|found| found.row))
+}

@@ -1,0 +1,317 @@
+//! Commit: adds written data to a file. The data is already durable on the datanodes, or is inline in the command.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use ozone_common::checksum::crc32c;
+use ozone_proto::namespace::{
+    CommitRequest, CommitResponse, Extent, InodeKind, WriteMode, extent::Source,
+};
+use ozone_proto::om::Status;
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::leases::Leasable;
+use crate::leader::write_delegation::Grantor;
+use crate::ops::inode::incremental_truncate::{self, Steps};
+use crate::ops::operation::{
+    Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target,
+    Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::content::file_map::{self, Change};
+use crate::state::content::{block_refs, extents, fencing, packing_queue};
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{self, bucket_layout, unlink};
+use crate::state::{gdpr, limits};
+use crate::store::rows::Rows;
+use crate::tables;
+use crate::workers::inline_packing;
+
+/// Bytes that a key or a part may carry inline.
+const MAX_INLINE: usize = 64 << 10;
+/// Maximum number of inline values in one command. An inline id is the log index followed by a 16-bit counter.
+const MAX_VALUES: u64 = 1 << 16;
+
+impl Operation for CommitRequest {
+    type Reply = CommitResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Write)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(item_count(self))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        // A buffered write recalls nothing: `apply` checks its fencing token instead.
+        if self.fencing_token.is_some() {
+            return None;
+        }
+        let file = self.r#ref.as_ref()?;
+        Some(match self.mode() {
+            WriteMode::Plain => ContentAccess::Write(file),
+            _ => ContentAccess::WriteThrough(file),
+        })
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(&mut reply.inode))
+    }
+
+    fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
+        if self.mode() != WriteMode::Plain {
+            grantor.grant_if_unshared(reply.inode.as_mut());
+        }
+        if self.mode() == WriteMode::AppendPart {
+            grantor.reserve_for_append();
+        }
+    }
+}
+
+impl WriteOperation for CommitRequest {
+    fn space(&self) -> Space {
+        Space::takes_if(self.holes.is_empty() || !self.extents.is_empty())
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        ctx.leader.open_files.refresh_location(self.r#ref.as_mut());
+        Ok(())
+    }
+
+    async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
+        incremental_truncate::punch(self, steps).await
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects {
+            write_back: self.fencing_token.is_some(),
+            ..LeaseEffects::DEFAULT
+        }
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+/// Returns the number of ranges that the request changes.
+pub(super) fn item_count(request: &CommitRequest) -> usize {
+    request.extents.len() + request.holes.len()
+}
+
+pub fn apply(request: &CommitRequest, apply: &mut Apply<'_>) -> Result<CommitResponse> {
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    bucket_layout::of(dir).check_filesystem()?;
+    check_session(apply, request.session)?;
+    let found = namespace::find(apply, location)?;
+    let mut row = found.row;
+    if namespace::kind(&row) != InodeKind::File {
+        return Err(OmError::refused(
+            Status::NotAFile,
+            "only a regular file can be written",
+        ));
+    }
+    // Only an upload has content or metadata before its first commit.
+    if row.content_stamp.is_none() && (row.size > 0 || !row.metadata.is_empty()) {
+        namespace::implied::keep_parent(apply, dir, &found.slot)?;
+    }
+    fencing::check_and_stamp(&mut row.content_stamp, request.fencing_token, apply.command)?;
+    if request
+        .expected_data_version
+        .is_some_and(|v| v != row.data_version)
+    {
+        return Err(OmError::refused(
+            Status::AtomicWriteConflict,
+            "the file was modified concurrently",
+        ));
+    }
+    let size = limits::file_size(request.size)?;
+    let file = FileId::of(dir, &row);
+    let extents = positioned(request, row.size);
+    let extents = store_with_limit(
+        apply,
+        file,
+        &extents,
+        CommitRequest::MAX_INLINE,
+        Some(request.session),
+    )?;
+    let reach = extents.iter().map(extents::end).max().unwrap_or(0);
+    packing_queue::add(apply, dir, &location.name, &row, &extents)?;
+    let holes = request
+        .holes
+        .iter()
+        .map(|h| (h.offset, h.offset.saturating_add(h.length)))
+        .collect();
+    let referrer = unlink::referrer(apply, file, &found.slot)?;
+    let before = row.content_usage();
+    file_map::change(apply, referrer, &mut row, Change { holes, extents })?;
+    super::preallocate::apply(request, &mut row)?;
+    row.size = row.size.max(size).max(reach);
+    apply.account_content(dir, &found.slot, before, &row)?;
+    apply.usage.is_buffered = request
+        .fencing_token
+        .is_some_and(|token| token != ozone_proto::UNFENCED);
+    row.mtime_ns = if request.mtime_ns == 0 {
+        apply.time_ns
+    } else {
+        request.mtime_ns
+    };
+    row.ctime_ns = apply.time_ns;
+    row.update_id = apply.index;
+    apply.command.caller.drop_privileges_on_write(&mut row);
+    apply.store(&found.slot, &row)?;
+    Ok(CommitResponse {
+        inode: Some(namespace::inode(dir, &location.name, row)),
+    })
+}
+
+/// Returns the extents with absolute offsets. The offsets of an append are relative to the file size `size`.
+fn positioned(request: &CommitRequest, size: u64) -> Cow<'_, [Extent]> {
+    let mut extents = Cow::from(&request.extents);
+    if matches!(request.mode(), WriteMode::Append | WriteMode::AppendPart) {
+        for extent in extents.to_mut() {
+            extent.file_offset = extent.file_offset.saturating_add(size);
+        }
+    }
+    extents
+}
+
+/// Refuses a session that has ended, because it has lost its locks and blocks. Accepts 0.
+pub fn check_session(apply: &Apply<'_>, session: u64) -> Result<()> {
+    if session == 0
+        || apply
+            .get_raw(tables::SESSION, &tables::number_key(&[session]))?
+            .is_some()
+    {
+        return Ok(());
+    }
+    Err(refuse::session(session))
+}
+
+/// Stores the inline data of the extents and validates their block references. Returns the extents in stored form.
+pub fn store_extents(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    extents: &[Extent],
+    session: u64,
+) -> Result<Vec<Extent>> {
+    store_with_limit(apply, file, extents, MAX_INLINE, Some(session))
+}
+
+/// Like [`store_extents`], for extents that the OM copies from another file. The caller limits their size.
+pub fn store_copied_extents(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    extents: &[Extent],
+) -> Result<Vec<Extent>> {
+    store_with_limit(apply, file, extents, usize::MAX, None)
+}
+
+/// `writer` is the session in the request that has brought the extents.
+fn store_with_limit(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    extents: &[Extent],
+    limit: usize,
+    writer: Option<u64>,
+) -> Result<Vec<Extent>> {
+    let mut inline = InlineWriter { bytes: 0, limit };
+    let mut stored = Vec::with_capacity(extents.len());
+    for extent in extents {
+        limits::check_file_range(extent.file_offset, extent.length)?;
+        match &extent.source {
+            Some(Source::Block(block)) => {
+                limits::check_block_range(block.offset, extent.length)?;
+                let allowed = match writer.filter(|_| {
+                    apply
+                        .command
+                        .principal
+                        .as_ref()
+                        .is_some_and(|principal| principal.is_confined)
+                }) {
+                    // Any other block may hold the data of other users.
+                    Some(session) => {
+                        session != 0
+                            && block_refs::is_open_for(
+                                apply,
+                                session,
+                                block.container,
+                                block.local,
+                            )?
+                    }
+                    None => block_refs::may_refer(apply, block.container, block.local)?,
+                };
+                if !allowed {
+                    return Err(refuse::block(block));
+                }
+                let block = gdpr::admit(block, file.bucket, apply.command.layout)?;
+                let source = Some(Source::Block(block));
+                stored.push(Extent { source, ..*extent });
+            }
+            Some(Source::Inline(_)) => inline.store(apply, file, extent, &mut stored)?,
+            None => return Err(refuse::invalid("an extent without a source")),
+        }
+    }
+    Ok(stored)
+}
+
+/// The inline values of one operation.
+struct InlineWriter {
+    bytes: usize,
+    /// Limit of `bytes`.
+    limit: usize,
+}
+
+impl InlineWriter {
+    /// Stores the data of one extent, as one value for each segment that it touches.
+    fn store(
+        &mut self,
+        apply: &mut Apply<'_>,
+        file: FileId,
+        extent: &Extent,
+        stored: &mut Vec<Extent>,
+    ) -> Result<()> {
+        let mut extent = extent.clone();
+        let (data, crc) = match &mut extent.source {
+            Some(Source::Inline(inline)) => {
+                inline.offset = 0;
+                (std::mem::take(&mut inline.data), inline.crc32c.take())
+            }
+            _ => (Bytes::new(), None),
+        };
+        if crc.is_some_and(|crc| crc != crc32c(&data)) {
+            return Err(refuse::invalid(
+                "inline data was damaged in transit: checksum mismatch",
+            ));
+        }
+        self.bytes += data.len();
+        if data.len() as u64 != extent.length || self.bytes > self.limit {
+            return Err(refuse::invalid(format!(
+                "inline data must match its extent's length and total at most {} bytes",
+                self.limit
+            )));
+        }
+        for (_, mut piece) in file_map::by_segment(&extent) {
+            if apply.inline_values >= MAX_VALUES {
+                let message = format!("more than {MAX_VALUES} inline values in one command");
+                return Err(refuse::invalid(message));
+            }
+            if let Some(Source::Inline(inline)) = &mut piece.source {
+                let from = std::mem::take(&mut inline.offset) as usize;
+                inline.id = apply.index << 16 | apply.inline_values;
+                let value = data[from..from + piece.length as usize].to_vec();
+                let key = file.key(inline.id);
+                apply.put_raw(tables::INLINE, &key, value);
+            }
+            apply.inline_values += 1;
+            stored.push(piece);
+        }
+        Ok(())
+    }
+}

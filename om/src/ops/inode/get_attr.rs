@@ -1,0 +1,55 @@
+//! GetAttr: the attributes of an inode.
+
+use ozone_proto::namespace::{GetAttrRequest, GetAttrResponse};
+
+use crate::error::Result;
+use crate::leader::Leader;
+use crate::leader::leases::Leasable;
+use crate::ops::operation::{
+    Access, ContentAccess, Operation, ReadOperation, Right, RowBound, Target, Visitor,
+};
+use crate::state::reads::inode;
+use crate::store::rows::Rows;
+
+impl Operation for GetAttrRequest {
+    type Reply = GetAttrResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Stat)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(&mut reply.inode))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        self.r#ref.as_ref().map(ContentAccess::Revalidate)
+    }
+}
+
+impl ReadOperation for GetAttrRequest {
+    async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
+        leader.open_files.refresh_location(self.r#ref.as_mut());
+        Ok(())
+    }
+
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        inode::get_attr(self, rows)
+    }
+
+    fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        inode::snapshots_attr(self, rows)
+    }
+}

@@ -1,0 +1,52 @@
+//! GetExtents: a range of a file's extent map, with block locations and tokens.
+
+use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse};
+
+use crate::access::Principal;
+use crate::error::Result;
+use crate::leader::Leader;
+use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::replica::Replica;
+use crate::state::reads::inode;
+use crate::store::rows::Rows;
+
+impl Operation for GetExtentsRequest {
+    type Reply = GetExtentsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Read)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for GetExtentsRequest {
+    async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
+        leader.open_files.refresh_location(self.r#ref.as_mut());
+        Ok(())
+    }
+
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        inode::get_extents(self, rows)
+    }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        principal: Option<&Principal>,
+    ) -> Result<()> {
+        let fresh = self.fresh_locations;
+        reply.locations = replica
+            .blocks
+            .locate(&reply.extents, fresh, principal)
+            .await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! Link: adds a hard link. With its second name, an inode moves permanently from `fileTable` to `inodeTable`.
+
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, LinkRequest, LinkResponse};
+use ozone_proto::om::Status;
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::leases::Leasable;
+use crate::ops::operation::{
+    Access, LeaseEffects, NeedVisitor, Operation, Right, RowBound, Space, Target, Visitor,
+    WriteOperation,
+};
+use crate::state::apply::{Apply, without_location};
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{self, ROW_VERSION, Slot, bucket_layout, implied, links};
+use crate::state::usage;
+use crate::tables;
+
+/// As on ext4.
+const MAX_LINKS: u32 = 65_000;
+
+impl Operation for LinkRequest {
+    type Reply = LinkResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Create)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Inode(self.source.as_ref()));
+        visit(Target::EntryInBucket(self.dir.as_ref(), &self.name));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        // As with Linux's `protected_hardlinks`.
+        visit(Right::Read, Target::Inode(self.source.as_ref()));
+        visit(Right::Write, Target::Inode(self.source.as_ref()));
+        visit(
+            Right::Create,
+            Target::EntryInBucket(self.dir.as_ref(), &self.name),
+        );
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(
+            reply.inode.iter_mut().chain(&mut reply.parent),
+        ))
+    }
+}
+
+impl WriteOperation for LinkRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::SYSTEM_CALL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkResponse> {
+    let (source, from) = namespace::ref_of(request.source.as_ref())?;
+    let dir = *namespace::dir_of(request.dir.as_ref())?;
+    bucket_layout::of(&dir).check_new_name(&dir, &request.name)?;
+    if (from.volume_id, from.bucket_id) != (dir.volume_id, dir.bucket_id) || dir.bucket_id == 0 {
+        return Err(OmError::refused(
+            Status::CrossDevice,
+            "cannot create a hard link across buckets",
+        ));
+    }
+    bucket_layout::of(&dir).check_filesystem()?;
+    let parent = namespace::directory(apply, &dir)?.row;
+    implied::keep(apply, &dir, &parent)?;
+    apply.check_reachable(&dir)?;
+    let found = namespace::find(apply, source)?;
+    if namespace::is_dir(&found.row) {
+        return Err(OmError::refused(
+            Status::PermissionDenied,
+            "cannot create a hard link to a directory",
+        ));
+    }
+    if found.row.nlink >= MAX_LINKS {
+        return Err(OmError::refused(
+            Status::TooManyLinks,
+            format!("too many hard links: the limit is {MAX_LINKS}"),
+        ));
+    }
+    if namespace::child(apply, &dir, &request.name)?.is_some() {
+        return Err(refuse::exists(&request.name));
+    }
+    usage::boundaries::check_link(apply, source, &found, &dir)?;
+    let mut row = found.row;
+    let file = FileId::of(&dir, &row);
+    let name_row = InodeRow {
+        version: ROW_VERSION,
+        object_id: row.object_id,
+        kind: InodeKind::HardLink.into(),
+        ..Default::default()
+    };
+    row.nlink += 1;
+    row.ctime_ns = apply.time_ns;
+    row.update_id = apply.index;
+    let shared = tables::id_key(dir.volume_id, dir.bucket_id, row.object_id);
+    match &found.slot {
+        Slot::Row {
+            table: tables::FILE,
+            key,
+        } => {
+            apply.put(tables::FILE, key, &name_row);
+            if let Some(first) = tables::parse_child_key(key) {
+                let parent = DirRef {
+                    parent_id: first.parent,
+                    ..dir
+                };
+                links::add(apply, file, &parent, first.name)?;
+                links::account_nlink(apply, file, &dir, 1)?;
+                // Log the first name now: purging its directory later would remove it without a change log entry.
+                apply.log_entry_change(first.bucket, first.parent, first.name);
+            }
+        }
+        Slot::Row {
+            table: tables::INODE,
+            ..
+        } => {}
+        Slot::Orphan(key) => return super::tmpfile::link(apply, key, &dir, &request.name),
+        _ => return Err(refuse::not_found(&source.name)),
+    }
+    apply.store(
+        &Slot::Row {
+            table: tables::INODE,
+            key: shared,
+        },
+        &row,
+    )?;
+    let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, &request.name);
+    apply.put(tables::FILE, &key, &name_row);
+    links::account_nlink(apply, file, &dir, 1)?;
+    links::add(apply, file, &dir, &request.name)?;
+    apply.name_changed(&dir, &request.name);
+    apply.account(&dir, usage::of_name(false));
+    let parent = apply.touch_directory(&dir, 0)?;
+    Ok(LinkResponse {
+        inode: Some(namespace::inode(&dir, &request.name, row)),
+        parent: without_location(parent),
+    })
+}

@@ -1,0 +1,77 @@
+//! Lookup and Locate: find an inode by name or by object id.
+
+use ozone_proto::namespace::{LocateRequest, LocateResponse, LookupRequest, LookupResponse};
+
+use crate::error::Result;
+use crate::leader::leases::Leasable;
+use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::state::namespace::locations;
+use crate::state::reads::inode;
+use crate::store::rows::Rows;
+
+impl Operation for LookupRequest {
+    type Reply = LookupResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Stat)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Entry(self.dir.as_ref(), &self.name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(match &mut reply.inode {
+            Some(inode) => Leasable::entries(self.dir.as_ref(), [inode]),
+            None => Leasable::absence(self.dir.as_ref(), &mut reply.absence_leased),
+        })
+    }
+}
+
+impl ReadOperation for LookupRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        inode::lookup(self, rows)
+    }
+
+    fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        inode::lookup_snapshot(self, rows)
+    }
+
+    fn resolved_inode(&self, reply: &Self::Reply) -> Option<u64> {
+        Some(reply.inode.as_ref()?.row.as_ref()?.object_id)
+    }
+}
+
+impl Operation for LocateRequest {
+    type Reply = LocateResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Stat)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::ObjectId(self.object_id));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+}
+
+impl ReadOperation for LocateRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        locations::locate(self, rows)
+    }
+}

@@ -1,0 +1,40 @@
+//! ReadDir: one page of a directory.
+
+use ozone_proto::namespace::{ReadDirRequest, ReadDirResponse};
+
+use crate::error::Result;
+use crate::leader::leases::Leasable;
+use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::state::reads::listing;
+use crate::store::rows::Rows;
+
+impl Operation for ReadDirRequest {
+    type Reply = ReadDirResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::List)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Listing(self));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        let entries = Leasable::entries(self.dir.as_ref(), &mut reply.entries);
+        Some(entries.with_absence(&mut reply.leased))
+    }
+}
+
+impl ReadOperation for ReadDirRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        listing::read_dir(self, rows)
+    }
+
+    fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        listing::read_snapshots(self, rows)
+    }
+}

@@ -1,0 +1,399 @@
+//! Rename: moves an entry within a bucket, replacing the target where POSIX allows it. A directory of any size moves as
+//! one row, because its children are keyed by its id.
+
+use ozone_proto::namespace::{
+    CreateRequest, DirRef, InodeKind, InodeRow, LocationRow, OpenHolders, RenameRequest,
+    RenameResponse, Usage,
+};
+use ozone_proto::om::Status;
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::leases::Leasable;
+use crate::ops::operation::{
+    Access, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
+    WriteOperation,
+};
+use crate::request::runner::Runner;
+use crate::state::apply::{Apply, without_location};
+use crate::state::content::packing_queue;
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{
+    self, ROW_VERSION, StoredInode, bucket_layout, implied, links, unlink,
+};
+use crate::state::{limits, usage};
+use crate::store::rows::Rows;
+use crate::tables::{self, Table};
+use crate::workers::inline_packing;
+
+impl Operation for RenameRequest {
+    type Reply = RenameResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Move)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::EntryInBucket(
+            self.from_dir.as_ref(),
+            &self.from_name,
+        ));
+        visit(Target::EntryInBucket(self.to_dir.as_ref(), &self.to_name));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        let from = Target::EntryInBucket(self.from_dir.as_ref(), &self.from_name);
+        let to = Target::EntryInBucket(self.to_dir.as_ref(), &self.to_name);
+        visit(Right::Move, from);
+        visit(Right::Create, to);
+        if self.exchange || !self.no_replace {
+            visit(
+                if self.exchange {
+                    Right::Move
+                } else {
+                    Right::Delete
+                },
+                to,
+            );
+        }
+        if self.exchange || self.whiteout {
+            visit(Right::Create, from);
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        let parents = reply.from_parent.iter_mut().chain(&mut reply.to_parent);
+        Some(Leasable::inodes(parents))
+    }
+}
+
+impl WriteOperation for RenameRequest {
+    fn space(&self) -> Space {
+        // A rename replaces a file, moves it to the trash, or empties a directory.
+        Space::Frees
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let replaced = ctx.leader.child(self.to_dir, self.to_name.to_vec()).await?;
+        self.holders = ctx.begin_unlink(replaced);
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::SYSTEM_CALL
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        let Some(reply) = reply else { return Ok(()) };
+        let opens = &runner.leader.open_files;
+        if let Some(dir) = self.to_dir {
+            opens.record_rename(reply.object_id, dir, &self.to_name);
+        }
+        if let (true, Some(dir)) = (self.exchange, self.from_dir) {
+            opens.record_rename(reply.replaced_id, dir, &self.from_name);
+        }
+        Ok(())
+    }
+}
+
+pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameResponse> {
+    let from = *namespace::dir_of(request.from_dir.as_ref())?;
+    let to = *namespace::dir_of(request.to_dir.as_ref())?;
+    bucket_layout::of(&to).check_new_name(&to, &request.to_name)?;
+    if (from.volume_id, from.bucket_id) != (to.volume_id, to.bucket_id) {
+        return Err(OmError::refused(
+            Status::CrossDevice,
+            "cannot rename across buckets",
+        ));
+    }
+    if from.bucket_id == 0 {
+        return Err(OmError::refused(
+            Status::NotSupportedOperation,
+            "volumes and buckets cannot be renamed",
+        ));
+    }
+    let mut new_parent = namespace::directory(apply, &from)?.row;
+    if from != to {
+        new_parent = namespace::directory(apply, &to)?.row;
+        apply.check_reachable(&to)?;
+    }
+    implied::keep(apply, &to, &new_parent)?;
+    if request.exchange {
+        apply.check_reachable(&from)?;
+    }
+    let source = namespace::child(apply, &from, &request.from_name)?
+        .ok_or_else(|| refuse::not_found(&request.from_name))?;
+    let target = namespace::child(apply, &to, &request.to_name)?;
+    let moves = Move {
+        from,
+        from_name: &request.from_name,
+        to,
+        to_name: &request.to_name,
+    };
+    if request.exchange {
+        return exchange(apply, &moves, source, target);
+    }
+    check_loop(apply, &moves.to, &source)?;
+    let (replaced_id, replaced_nlink) = match target {
+        None => (0, 0),
+        Some(_) if request.no_replace => return Err(refuse::exists(&request.to_name)),
+        Some(target) if target.row.object_id == source.row.object_id => {
+            // Two names of one inode: POSIX says that nothing happens.
+            return Ok(RenameResponse {
+                object_id: source.row.object_id,
+                ..Default::default()
+            });
+        }
+        Some(target) => replace(apply, &moves, &source, target, request.holders.as_ref())?,
+    };
+    let id = source.row.object_id;
+    let directory = namespace::is_dir(&source.row);
+    usage::boundaries::check_move(apply, &source.row, &from, &to)?;
+    let row = detach(apply, &moves.from, moves.from_name, &source)?;
+    attach(apply, &moves.to, moves.to_name, id, row)?;
+    if request.whiteout {
+        leave_whiteout(apply, &from, moves.from_name)?;
+    }
+    let across = directory && from.parent_id != to.parent_id;
+    let from_parent = apply.touch_directory(&from, -i32::from(across))?;
+    let to_parent = match from == to {
+        true => from_parent.clone(),
+        false => apply.touch_directory(&to, i32::from(across))?,
+    };
+    touch_ctime(apply, &moves.to, moves.to_name)?;
+    Ok(RenameResponse {
+        object_id: id,
+        replaced_id,
+        replaced_nlink,
+        from_parent: without_location(from_parent),
+        to_parent: without_location(to_parent),
+    })
+}
+
+/// Creates the marker by which an overlay hides a name of its lower layers: a character device 0:0.
+fn leave_whiteout(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8]) -> Result<()> {
+    let request = CreateRequest {
+        dir: Some(*dir),
+        name: name.to_vec().into(),
+        kind: InodeKind::CharDevice.into(),
+        uid: apply.command.caller.uid,
+        gid: apply.command.caller.gid,
+        exclusive: true,
+        ..Default::default()
+    };
+    super::create::apply(&request, apply).map(drop)
+}
+
+struct Move<'a> {
+    from: DirRef,
+    from_name: &'a [u8],
+    to: DirRef,
+    to_name: &'a [u8],
+}
+
+/// Refuses to move a directory into itself or below.
+fn check_loop(apply: &Apply<'_>, to: &DirRef, source: &StoredInode) -> Result<()> {
+    if !namespace::is_dir(&source.row) {
+        return Ok(());
+    }
+    let mut id = to.parent_id;
+    for _ in 0..=limits::MAX_DEPTH {
+        if id == source.row.object_id {
+            return Err(OmError::refused(
+                Status::InvalidLoop,
+                "a directory cannot move into itself",
+            ));
+        }
+        if id == to.bucket_id {
+            return Ok(());
+        }
+        apply.command.count_items_read(1);
+        match namespace::directory_location(apply, to.volume_id, to.bucket_id, id)? {
+            Some(location) => id = location.parent_id,
+            None => return Err(refuse::no_directory(id)),
+        }
+    }
+    Err(namespace::too_deep())
+}
+
+/// Removes the existing target. Returns its object id and its remaining link count.
+fn replace(
+    apply: &mut Apply<'_>,
+    moves: &Move<'_>,
+    source: &StoredInode,
+    target: StoredInode,
+    keep: Option<&OpenHolders>,
+) -> Result<(u64, u32)> {
+    let id = target.row.object_id;
+    let left = match (
+        namespace::is_dir(&source.row),
+        namespace::is_dir(&target.row),
+    ) {
+        (true, false) => {
+            return Err(OmError::refused(
+                Status::NotADirectory,
+                "cannot replace a file with a directory",
+            ));
+        }
+        (false, true) => {
+            return Err(OmError::refused(
+                Status::IsADirectory,
+                "cannot replace a directory with a file",
+            ));
+        }
+        (true, true) => {
+            let inside = DirRef {
+                parent_id: id,
+                ..moves.to
+            };
+            if !namespace::is_empty(apply, &inside)? {
+                let message = format!("{} is not empty", String::from_utf8_lossy(moves.to_name));
+                return Err(OmError::refused(Status::DirectoryNotEmpty, message));
+            }
+            super::unlink::detach_directory(
+                apply,
+                &moves.to,
+                moves.to_name,
+                moves.to.volume_id,
+                moves.to.bucket_id,
+                id,
+            )?;
+            0
+        }
+        (false, false) => unlink::drop_name(apply, &moves.to, moves.to_name, target, keep)?.nlink,
+    };
+    Ok((id, left))
+}
+
+fn is_link(row: &InodeRow) -> bool {
+    namespace::kind(row) == InodeKind::HardLink
+}
+
+/// Returns the table and key of an entry.
+fn row_key(
+    apply: &Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    directory: bool,
+) -> Result<(Table, Vec<u8>)> {
+    if directory {
+        let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, name);
+        return Ok((tables::DIRECTORY, key));
+    }
+    bucket_layout::of(dir).row_key(apply, dir, name)
+}
+
+/// Returns the usage that moves with the row of an entry. [`links`] accounts for the content of a hard link.
+fn usage_of(apply: &Apply<'_>, dir: &DirRef, row: &InodeRow) -> Result<Usage> {
+    Ok(match namespace::is_dir(row) {
+        true => usage::of_name(true) + usage::below(apply, dir, row.object_id)?,
+        false => usage::of_name(false) + row.content_usage(),
+    })
+}
+
+/// Removes and returns the row of an entry: the inode itself, or a hard link to it.
+fn detach(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    found: &StoredInode,
+) -> Result<InodeRow> {
+    let (table, key) = row_key(apply, dir, name, namespace::is_dir(&found.row))?;
+    let row = apply
+        .get(table, &key)?
+        .ok_or_else(|| refuse::not_found(name))?;
+    apply.delete(table, &key);
+    if is_link(&row) {
+        links::remove(apply, FileId::of(dir, &row), dir, name)?;
+    }
+    apply.account(dir, -usage_of(apply, dir, &row)?);
+    apply.name_changed(dir, name);
+    Ok(row)
+}
+
+/// Inserts a detached row under a new name.
+fn attach(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeRow) -> Result<()> {
+    apply.name_changed(dir, name);
+    let directory = namespace::is_dir(&row);
+    let (table, key) = row_key(apply, dir, name, directory)?;
+    apply.put(table, &key, &row);
+    namespace::locations::set(apply, id, dir, name);
+    apply.account(dir, usage_of(apply, dir, &row)?);
+    if directory {
+        let old = namespace::directory_location(apply, dir.volume_id, dir.bucket_id, id)?;
+        let location = LocationRow {
+            version: ROW_VERSION,
+            parent_id: dir.parent_id,
+            name: name.to_vec().into(),
+            ..old.unwrap_or_default()
+        };
+        apply.put(
+            tables::DIRECTORY_ID,
+            &tables::id_key(dir.volume_id, dir.bucket_id, id),
+            &location,
+        );
+    } else {
+        if is_link(&row) {
+            links::add(apply, FileId::of(dir, &row), dir, name)?;
+        }
+        packing_queue::update_location(apply, dir, name, &row)?;
+    }
+    Ok(())
+}
+
+/// Updates the ctime of the renamed inode.
+fn touch_ctime(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8]) -> Result<()> {
+    if let Some(StoredInode { slot, mut row }) = namespace::child(apply, dir, name)? {
+        row.ctime_ns = apply.time_ns;
+        apply.store(&slot, &row)?;
+    }
+    Ok(())
+}
+
+fn exchange(
+    apply: &mut Apply<'_>,
+    moves: &Move<'_>,
+    source: StoredInode,
+    target: Option<StoredInode>,
+) -> Result<RenameResponse> {
+    let target = target.ok_or_else(|| refuse::not_found(moves.to_name))?;
+    check_loop(apply, &moves.to, &source)?;
+    check_loop(apply, &moves.from, &target)?;
+    usage::boundaries::check_move(apply, &source.row, &moves.from, &moves.to)?;
+    usage::boundaries::check_move(apply, &target.row, &moves.to, &moves.from)?;
+    let (a, b) = (source.row.object_id, target.row.object_id);
+    let shift =
+        i32::from(namespace::is_dir(&source.row)) - i32::from(namespace::is_dir(&target.row));
+    let row_a = detach(apply, &moves.from, moves.from_name, &source)?;
+    let row_b = detach(apply, &moves.to, moves.to_name, &target)?;
+    attach(apply, &moves.to, moves.to_name, a, row_a)?;
+    attach(apply, &moves.from, moves.from_name, b, row_b)?;
+    let shift = if moves.from.parent_id == moves.to.parent_id {
+        0
+    } else {
+        shift
+    };
+    let from_parent = apply.touch_directory(&moves.from, -shift)?;
+    let to_parent = apply.touch_directory(&moves.to, shift)?;
+    touch_ctime(apply, &moves.to, moves.to_name)?;
+    touch_ctime(apply, &moves.from, moves.from_name)?;
+    Ok(RenameResponse {
+        object_id: a,
+        replaced_id: b,
+        replaced_nlink: target.row.nlink,
+        from_parent: without_location(from_parent),
+        to_parent: without_location(to_parent),
+    })
+}

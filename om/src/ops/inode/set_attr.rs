@@ -1,0 +1,320 @@
+//! SetAttr: atomically changes mode, owner, times, size and extended attributes.
+
+use std::collections::{BTreeMap, HashSet};
+
+use ozone_proto::acl::{self, Acl};
+use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrResponse, XAttr};
+use ozone_proto::om::Status;
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::leases::Leasable;
+use crate::ops::inode::incremental_truncate::{self, Steps};
+use crate::ops::operation::{
+    Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target,
+    Visitor, WriteOperation,
+};
+use crate::state::apply::{Apply, CommandContext};
+use crate::state::content::fencing;
+use crate::state::content::file_map::{self, Change};
+use crate::state::limits;
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{self, Slot, bucket_layout, implied, unlink};
+
+/// Maximum bytes of an inode's extended attribute names and values: 16 times the limit of ext4 with 4 KiB blocks.
+const MAX_XATTR_BYTES: usize = 64 << 10;
+
+impl Operation for SetAttrRequest {
+    type Reply = SetAttrResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(if self.accessed {
+            Right::Read
+        } else {
+            Right::Write
+        })
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.locking_session));
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(item_count(self))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        let writes = self.size.is_some() || self.mtime_ns.is_some() || self.mtime_now;
+        writes.then_some(ContentAccess::Write(self.r#ref.as_ref()?))
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(&mut reply.inode))
+    }
+}
+
+impl WriteOperation for SetAttrRequest {
+    fn space(&self) -> Space {
+        // A deletion may need another mode or owner first.
+        let permits = self.mode.is_some() || self.uid.is_some() || self.gid.is_some();
+        let frees = self.size.is_some() || !self.remove_xattrs.is_empty();
+        Space::takes_if(!self.set_xattrs.is_empty() || !(frees || permits))
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(&self.owner_name)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        ctx.leader.open_files.refresh_location(self.r#ref.as_mut());
+        Ok(())
+    }
+
+    async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
+        incremental_truncate::truncate(self, steps).await
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects {
+            content: self.size.is_some(),
+            acl: self.mode.is_some() || item_count(self) > 0,
+            ..LeaseEffects::system_call_in(self.r#ref.as_ref().and_then(|inode| inode.dir))
+        }
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+/// Returns the number of extended attributes that the request sets or removes.
+pub(super) fn item_count(request: &SetAttrRequest) -> usize {
+    request.set_xattrs.len() + request.remove_xattrs.len()
+}
+
+pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrResponse> {
+    super::commit::check_session(apply, request.locking_session)?;
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let found = namespace::find(apply, location)?;
+    let mut row = found.row;
+    if request.accessed {
+        row.atime_ns = apply.time_ns;
+        // Snapshot diffs ignore access times.
+        apply.inode_changed(row.object_id);
+        apply.store_unchanged(&found.slot, row.clone())?;
+        let inode = Some(namespace::inode(dir, &location.name, row));
+        return Ok(SetAttrResponse { inode });
+    }
+    let caller = &apply.command.caller;
+    if caller.ordinary {
+        caller.check_change(request, &row, &owner_of(apply, &found.slot, &row)?)?;
+    }
+    check_fencing(request, &mut row, apply.command)?;
+    if let Some(mode) = request.mode {
+        row.chmod(caller.mode(&row, mode));
+    }
+    if let Some(uid) = request.uid.filter(|_| !caller.ordinary) {
+        row.uid = uid;
+        let owner = match request.owner_name.as_str() {
+            "" => uid.to_string(),
+            name => name.to_owned(),
+        };
+        set_owner_name(apply, &found.slot, &mut row, owner)?;
+    }
+    row.change_group(request.gid.unwrap_or(row.gid));
+    set_xattrs(request, &mut row)?;
+    if let Some(size) = request.size {
+        resize(apply, dir, &found.slot, &mut row, size)?;
+        implied::keep_parent(apply, dir, &found.slot)?;
+    }
+    if request.mode.or(request.uid).or(request.gid).is_some() || item_count(request) > 0 {
+        implied::make_explicit(apply, &mut row);
+    }
+    let now = apply.time_ns;
+    row.atime_ns = if request.atime_now {
+        now
+    } else {
+        request.atime_ns.unwrap_or(row.atime_ns)
+    };
+    row.mtime_ns = if request.mtime_now {
+        now
+    } else {
+        request.mtime_ns.unwrap_or(row.mtime_ns)
+    };
+    row.ctime_ns = now;
+    row.update_id = apply.index;
+    apply.store(&found.slot, &row)?;
+    Ok(SetAttrResponse {
+        inode: Some(namespace::inode(dir, &location.name, row)),
+    })
+}
+
+/// Access times are exempt: readers set them.
+fn check_fencing(
+    request: &SetAttrRequest,
+    row: &mut InodeRow,
+    command: &CommandContext,
+) -> Result<()> {
+    let rights = request.mode.or(request.uid).or(request.gid).is_some();
+    if rights || request.mtime_ns.is_some() || request.mtime_now {
+        fencing::check_and_stamp(&mut row.attribute_stamp, request.fencing_token, command)?;
+    }
+    if request.size.is_some() {
+        fencing::check_and_stamp(&mut row.content_stamp, None, command)?;
+    }
+    Ok(())
+}
+
+/// The user name of an inode's owner.
+fn owner_of(rows: &Apply<'_>, slot: &Slot, row: &InodeRow) -> Result<String> {
+    Ok(match slot {
+        Slot::Volume(name) => namespace::volume(rows, name)?.owner,
+        Slot::Bucket { volume, bucket } => namespace::bucket_entry(rows, volume, bucket)?.owner,
+        _ => row.owner.clone(),
+    })
+}
+
+/// Sets the owner name that the object interface shows. Volumes and buckets store it outside their inodes.
+fn set_owner_name(
+    apply: &mut Apply<'_>,
+    slot: &Slot,
+    row: &mut InodeRow,
+    owner: String,
+) -> Result<()> {
+    match slot {
+        Slot::Volume(name) => {
+            let mut volume = namespace::volume(apply, name)?;
+            volume.owner = owner;
+            apply.put_volume(&volume);
+        }
+        Slot::Bucket { volume, bucket } => {
+            let mut bucket = namespace::bucket_entry(apply, volume, bucket)?;
+            bucket.owner = owner;
+            apply.put_bucket(&bucket);
+        }
+        _ => row.owner = owner,
+    }
+    Ok(())
+}
+
+/// Truncates the file, or extends it with zeros.
+fn resize(
+    apply: &mut Apply<'_>,
+    dir: &ozone_proto::namespace::DirRef,
+    slot: &Slot,
+    row: &mut InodeRow,
+    size: u64,
+) -> Result<()> {
+    bucket_layout::of(dir).check_filesystem()?;
+    match namespace::kind(row) {
+        InodeKind::File => {}
+        InodeKind::Directory => {
+            return Err(OmError::refused(
+                Status::IsADirectory,
+                "cannot truncate a directory",
+            ));
+        }
+        _ => return Err(refuse::invalid("only a file's size can be set")),
+    }
+    limits::file_size(size)?;
+    let before = row.content_usage();
+    if size < row.size {
+        let change = Change {
+            holes: vec![(size, u64::MAX)],
+            extents: Vec::new(),
+        };
+        let referrer = unlink::referrer(apply, FileId::of(dir, row), slot)?;
+        file_map::change(apply, referrer, row, change)?;
+    }
+    if size <= row.size {
+        row.preallocated = row.preallocated.min(size);
+    }
+    if size != row.size {
+        row.data_version = apply.index;
+    }
+    apply.command.caller.drop_privileges_on_write(row);
+    row.size = size;
+    apply.account_content(dir, slot, before, row)?;
+    row.mtime_ns = apply.time_ns;
+    Ok(())
+}
+
+fn set_xattrs(request: &SetAttrRequest, row: &mut InodeRow) -> Result<()> {
+    let known: HashSet<&[u8]> = row.xattrs.iter().map(|x| &*x.name).collect();
+    let removed: HashSet<&[u8]> = request.remove_xattrs.iter().map(|name| &**name).collect();
+    // In request order: the retry cache stores the message, so it must be equal on all replicas.
+    if let Some(name) = request
+        .remove_xattrs
+        .iter()
+        .find(|name| !known.contains(&name[..]) && !acl::is_acl(name))
+    {
+        let message = format!("there is no attribute {}", String::from_utf8_lossy(name));
+        return Err(OmError::refused(Status::NoData, message));
+    }
+    // If a name occurs several times, the last value wins.
+    let new: BTreeMap<&[u8], &XAttr> = request.set_xattrs.iter().map(|x| (&*x.name, x)).collect();
+    if new.keys().any(|name| name.is_empty()) {
+        return Err(refuse::invalid("an extended attribute must have a name"));
+    }
+    row.xattrs
+        .retain(|x| !removed.contains(&*x.name) && !new.contains_key(&*x.name));
+    for name in removed
+        .iter()
+        .chain(new.keys())
+        .filter(|name| acl::is_acl(name))
+    {
+        row.yield_to_posix_acl(name);
+    }
+    for xattr in new.into_values() {
+        match acl::is_acl(&xattr.name) {
+            true => set_acl(row, xattr)?,
+            false => row.xattrs.push(xattr.clone()),
+        }
+    }
+    if row.xattrs.len() > limits::MAX_XATTRS && !request.set_xattrs.is_empty() {
+        let message = format!("more than {} extended attributes", limits::MAX_XATTRS);
+        return Err(OmError::refused(Status::NoSpace, message));
+    }
+    let bytes: usize = row
+        .xattrs
+        .iter()
+        .map(|x| x.name.len() + x.value.len())
+        .sum();
+    if bytes > MAX_XATTR_BYTES {
+        let message =
+            format!("extended attributes of {bytes} bytes: the limit is {MAX_XATTR_BYTES}");
+        return Err(OmError::refused(Status::NoSpace, message));
+    }
+    Ok(())
+}
+
+fn set_acl(row: &mut InodeRow, xattr: &XAttr) -> Result<()> {
+    if xattr.value.len() > acl::MAX_BYTES {
+        let message = format!("the ACL exceeds {} bytes", acl::MAX_BYTES);
+        return Err(OmError::refused(Status::NoSpace, message));
+    }
+    let parsed = Acl::parse(&xattr.value).ok_or_else(|| refuse::invalid("malformed ACL"))?;
+    if xattr.name == acl::ACCESS {
+        row.set_access_acl(&parsed);
+    } else if namespace::is_dir(row) {
+        row.xattrs.push(xattr.clone());
+    } else {
+        return Err(refuse::invalid("only a directory can have a default ACL"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_refusal_names_the_first_missing_attribute() {
+        let request = SetAttrRequest {
+            remove_xattrs: (0..100).map(|n| format!("user.{n}").into()).collect(),
+            ..Default::default()
+        };
+        let result = set_xattrs(&request, &mut InodeRow::default());
+        assert!(result.is_err_and(|error| error.message().contains("user.0")));
+    }
+}

@@ -1,0 +1,83 @@
+//! Files that are created without a name (`O_TMPFILE`). Such a file is an orphan of its session, and so is reclaimed
+//! when the session releases it or ends, unless Link names it first.
+
+use ozone_proto::namespace::{
+    CreateRequest, CreateResponse, DirRef, InodeKind, LinkResponse, OrphanRow,
+};
+
+use super::{commit, create};
+use crate::error::{Result, refuse};
+use crate::state::apply::{Apply, without_location};
+use crate::state::content::packing_queue;
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::unlink::{NEVER_LINKED, session_orphan_key};
+use crate::state::namespace::{self, ROW_VERSION};
+use crate::store::rows::Rows;
+use crate::tables;
+use crate::workers::inline_packing;
+
+/// Creates the file. It inherits group and ACL from `dir`, which does not change.
+pub(super) fn create(
+    request: &CreateRequest,
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+) -> Result<CreateResponse> {
+    if request.session == 0 || request.kind() != InodeKind::File {
+        return Err(refuse::invalid(
+            "only a regular file of a session can be created without a name",
+        ));
+    }
+    commit::check_session(apply, request.session)?;
+    let parent = namespace::directory(apply, dir)?.row;
+    let mut row = create::new_row(request, apply, dir, &parent)?;
+    row.nlink = 0;
+    let orphan = OrphanRow {
+        version: ROW_VERSION,
+        volume_id: dir.volume_id,
+        bucket_id: dir.bucket_id,
+        inode: Some(row.clone()),
+        sessions: vec![request.session],
+        death: NEVER_LINKED,
+        linkable: true,
+        ..Default::default()
+    };
+    let key = tables::id_key(dir.volume_id, dir.bucket_id, row.object_id);
+    apply.put(tables::ORPHAN, &key, &orphan);
+    let held = session_orphan_key(request.session, FileId::of(dir, &row));
+    apply.put_raw(tables::SESSION_ORPHAN, &held, key);
+    Ok(CreateResponse {
+        inode: Some(namespace::inode(dir, b"", row)),
+        ..Default::default()
+    })
+}
+
+/// Gives the orphan at `key` the free name `name`. Refuses a file that had a name before, as linkat(2) does.
+pub(super) fn link(
+    apply: &mut Apply<'_>,
+    key: &[u8],
+    dir: &DirRef,
+    name: &[u8],
+) -> Result<LinkResponse> {
+    let orphan: Option<OrphanRow> = apply.get(tables::ORPHAN, key)?;
+    let Some(orphan) = orphan.filter(|orphan| orphan.linkable) else {
+        return Err(refuse::not_found(name));
+    };
+    let mut row = orphan.inode.unwrap_or_default();
+    apply.delete(tables::ORPHAN, key);
+    for session in orphan.sessions {
+        apply.delete(
+            tables::SESSION_ORPHAN,
+            &session_orphan_key(session, FileId::of(dir, &row)),
+        );
+    }
+    row.nlink = 1;
+    row.ctime_ns = apply.time_ns;
+    row.update_id = apply.index;
+    apply.inode_changed(row.object_id);
+    packing_queue::update_location(apply, dir, name, &row)?;
+    let parent = create::insert_entry(apply, dir, name, &row)?;
+    Ok(LinkResponse {
+        inode: Some(namespace::inode(dir, name, row)),
+        parent: without_location(parent),
+    })
+}

@@ -1,0 +1,158 @@
+//! Unlink: removes an entry. With `directory`, removes an empty directory, bucket or volume.
+
+use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
+use ozone_proto::om::Status;
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::leases::Leasable;
+use crate::ops::operation::{
+    Access, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
+    WriteOperation,
+};
+use crate::ops::{bucket, volume};
+use crate::state::apply::{Apply, without_location};
+use crate::state::namespace::{self, Level, Slot, StoredInode, unlink};
+use crate::state::usage;
+use crate::tables;
+
+impl Operation for UnlinkRequest {
+    type Reply = UnlinkResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Delete)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Entry(self.dir.as_ref(), &self.name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(&mut reply.parent))
+    }
+}
+
+impl WriteOperation for UnlinkRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let removed = ctx.leader.child(self.dir, self.name.to_vec()).await?;
+        self.holders = ctx.begin_unlink(removed);
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::system_call_in(self.dir)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+pub fn apply(request: &UnlinkRequest, apply: &mut Apply<'_>) -> Result<UnlinkResponse> {
+    // The content of a hard link may move to a full directory.
+    apply.usage.is_exempt = true;
+    let dir = *namespace::dir_of(request.dir.as_ref())?;
+    namespace::directory(apply, &dir)?;
+    let found = namespace::child(apply, &dir, &request.name)?
+        .ok_or_else(|| refuse::not_found(&request.name))?;
+    let id = found.row.object_id;
+    if request.object_id != 0 && request.object_id != id {
+        return Err(refuse::stale(request.object_id));
+    }
+    check_kind(request.directory, &found)?;
+    if request.directory {
+        let parent = remove_directory(apply, &dir, &request.name, &found)?;
+        return Ok(UnlinkResponse {
+            object_id: id,
+            nlink: 0,
+            parent: without_location(parent),
+        });
+    }
+    if let Slot::Bucket { volume, bucket } = &found.slot {
+        // A bucket that is not a directory is a bucket link.
+        bucket::delete::delete(apply, volume, bucket)?;
+        let parent = namespace::directory(apply, &dir)?.row;
+        return Ok(UnlinkResponse {
+            object_id: id,
+            nlink: 0,
+            parent: without_location(parent),
+        });
+    }
+    let row = unlink::drop_name(apply, &dir, &request.name, found, request.holders.as_ref())?;
+    let parent = apply.touch_directory(&dir, 0)?;
+    Ok(UnlinkResponse {
+        object_id: id,
+        nlink: row.nlink,
+        parent: without_location(parent),
+    })
+}
+
+fn check_kind(directory: bool, found: &StoredInode) -> Result<()> {
+    match (directory, namespace::is_dir(&found.row)) {
+        (true, false) => Err(OmError::refused(
+            Status::NotADirectory,
+            "it is not a directory",
+        )),
+        (false, true) => Err(OmError::refused(Status::IsADirectory, "it is a directory")),
+        _ => Ok(()),
+    }
+}
+
+/// Removes an empty directory, and returns the parent's new row.
+fn remove_directory(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    found: &StoredInode,
+) -> Result<InodeRow> {
+    match (&found.slot, namespace::level(dir)) {
+        (Slot::Volume(volume), _) => {
+            volume::delete::delete(apply, volume)?;
+            Ok(namespace::directory(apply, dir)?.row)
+        }
+        (Slot::Bucket { volume, bucket }, _) => {
+            bucket::delete::delete(apply, volume, bucket)?;
+            Ok(namespace::directory(apply, dir)?.row)
+        }
+        (_, Level::Bucket { volume, bucket, .. }) => {
+            let inside = DirRef {
+                parent_id: found.row.object_id,
+                ..*dir
+            };
+            if !namespace::is_empty(apply, &inside)? {
+                let message = format!("{} is not empty", String::from_utf8_lossy(name));
+                return Err(OmError::refused(Status::DirectoryNotEmpty, message));
+            }
+            detach_directory(apply, dir, name, volume, bucket, found.row.object_id)
+        }
+        _ => Err(refuse::invalid("not a directory that can be removed")),
+    }
+}
+
+/// Removes a directory's entry even if the directory is not empty. Returns the parent's new row.
+pub fn detach_directory(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    volume: u64,
+    bucket: u64,
+    id: u64,
+) -> Result<InodeRow> {
+    apply.delete(
+        tables::DIRECTORY,
+        &tables::child_key(volume, bucket, dir.parent_id, name),
+    );
+    let below = usage::limits::remove_directory(apply, dir, id)?;
+    namespace::locations::remove(apply, id, dir);
+    apply.name_changed(dir, name);
+    apply.inode_changed(id);
+    apply.account(dir, -(usage::of_name(true) + below));
+    apply.touch_directory(dir, -1)
+}

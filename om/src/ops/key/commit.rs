@@ -1,0 +1,357 @@
+//! CommitKey: atomically publishes a key that CreateKey opened, replacing any existing key. Creates missing parent
+//! directories.
+
+use ozone_proto::acl;
+use ozone_proto::namespace::{
+    BlockSource, DirRef, Extent, InodeKind, InodeRow, OpenKeyRow, extent::Source,
+};
+use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};
+
+use super::create::check_path;
+use crate::access::new_objects;
+use crate::access::privileged_attributes::{Owner, PRIVILEGED};
+use crate::error::{OmError, Result, refuse};
+use crate::ops::inode;
+use crate::ops::inode::create::{Attributes, initial_row, insert_entry};
+use crate::ops::operation::{
+    Access, ContentAccess, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
+    WriteOperation, visit_key,
+};
+use crate::state::apply::Apply;
+use crate::state::content::block_refs::Referrer;
+use crate::state::content::file_map::{self, Change};
+use crate::state::content::{etag, extents, packing_queue};
+use crate::state::limits;
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{self, key_path, unlink};
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::{ACCESS_LAYOUT, FIRST_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
+use crate::tables;
+use crate::workers::inline_packing;
+
+impl Operation for CommitKeyRequest {
+    type Reply = CommitKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Put)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        ContentAccess::of_condition(&self.key_args)
+    }
+}
+
+impl WriteOperation for CommitKeyRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn needs_early_check(&self) -> bool {
+        self.content_access().is_some()
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_key(&mut self.key_args);
+        Ok(())
+    }
+
+    fn since_layout(&self) -> u32 {
+        etag::expected_generation(&self.key_args).map_or(FIRST_LAYOUT, |_| QUOTA_LAYOUT)
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let replaced = ctx.leader.key(&self.key_args).await?;
+        self.key_args.holders = ctx.begin_unlink(replaced);
+        Ok(())
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<CommitKeyResponse> {
+    let args = &request.key_args;
+    inode::commit::check_session(apply, args.session.unwrap_or(0))?;
+    let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+    let open = tables::open_key(
+        &bucket.volume,
+        &bucket.name,
+        &args.key_name,
+        request.client_id,
+    );
+    let opened: OpenKeyRow = apply.get(tables::OPEN_KEY, &open)?.ok_or_else(|| {
+        OmError::refused(
+            Status::KeyNotFound,
+            format!("Failed to commit key, as {} was not opened", args.key_name),
+        )
+    })?;
+    if let (Some(principal), Some(inode)) = (&apply.command.principal, &opened.inode) {
+        principal.check_uploader(apply, &bucket, &inode.owner)?;
+    }
+    let root = namespace::bucket_root(&bucket);
+    if let Some(expected) =
+        etag::expected_generation(args).filter(|_| apply.command.layout >= QUOTA_LAYOUT)
+    {
+        let old = key_path::resolve(apply, &root, &args.key_name)?;
+        if old.is_none_or(|(_, _, old)| {
+            old.row.update_id != expected
+                || args
+                    .expected_object_id
+                    .is_some_and(|id| id != old.row.object_id)
+        }) {
+            return Err(OmError::refused(
+                Status::KeyNotFound,
+                "Generation mismatch during expected rewrite",
+            ));
+        }
+    }
+    store_key(args, &root, opened.inode.unwrap_or_default(), apply)?;
+    apply.delete(tables::OPEN_KEY, &open);
+    Ok(CommitKeyResponse {})
+}
+
+/// Stores a key with the request's content in the bucket of `root`, replacing any existing key.
+pub fn store_key(
+    args: &KeyArgs,
+    root: &DirRef,
+    new: InodeRow,
+    apply: &mut Apply<'_>,
+) -> Result<()> {
+    let path = key_path::split(root, &args.key_name)?;
+    check_path(apply, root, &path)?;
+    let row = committed_inode(args, new, root, apply)?;
+    put(args, root, &path, row, apply)
+}
+
+/// Inserts a file at `path`, replacing any existing file. The caller must have called [`check_path`].
+pub fn put(
+    args: &KeyArgs,
+    root: &DirRef,
+    path: &[&[u8]],
+    mut row: InodeRow,
+    apply: &mut Apply<'_>,
+) -> Result<()> {
+    let dir = create_parents(apply, root, path, args)?;
+    let name = path[path.len() - 1];
+    let old = namespace::child(apply, &dir, name)?;
+    etag::check_conditions(args, old.as_ref().map(|old| &old.row))?;
+    let requested = std::mem::take(&mut row.acls);
+    let principal = apply
+        .command
+        .principal
+        .as_ref()
+        .filter(|principal| principal.is_bound_by_acls());
+    if let Some(principal) = principal.filter(|_| !requested.is_empty()) {
+        // The key may have appeared since the upload began.
+        principal.check_need(Right::Grant, Target::key(args), None, apply)?;
+    }
+    let key = String::from_utf8_lossy(&path.join(&b'/')).into_owned();
+    let inherit = |row: &mut InodeRow| {
+        new_objects::inherit(apply, row, (&dir, &key), args.mode.unwrap_or(0o777))
+    };
+    let is_exact = args.exact_acl() && apply.command.layout >= ACCESS_LAYOUT;
+    match old
+        .as_ref()
+        .filter(|old| principal.is_none_or(|principal| principal.may_write(&old.row)))
+    {
+        Some(old) if is_exact && apply.command.private => {
+            if old.row.owner != row.owner {
+                new_objects::check_takeover(apply, args)?;
+            }
+            inherit(&mut row)?;
+        }
+        Some(old) => {
+            let keeps_owner =
+                principal.is_some() || old.row.owner == row.owner || apply.command.caller.is_root();
+            if !keeps_owner {
+                new_objects::inherit_group(
+                    apply,
+                    &mut row,
+                    &namespace::directory(apply, &dir)?.row,
+                );
+            }
+            keep_rights(&mut row, &old.row, keeps_owner);
+            new_objects::unpublish(&mut row, inherit)?;
+        }
+        None => inherit(&mut row)?,
+    }
+    if is_exact {
+        new_objects::set_exact(apply, &mut row, &requested)?;
+    } else {
+        new_objects::add_requested(&mut row, &requested)?;
+    }
+    let overwritten = old
+        .as_ref()
+        .filter(|_| apply.command.layout >= OWNER_LAYOUT);
+    row.first_object_id = overwritten.map_or(0, |old| namespace::first_id(&old.row));
+    if let Some(old) = old {
+        unlink::drop_name(apply, &dir, name, old, args.holders.as_ref())?;
+    }
+    insert_entry(apply, &dir, name, &row)?;
+    // This command has written the whole map, so its own limits bound the read.
+    let file = FileId::of(&dir, &row);
+    let (extents, _) = file_map::read(apply, file, &row, 0, u64::MAX, usize::MAX)?;
+    packing_queue::add(apply, &dir, name, &row, &extents)
+}
+
+/// Keeps the rights of an overwritten key, except set-uid and set-gid, which were granted to the old content.
+fn keep_rights(row: &mut InodeRow, old: &InodeRow, keeps_owner: bool) {
+    row.mode = old.mode & !PRIVILEGED;
+    if let Some(acl) = old.acl(acl::ACCESS) {
+        row.set_access_acl(&acl);
+    }
+    row.acls.clone_from(&old.acls);
+    if keeps_owner {
+        (row.uid, row.gid) = (old.uid, old.gid);
+        row.owner.clone_from(&old.owner);
+    }
+}
+
+/// The inode of the committed key.
+fn committed_inode(
+    args: &KeyArgs,
+    opened: InodeRow,
+    root: &DirRef,
+    apply: &mut Apply<'_>,
+) -> Result<InodeRow> {
+    let requested = if args.extents.is_empty() {
+        from_locations(&args.key_locations)
+    } else {
+        args.extents.clone()
+    };
+    let extents =
+        inode::commit::store_extents(apply, FileId::of(root, &opened), &requested, args.session())?;
+    let reach = extents.iter().map(extents::end).max().unwrap_or(0);
+    let size = args.data_size.unwrap_or(reach);
+    with_content(args, opened, (size, extents), root, apply)
+}
+
+/// Builds the inode of a new file and references its extents. Their inline data must already be stored.
+pub fn with_content(
+    args: &KeyArgs,
+    new: InodeRow,
+    (size, extents): (u64, Vec<Extent>),
+    root: &DirRef,
+    apply: &mut Apply<'_>,
+) -> Result<InodeRow> {
+    let mut row = InodeRow {
+        version: namespace::ROW_VERSION,
+        update_id: apply.index,
+        kind: InodeKind::File.into(),
+        mode: args.mode.unwrap_or(0o666 & !apply.command.umask()),
+        uid: args.uid.unwrap_or(apply.command.caller.uid),
+        gid: args.gid.unwrap_or(apply.command.caller.gid),
+        nlink: 1,
+        atime_ns: apply.time_ns,
+        mtime_ns: apply.time_ns,
+        ctime_ns: apply.time_ns,
+        size: limits::file_size(size)?,
+        ..new
+    };
+    let reach = extents.iter().map(extents::end).max().unwrap_or(0);
+    if reach > row.size {
+        return Err(refuse::invalid(format!(
+            "the key's size is {} bytes, but its extents end at {reach}",
+            row.size
+        )));
+    }
+    let holes = Vec::new();
+    let referrer = Referrer {
+        file: FileId::of(root, &row),
+        until: apply.index,
+    };
+    file_map::change(apply, referrer, &mut row, Change { holes, extents })?;
+    etag::bind(&mut row);
+    Ok(row)
+}
+
+/// Converts Apache Ozone's list of consecutive blocks to extents. Offsets saturate, so the later range check refuses an
+/// oversized key.
+fn from_locations(locations: &[KeyLocation]) -> Vec<Extent> {
+    let mut at: u64 = 0;
+    locations
+        .iter()
+        .filter(|l| l.length > 0)
+        .map(|location| {
+            let id = &location.block_id;
+            let source = Source::Block(BlockSource {
+                container: id.container_block_id.container_id as u64,
+                local: id.container_block_id.local_id as u64,
+                offset: location.offset,
+                bcsid: id.block_commit_sequence_id(),
+                secret: None,
+            });
+            let extent = Extent {
+                file_offset: at,
+                length: location.length,
+                source: Some(source),
+            };
+            at = at.saturating_add(location.length);
+            extent
+        })
+        .collect()
+}
+
+/// Creates the missing parent directories of `path`, and returns the innermost one.
+pub fn create_parents(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    path: &[&[u8]],
+    args: &KeyArgs,
+) -> Result<DirRef> {
+    let mut dir = *root;
+    for name in &path[..path.len() - 1] {
+        dir.parent_id = match namespace::subdirectory_id(apply, &dir, name)? {
+            Some(id) => id,
+            None => create_directory(apply, &dir, name, args)?,
+        };
+    }
+    Ok(dir)
+}
+
+fn create_directory(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    args: &KeyArgs,
+) -> Result<u64> {
+    let parent = namespace::directory(apply, dir)?.row;
+    let bucket = namespace::bucket_by_id(apply, dir.volume_id, dir.bucket_id)?
+        .ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
+    let attributes = Attributes {
+        object_id: apply.next_id()?,
+        kind: InodeKind::Directory,
+        mode: 0o777,
+        uid: args.uid.unwrap_or(apply.command.caller.uid),
+        gid: args.gid.unwrap_or(apply.command.caller.gid),
+        replication: bucket.replication.or(apply.command.default_replication),
+        owner: apply.command.caller.user.clone(),
+    };
+    let mut row = InodeRow {
+        implied: true,
+        ..initial_row(apply, attributes, &parent)?
+    };
+    let is_shared = !new_objects::follows_default_acl(apply, &parent);
+    if is_shared && apply.command.private && parent.owner != row.owner {
+        new_objects::give_to_bucket_owner(&mut row, &bucket);
+    }
+    row.inherit_permissions(&parent, apply.command.umask());
+    if is_shared {
+        new_objects::follow_parent(apply, &mut row);
+    }
+    insert_entry(apply, dir, name, &row)?;
+    Ok(row.object_id)
+}

@@ -1,0 +1,168 @@
+//! CreateKey: opens a key for writing. It is not visible until it is committed.
+
+use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, OpenKeyRow, Replication};
+use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, OzoneAclInfo, Status};
+
+use crate::access::new_objects;
+use crate::access::privileged_attributes::Owner;
+use crate::error::{OmError, Result};
+use crate::ops::operation::{
+    Access, NeedVisitor, Operation, Right, RowBound, Space, Visitor, WriteOperation, visit_key,
+};
+use crate::state::apply::Apply;
+use crate::state::limits;
+use crate::state::namespace::{self, ROW_VERSION, key_path};
+use crate::state::reads::key_info;
+use crate::store::rows::Rows;
+use crate::tables;
+
+impl Operation for CreateKeyRequest {
+    type Reply = CreateKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Put)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        new_objects::key_needs(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+}
+
+impl WriteOperation for CreateKeyRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut self.key_args.acls
+    }
+
+    fn since_layout(&self) -> u32 {
+        new_objects::since_layout(&self.key_args.acls)
+    }
+
+    fn needs_early_check(&self) -> bool {
+        false
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_key(&mut self.key_args);
+        Ok(())
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+pub fn apply(request: &CreateKeyRequest, apply: &mut Apply<'_>) -> Result<CreateKeyResponse> {
+    let args = &request.key_args;
+    let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+    let root = namespace::bucket_root(&bucket);
+    let path = key_path::split(&root, &args.key_name)?;
+    check_path(apply, &root, &path)?;
+    let client = apply.next_id()?;
+    let inode = new_inode(args, &bucket, apply)?;
+    let row = OpenKeyRow {
+        version: ROW_VERSION,
+        dir: Some(root),
+        name: path.last().map(|n| n.to_vec()).unwrap_or_default().into(),
+        inode: Some(inode.clone()),
+        client_id: client,
+        opened_ms: apply.time_ms(),
+        key_name: args.key_name.clone(),
+    };
+    apply.put(
+        tables::OPEN_KEY,
+        &tables::open_key(&bucket.volume, &bucket.name, &args.key_name, client),
+        &row,
+    );
+    let names = key_info::Names {
+        volume: &args.volume_name,
+        bucket: &args.bucket_name,
+        key: &args.key_name,
+    };
+    let info = key_info::of(names, inode, None);
+    Ok(CreateKeyResponse {
+        key_info: Some(info),
+        id: Some(client),
+        open_version: Some(0),
+    })
+}
+
+/// Returns the replication of a new key: the requested one, or the default of the bucket or the cluster.
+pub(crate) fn replication_of(
+    args: &KeyArgs,
+    bucket: &BucketRow,
+    apply: &Apply<'_>,
+) -> Result<Option<Replication>> {
+    let requested = Replication {
+        r#type: args.r#type.unwrap_or_default(),
+        factor: args.factor.unwrap_or_default(),
+    };
+    limits::check_replication(&requested)?;
+    Ok(match requested.factor > 0 {
+        true => Some(requested),
+        false => bucket.replication.or(apply.command.default_replication),
+    })
+}
+
+/// Builds the inode of a new key, without content.
+pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> Result<InodeRow> {
+    if !args.tags.is_empty() {
+        new_objects::check_tagging(apply, args)?;
+    }
+    let replication = replication_of(args, bucket, apply)?;
+    Ok(InodeRow {
+        object_id: apply.next_id()?,
+        replication,
+        btime_ns: apply.time_ns,
+        mtime_ns: apply.time_ns,
+        owner: args
+            .owner_name
+            .clone()
+            .unwrap_or_else(|| apply.command.caller.user.clone()),
+        metadata: args.metadata.clone(),
+        tags: args.tags.clone(),
+        // They take effect when the key is published.
+        acls: new_objects::entries(&args.acls),
+        ..Default::default()
+    })
+}
+
+/// Refuses a key whose path leads through a file, or ends at a directory.
+pub fn check_path(rows: &impl Rows, root: &DirRef, path: &[&[u8]]) -> Result<()> {
+    let mut dir = *root;
+    for (depth, name) in path.iter().enumerate() {
+        let last = depth + 1 == path.len();
+        match namespace::subdirectory_id(rows, &dir, name)? {
+            Some(_) if last => {
+                return Err(OmError::refused(
+                    Status::NotAFile,
+                    "Can not create file: a directory with this name exists",
+                ));
+            }
+            Some(id) => dir.parent_id = id,
+            None if !last && namespace::child(rows, &dir, name)?.is_some() => {
+                return Err(OmError::refused(
+                    Status::FileAlreadyExists,
+                    "Cannot create file: there is a file in the given path",
+                ));
+            }
+            None => return Ok(()),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,168 @@
+//! DeleteKey: deletes a key or a directory. A recursive deletion takes constant time, and leaves the subtree to the
+//! background purge.
+
+use std::collections::BTreeSet;
+
+use ozone_proto::namespace::{DirRef, InodeKind, OpenHolders};
+use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, Status};
+
+use crate::error::{OmError, Result};
+use crate::ops::inode::unlink::detach_directory;
+use crate::ops::operation::{
+    Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Visitor,
+    WriteOperation, visit_key,
+};
+use crate::state::apply::Apply;
+use crate::state::content::etag;
+use crate::state::namespace::{self, StoredInode, bucket_layout, implied, key_path, unlink};
+
+impl Operation for DeleteKeyRequest {
+    type Reply = DeleteKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(if self.key_args.recursive() {
+            Right::DeleteTree
+        } else {
+            Right::Delete
+        })
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        ContentAccess::of_condition(&self.key_args)
+    }
+}
+
+impl WriteOperation for DeleteKeyRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let removed = ctx.leader.key(&self.key_args).await?;
+        self.holders = ctx.begin_unlink(removed);
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<DeleteKeyResponse> {
+    let args = &request.key_args;
+    apply.usage.is_exempt = true;
+    let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+    let root = namespace::bucket_root(&bucket);
+    if request.as_object() {
+        let object = Object::find(apply, &root, &args.key_name)?
+            .ok_or_else(|| key_path::not_found(&args.key_name))?;
+        etag::check_conditions(args, Some(&object.found.row))?;
+        let emptied = object.remove(apply, request.holders.as_ref())?;
+        prune(apply, &root, [emptied].into())?;
+        return Ok(DeleteKeyResponse::default());
+    }
+    let (dir, name, found) = key_path::resolve(apply, &root, &args.key_name)?
+        .ok_or_else(|| key_path::not_found(&args.key_name))?;
+    if !namespace::is_dir(&found.row) {
+        unlink::drop_name(apply, &dir, name, found, request.holders.as_ref())?;
+        apply.touch_directory(&dir, 0)?;
+        return Ok(DeleteKeyResponse::default());
+    }
+    let id = found.row.object_id;
+    let empty = namespace::is_empty(
+        apply,
+        &DirRef {
+            parent_id: id,
+            ..dir
+        },
+    )?;
+    if !empty && !args.recursive() {
+        return Err(OmError::refused(
+            Status::DirectoryNotEmpty,
+            format!("Directory is not empty. Key:{}", args.key_name),
+        ));
+    }
+    detach_directory(apply, &dir, name, dir.volume_id, dir.bucket_id, id)?;
+    if !empty {
+        let death = apply.index;
+        unlink::reclaim(apply, dir.volume_id, dir.bucket_id, found.row, death);
+    }
+    Ok(DeleteKeyResponse::default())
+}
+
+/// An entry that S3 shows as a key.
+pub(super) struct Object<'k> {
+    dir: DirRef,
+    name: &'k [u8],
+    found: StoredInode,
+}
+
+impl<'k> Object<'k> {
+    /// Only a key with a trailing slash matches a directory, and only a key without one matches a file. Inodes that S3
+    /// does not list are not found.
+    pub(super) fn find(apply: &Apply<'_>, root: &DirRef, key: &'k str) -> Result<Option<Self>> {
+        let Some((dir, name, found)) = key_path::resolve(apply, root, key)? else {
+            return Ok(None);
+        };
+        let directory = namespace::is_dir(&found.row);
+        let listed = directory || namespace::kind(&found.row) == InodeKind::File;
+        let matches = listed && directory == bucket_layout::of(root).is_directory_name(key);
+        Ok(matches.then_some(Self { dir, name, found }))
+    }
+
+    /// Removes a file, or marks a directory as implied. Returns the id of the directory to [`prune`].
+    pub(super) fn remove(
+        self,
+        apply: &mut Apply<'_>,
+        holders: Option<&OpenHolders>,
+    ) -> Result<u64> {
+        apply.usage.is_exempt = true;
+        let Self {
+            dir,
+            name,
+            mut found,
+        } = self;
+        if !namespace::is_dir(&found.row) {
+            unlink::drop_name(apply, &dir, name, found, holders)?;
+            apply.touch_directory(&dir, 0)?;
+            return Ok(dir.parent_id);
+        }
+        (found.row.implied, found.row.kept) = (true, false);
+        apply.store(&found.slot, &found.row)?;
+        Ok(found.row.object_id)
+    }
+}
+
+/// Removes the directories `ids` and their ancestors while they are empty, transient and without settings. Goes up
+/// level by level, because each test for emptiness skips all entries that this command has removed there.
+pub(super) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>) -> Result<()> {
+    let (volume, bucket) = (root.volume_id, root.bucket_id);
+    let dir = |parent_id| DirRef { parent_id, ..*root };
+    while !ids.is_empty() {
+        for id in std::mem::take(&mut ids) {
+            if id != root.parent_id
+                && let Some(location) = namespace::directory_location(apply, volume, bucket, id)?
+                && implied::is_transient(&namespace::directory(apply, &dir(id))?.row)
+                && namespace::is_empty(apply, &dir(id))?
+                && !implied::has_settings(apply, &dir(id), &location)?
+            {
+                let above = dir(location.parent_id);
+                detach_directory(apply, &above, &location.name, volume, bucket, id)?;
+                ids.insert(location.parent_id);
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,89 @@
+//! DeleteObjects: deletes several keys of one bucket in one command, as S3 does. A missing key is no error. Any other
+//! refusal leaves all keys in place.
+
+use std::collections::BTreeSet;
+
+use ozone_proto::om::{DeleteObjectsRequest, DeleteObjectsResponse};
+
+use super::delete::{Object, prune};
+use crate::error::{Result, refuse};
+use crate::ops::operation::{
+    Access, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
+    WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::namespace::{self, key_path};
+
+/// Maximum number of keys, as in S3.
+const MAX_KEYS: usize = 1000;
+
+impl Operation for DeleteObjectsRequest {
+    type Reply = DeleteObjectsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Delete)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        for key in &self.keys {
+            visit(Target::Key(&self.volume_name, &self.bucket_name, key));
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(self.keys.len())
+    }
+}
+
+impl WriteOperation for DeleteObjectsRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn validate(&self) -> Result<()> {
+        match self.keys.len() {
+            1..=MAX_KEYS => Ok(()),
+            keys => Err(refuse::invalid(format!(
+                "a deletion of {keys} keys: expected 1 to {MAX_KEYS}"
+            ))),
+        }
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let (volume, name) = (self.volume_name.clone(), self.bucket_name.clone());
+        let bucket = ctx
+            .leader
+            .read_cached(move |rows| namespace::bucket(rows, &volume, &name));
+        let root = namespace::bucket_root(&bucket.await?);
+        self.holders.clear();
+        for key in &self.keys {
+            let key = key.clone();
+            let removed = ctx.leader.read_cached(move |rows| {
+                let found = key_path::resolve(rows, &root, &key)?;
+                Ok(found.map(|(_, _, found)| found.row.object_id))
+            });
+            let removed = removed.await?;
+            self.holders
+                .push(ctx.begin_unlink(removed).unwrap_or_default());
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        let bucket = namespace::bucket(ctx, &self.volume_name, &self.bucket_name)?;
+        let root = namespace::bucket_root(&bucket);
+        let mut emptied = BTreeSet::new();
+        for (at, key) in self.keys.iter().enumerate() {
+            if let Some(object) = Object::find(ctx, &root, key)? {
+                emptied.insert(object.remove(ctx, self.holders.get(at))?);
+            }
+        }
+        prune(ctx, &root, emptied)?;
+        Ok(DeleteObjectsResponse::default())
+    }
+}

@@ -1,0 +1,69 @@
+//! ListKeys and ListObjects: one page of the keys of a bucket.
+
+use ozone_proto::om::{ListKeysRequest, ListKeysResponse, ListObjectsRequest, ListObjectsResponse};
+
+use crate::error::Result;
+use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::state::reads::{keys, objects};
+use crate::state::snapshots;
+use crate::store::rows::Rows;
+
+impl Operation for ListKeysRequest {
+    type Reply = ListKeysResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::List)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Key(
+            &self.volume_name,
+            &self.bucket_name,
+            self.prefix(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for ListKeysRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        keys::list(self, rows)
+    }
+
+    fn read_snapshot(&mut self, bucket: (&str, &str), rows: &impl Rows) -> Result<Self::Reply> {
+        snapshots::reads::keys(self, bucket, rows)
+    }
+}
+
+impl Operation for ListObjectsRequest {
+    type Reply = ListObjectsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::List)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Key(
+            &self.volume_name,
+            &self.bucket_name,
+            self.prefix(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for ListObjectsRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        objects::list(self, rows)
+    }
+
+    fn read_snapshot(&mut self, bucket: (&str, &str), rows: &impl Rows) -> Result<Self::Reply> {
+        snapshots::reads::objects(self, bucket, rows)
+    }
+}

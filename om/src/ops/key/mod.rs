@@ -1,0 +1,12 @@
+//! Operations of the object interface, which names a file by its key.
+
+pub mod commit;
+pub mod copy;
+pub mod create;
+pub mod delete;
+pub(crate) mod delete_many;
+pub(crate) mod list;
+pub mod put;
+pub(crate) mod read;
+pub mod rename;
+pub mod tags;

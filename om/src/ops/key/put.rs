@@ -1,0 +1,153 @@
+//! PutKey: creates and publishes a key in one command. In a filesystem bucket, a trailing slash creates a directory.
+
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{DirRef, Extent};
+use ozone_proto::om::{KeyArgs, OzoneAclInfo, PutKeyRequest, PutKeyResponse, Status};
+
+use super::commit::{create_parents, store_key};
+use super::create::{check_path, new_inode};
+use crate::access::new_objects;
+use crate::access::privileged_attributes::Owner;
+use crate::error::{OmError, Result, refuse};
+use crate::ops::inode;
+use crate::ops::operation::{
+    Access, ContentAccess, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space,
+    Visitor, WriteOperation, visit_key,
+};
+use crate::ops::quota::reserve_upload;
+use crate::state::apply::Apply;
+use crate::state::content::etag;
+use crate::state::limits;
+use crate::state::namespace::{self, bucket_layout, key_path};
+use crate::store::storage_dirs::UPLOAD_LAYOUT;
+
+impl Operation for PutKeyRequest {
+    type Reply = PutKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Put)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        new_objects::key_needs(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        ContentAccess::of_condition(&self.key_args)
+    }
+}
+
+impl WriteOperation for PutKeyRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut self.key_args.acls
+    }
+
+    fn since_layout(&self) -> u32 {
+        new_objects::key_layout(&self.key_args)
+    }
+
+    fn needs_early_check(&self) -> bool {
+        self.content_access().is_some()
+    }
+
+    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+        owner.restrict_key(&mut self.key_args);
+        Ok(())
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_key(&self.key_args)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let replaced = ctx.leader.key(&self.key_args).await?;
+        self.key_args.holders = ctx.begin_unlink(replaced);
+        Ok(())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+pub fn apply(request: &PutKeyRequest, apply: &mut Apply<'_>) -> Result<PutKeyResponse> {
+    let args = &request.key_args;
+    // The bytes of an inline upload outlive the session of its reservation.
+    let is_inline = |extent: &Extent| !matches!(extent.source, Some(Source::Block(_)));
+    let has_reservation = args.upload() != 0 && apply.command.layout >= UPLOAD_LAYOUT;
+    if !(has_reservation && args.key_locations.is_empty() && args.extents.iter().all(is_inline)) {
+        inode::commit::check_session(apply, args.session())?;
+    }
+    let mut bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+    reserve_upload::redeem(args, &mut bucket, apply);
+    let root = namespace::bucket_root(&bucket);
+    if bucket_layout::of(&root).is_directory_name(&args.key_name) {
+        directory(args, &root, apply)?;
+    } else {
+        let new = new_inode(args, &bucket, apply)?;
+        store_key(args, &root, new, apply)?;
+    }
+    Ok(PutKeyResponse {
+        modification_time: u64::try_from(apply.time_ms()).ok(),
+    })
+}
+
+/// Creates an explicit directory, which remains after its last key is deleted.
+fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()> {
+    if args.data_size() > 0 || !args.extents.is_empty() {
+        return Err(refuse::invalid(
+            "a key with a trailing slash is a directory and cannot have content",
+        ));
+    }
+    let mut path = key_path::split(root, &args.key_name)?;
+    let found = key_path::resolve(apply, root, &args.key_name)?.map(|(_, _, found)| found);
+    etag::check_conditions(args, found.as_ref().map(|found| &found.row))?;
+    let is_new = found.is_none();
+    if found.is_some_and(|found| !namespace::is_dir(&found.row)) {
+        return Err(OmError::refused(
+            Status::FileAlreadyExists,
+            "Cannot create directory: there is a file in the given path",
+        ));
+    }
+    // Treat the directory as the parent of a dummy key.
+    path.push(b"");
+    check_path(apply, root, &path)?;
+    let dir = create_parents(apply, root, &path, args)?;
+    let mut created = namespace::directory(apply, &dir)?;
+    if args.exact_acl() {
+        // The ACL of a directory also decides about the keys below it.
+        let before = created.row.clone();
+        new_objects::set_exact(apply, &mut created.row, &[])?;
+        let may_close = is_new && before.owner == apply.command.caller.user;
+        if !args.acls.is_empty() || (!may_close && created.row != before) {
+            return Err(refuse::invalid(format!(
+                "{} is a directory, and only a new one of the caller takes an ACL, which must be private: send none",
+                args.key_name
+            )));
+        }
+    }
+    created.row.implied = false;
+    created.row.metadata = args.metadata.clone();
+    created.row.metadata.retain(|pair| pair.key != etag::KEY);
+    if created.row.tags != args.tags {
+        new_objects::check_tagging(apply, args)?;
+    }
+    created.row.tags = args.tags.clone();
+    apply.store(&created.slot, &created.row)
+}

@@ -1,0 +1,170 @@
+//! GetKeyInfo, LookupKey and ReadKey: the attributes and block locations of a key.
+
+use ozone_proto::om::{
+    GetKeyInfoRequest, GetKeyInfoResponse, KeyInfo, LookupKeyRequest, LookupKeyResponse,
+    ReadKeyRequest, ReadKeyResponse,
+};
+
+use crate::access::Principal;
+use crate::error::Result;
+use crate::ops::operation::{
+    Access, ContentAccess, Operation, ReadOperation, Right, RowBound, Visitor, visit_key,
+};
+use crate::replica::Replica;
+use crate::state::reads::keys;
+use crate::state::snapshots;
+use crate::store::rows::Rows;
+
+impl Operation for GetKeyInfoRequest {
+    type Reply = GetKeyInfoResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Read)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        (!self.key_args.head_op()).then_some(ContentAccess::ReadKey(&self.key_args))
+    }
+}
+
+impl ReadOperation for GetKeyInfoRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        Ok(GetKeyInfoResponse {
+            key_info: Some(keys::info(&self.key_args, rows)?),
+            ..Default::default()
+        })
+    }
+
+    fn read_snapshot(&mut self, bucket: (&str, &str), rows: &impl Rows) -> Result<Self::Reply> {
+        Ok(GetKeyInfoResponse {
+            key_info: Some(snapshots::reads::key(&mut self.key_args, bucket, rows)?),
+            ..Default::default()
+        })
+    }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        if self.key_args.head_op() {
+            return Ok(());
+        }
+        locate_blocks(reply.key_info.as_mut(), replica).await
+    }
+}
+
+impl Operation for LookupKeyRequest {
+    type Reply = LookupKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Read)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        Some(ContentAccess::ReadKey(&self.key_args))
+    }
+}
+
+impl ReadOperation for LookupKeyRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        Ok(LookupKeyResponse {
+            key_info: Some(keys::info(&self.key_args, rows)?),
+            ..Default::default()
+        })
+    }
+
+    fn read_snapshot(&mut self, bucket: (&str, &str), rows: &impl Rows) -> Result<Self::Reply> {
+        Ok(LookupKeyResponse {
+            key_info: Some(snapshots::reads::key(&mut self.key_args, bucket, rows)?),
+            ..Default::default()
+        })
+    }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        locate_blocks(reply.key_info.as_mut(), replica).await
+    }
+}
+
+impl Operation for ReadKeyRequest {
+    type Reply = ReadKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Read)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        Some(ContentAccess::ReadKey(&self.key_args))
+    }
+}
+
+impl ReadOperation for ReadKeyRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        keys::read(self, rows)
+    }
+
+    fn read_snapshot(&mut self, bucket: (&str, &str), rows: &impl Rows) -> Result<Self::Reply> {
+        snapshots::reads::read(self, bucket, rows)
+    }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        principal: Option<&Principal>,
+    ) -> Result<()> {
+        if let Some(map) = &mut reply.map {
+            map.locations = replica
+                .blocks
+                .locate(&map.extents, false, principal)
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+async fn locate_blocks(key: Option<&mut KeyInfo>, replica: &Replica) -> Result<()> {
+    let Some(key) = key else { return Ok(()) };
+    for list in &mut key.key_location_list {
+        replica.blocks.complete(&mut list.key_locations).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! RenameKey. As in Apache Ozone, the target must not exist and its parent directory must exist.
+
+use ozone_proto::namespace::RenameRequest;
+use ozone_proto::om::{RenameKeyRequest, RenameKeyResponse, Status};
+
+use crate::error::{OmError, Result};
+use crate::leader::Leader;
+use crate::ops::inode;
+use crate::ops::operation::{
+    Access, LeaseEffects, NeedVisitor, Operation, Right, RowBound, Space, Target, Visitor,
+    WriteOperation, visit_key,
+};
+use crate::request::runner::Runner;
+use crate::state::apply::Apply;
+use crate::state::namespace::{self, key_path};
+use crate::store::Store;
+
+impl Operation for RenameKeyRequest {
+    type Reply = RenameKeyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Move)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        let args = &self.key_args;
+        visit_key(args, visit);
+        visit(Target::Key(
+            &args.volume_name,
+            &args.bucket_name,
+            &self.to_key_name,
+        ));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        let args = &self.key_args;
+        visit(Right::Move, Target::key(args));
+        visit(
+            Right::Create,
+            Target::Key(&args.volume_name, &args.bucket_name, &self.to_key_name),
+        );
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for RenameKeyRequest {
+    fn space(&self) -> Space {
+        // Deleting through the trash needs a rename.
+        Space::Frees
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        match reply {
+            Some(_) => note_key_moved(self, &runner.leader).await,
+            None => Ok(()),
+        }
+    }
+}
+
+/// Records the new location of the file that now has the target name, for the sessions that have it open.
+async fn note_key_moved(request: &RenameKeyRequest, leader: &Leader) -> Result<()> {
+    let request = request.clone();
+    let lookup = move |rows: &Store| {
+        let args = &request.key_args;
+        let bucket = namespace::bucket(rows, &args.volume_name, &args.bucket_name)?;
+        let root = namespace::bucket_root(&bucket);
+        let found = key_path::resolve(rows, &root, &request.to_key_name)?;
+        Ok(found.map(|(dir, name, found)| (found.row.object_id, dir, name.to_vec())))
+    };
+    if let Some((object, dir, name)) = leader.read(lookup).await? {
+        leader.open_files.record_rename(object, dir, &name);
+    }
+    Ok(())
+}
+
+pub fn apply(request: &RenameKeyRequest, apply: &mut Apply<'_>) -> Result<RenameKeyResponse> {
+    let args = &request.key_args;
+    let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+    let root = namespace::bucket_root(&bucket);
+    let from = key_path::split(&root, &args.key_name)?;
+    let to = key_path::split(&root, &request.to_key_name)?;
+    let from_dir = key_path::parent(apply, &root, &from)?
+        .ok_or_else(|| key_path::not_found(&args.key_name))?;
+    if namespace::child(apply, &from_dir, from[from.len() - 1])?.is_none() {
+        return Err(key_path::not_found(&args.key_name));
+    }
+    let to_dir = key_path::parent(apply, &root, &to)?.ok_or_else(|| {
+        OmError::refused(
+            Status::KeyRenameError,
+            format!("the directory of {} does not exist", request.to_key_name),
+        )
+    })?;
+    if namespace::child(apply, &to_dir, to[to.len() - 1])?.is_some() {
+        let message = format!("Key with name {} already exists", request.to_key_name);
+        return Err(OmError::refused(Status::KeyAlreadyExists, message));
+    }
+    let rename = RenameRequest {
+        from_dir: Some(from_dir),
+        from_name: from[from.len() - 1].to_vec().into(),
+        to_dir: Some(to_dir),
+        to_name: to[to.len() - 1].to_vec().into(),
+        no_replace: true,
+        ..Default::default()
+    };
+    inode::rename::apply(&rename, apply)?;
+    Ok(RenameKeyResponse {})
+}

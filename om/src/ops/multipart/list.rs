@@ -1,0 +1,84 @@
+//! Listings of multipart uploads and of their parts.
+
+use ozone_proto::om::{
+    ListMultipartUploadsRequest, ListMultipartUploadsResponse, MultipartUploadListPartsRequest,
+    MultipartUploadListPartsResponse,
+};
+
+use crate::access::Principal;
+use crate::error::Result;
+use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::replica::Replica;
+use crate::state::namespace;
+use crate::state::reads::uploads;
+use crate::store::rows::Rows;
+
+impl Operation for MultipartUploadListPartsRequest {
+    type Reply = MultipartUploadListPartsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Put)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Upload(&self.volume, &self.bucket, &self.key));
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        Some("listmultipartuploadparts")
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for MultipartUploadListPartsRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        uploads::parts(self, rows)
+    }
+
+    /// The ETags of the parts are digests of their content.
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        principal: Option<&Principal>,
+    ) -> Result<()> {
+        let (Some(principal), Some(owner)) = (principal.cloned(), reply.owner.clone()) else {
+            return Ok(());
+        };
+        let (volume, bucket) = (self.volume.clone(), self.bucket.clone());
+        replica
+            .read_cached(move |rows| {
+                principal.check_uploader(rows, &namespace::bucket(rows, &volume, &bucket)?, &owner)
+            })
+            .await
+    }
+}
+
+impl Operation for ListMultipartUploadsRequest {
+    type Reply = ListMultipartUploadsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::List)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(&self.volume, &self.bucket));
+    }
+
+    fn s3_action(&self) -> Option<&'static str> {
+        Some("listbucketmultipartuploads")
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for ListMultipartUploadsRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        uploads::uploads(self, rows)
+    }
+}

@@ -1,0 +1,374 @@
+//! Multipart uploads. Parts arrive in any order, each with its own blocks. Completion concatenates their extents
+//! without moving block data.
+//!
+//! A part is an inode without a name. It references its blocks until the upload is completed or aborted, and is then
+//! reclaimed like a deleted file.
+
+pub(crate) mod list;
+pub(crate) mod write;
+
+use ozone_proto::hdds::KeyValue;
+use ozone_proto::namespace::{
+    BucketRow, DirRef, InodeKind, InodeRow, MultipartRow, PartRow, PartRun, UploadedParts,
+};
+use ozone_proto::om::{
+    KeyArgs, MultipartCommitUploadPartRequest, MultipartCommitUploadPartResponse,
+    MultipartInfoInitiateRequest, MultipartInfoInitiateResponse, MultipartUploadAbortRequest,
+    MultipartUploadAbortResponse, MultipartUploadCompleteRequest, MultipartUploadCompleteResponse,
+    Part, Status,
+};
+
+use super::inode::commit::{check_session, store_extents};
+use super::key::commit::{put, with_content};
+use super::key::copy::{MAX_EXTENTS, share_extents};
+use super::key::create::{check_path, new_inode};
+use crate::error::{OmError, Result, refuse};
+use crate::state::apply::Apply;
+use crate::state::content::etag;
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{self, ROW_VERSION, key_path, unlink};
+use crate::state::{limits, usage};
+use crate::store::rows::{Rows, decode};
+use crate::tables;
+
+/// Highest number of a part.
+pub const MAX_PARTS: u32 = 10_000;
+/// Minimum size in bytes of every part except the last.
+pub const MIN_PART: u64 = 5 << 20;
+/// Maximum bytes of a part's ETag. The end of an upload reads the rows of all its parts.
+const MAX_ETAG: usize = 128;
+
+/// An upload with its table key and the root of its bucket.
+struct Upload {
+    key: Vec<u8>,
+    row: MultipartRow,
+    root: DirRef,
+}
+
+/// Begins an upload.
+pub fn initiate(
+    request: &MultipartInfoInitiateRequest,
+    apply: &mut Apply<'_>,
+) -> Result<MultipartInfoInitiateResponse> {
+    let args = &request.key_args;
+    let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+    let root = namespace::bucket_root(&bucket);
+    check_path(apply, &root, &key_path::split(&root, &args.key_name)?)?;
+    let inode = new_inode(args, &bucket, apply)?;
+    let id = format!("{}-{}", args.multipart_upload_id(), inode.object_id);
+    let row = MultipartRow {
+        version: ROW_VERSION,
+        upload_id: id.clone(),
+        key_name: args.key_name.clone(),
+        created_ms: apply.time_ms(),
+        inode: Some(inode),
+        volume: bucket.volume.clone(),
+        bucket: bucket.name.clone(),
+        exact_acl: args.exact_acl(),
+    };
+    let key = tables::multipart_key(&bucket.volume, &bucket.name, &args.key_name, &id);
+    apply.put(tables::MULTIPART_INFO, &key, &row);
+    Ok(MultipartInfoInitiateResponse {
+        volume_name: args.volume_name.clone(),
+        bucket_name: args.bucket_name.clone(),
+        key_name: args.key_name.clone(),
+        multipart_upload_id: id,
+    })
+}
+
+/// Finds the upload to `bucket` that a request names.
+pub fn find(args: &KeyArgs, bucket: &BucketRow, rows: &impl Rows) -> Result<MultipartRow> {
+    let id = args.multipart_upload_id();
+    let key = tables::multipart_key(&bucket.volume, &bucket.name, &args.key_name, id);
+    let row = rows.get(tables::MULTIPART_INFO, &key)?;
+    row.filter(|_| !id.is_empty() && !id.contains('/'))
+        .ok_or_else(|| {
+            let message = format!("No such multipart upload: {id} of {}", args.key_name);
+            OmError::refused(Status::NoSuchMultipartUploadError, message)
+        })
+}
+
+fn upload(args: &KeyArgs, apply: &Apply<'_>) -> Result<Upload> {
+    let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+    let row = find(args, &bucket, apply)?;
+    if let (Some(principal), Some(inode)) = (&apply.command.principal, &row.inode) {
+        principal.check_uploader(apply, &bucket, &inode.owner)?;
+    }
+    let (volume, name) = (&bucket.volume, &bucket.name);
+    Ok(Upload {
+        key: tables::multipart_key(volume, name, &args.key_name, &row.upload_id),
+        row,
+        root: namespace::bucket_root(&bucket),
+    })
+}
+
+/// Stores a part, replacing any part with the same number.
+pub fn commit_part(
+    request: &MultipartCommitUploadPartRequest,
+    apply: &mut Apply<'_>,
+) -> Result<MultipartCommitUploadPartResponse> {
+    let args = &request.key_args;
+    check_session(apply, args.session.unwrap_or(0))?;
+    let upload = upload(args, apply)?;
+    let inode = part_inode(&upload, apply)?;
+    let extents = store_extents(
+        apply,
+        FileId::of(&upload.root, &inode),
+        &args.extents,
+        args.session(),
+    )?;
+    put_part(&upload, args, (inode, args.data_size(), extents), apply)?;
+    Ok(MultipartCommitUploadPartResponse {
+        e_tag: Some(digest(args)),
+        ..Default::default()
+    })
+}
+
+/// Stores a range of a file as a part. Without a length, the range extends to the end of the file.
+pub fn put_copy(
+    args: &KeyArgs,
+    (file, source): (FileId, &InodeRow),
+    (from, length): (u64, Option<u64>),
+    apply: &mut Apply<'_>,
+) -> Result<()> {
+    let upload = upload(args, apply)?;
+    let to = length.map_or(source.size, |length| from.saturating_add(length));
+    if from > to || to > source.size {
+        return Err(refuse::invalid("the range is not within the source"));
+    }
+    let mut inode = part_inode(&upload, apply)?;
+    inode.replication = source.replication;
+    let target = FileId::of(&upload.root, &inode);
+    let extents = share_extents(apply, (file, source), (from, to), (target, 0))?;
+    put_part(&upload, args, (inode, to - from, extents), apply)
+}
+
+fn part_inode(upload: &Upload, apply: &mut Apply<'_>) -> Result<InodeRow> {
+    let of_upload = upload.row.inode.clone().unwrap_or_default();
+    Ok(InodeRow {
+        object_id: apply.next_id()?,
+        kind: InodeKind::File.into(),
+        nlink: 0,
+        metadata: Vec::new(),
+        tags: Vec::new(),
+        acls: Vec::new(),
+        ..of_upload
+    })
+}
+
+/// The digest that a request stores.
+fn digest(args: &KeyArgs) -> String {
+    stored_digest(&args.metadata)
+}
+
+fn stored_digest(metadata: &[KeyValue]) -> String {
+    let pair = metadata.iter().find(|pair| pair.key == etag::KEY);
+    pair.and_then(|pair| pair.value.clone()).unwrap_or_default()
+}
+
+fn put_part(
+    upload: &Upload,
+    args: &KeyArgs,
+    (inode, size, extents): (InodeRow, u64, Vec<ozone_proto::namespace::Extent>),
+    apply: &mut Apply<'_>,
+) -> Result<()> {
+    let number = args.multipart_number();
+    if !(1..=MAX_PARTS).contains(&number) {
+        let message = format!("Part number must be between 1 and {MAX_PARTS}, not {number}");
+        return Err(refuse::invalid(message));
+    }
+    let etag = digest(args);
+    if etag.len() > MAX_ETAG {
+        let message = format!("an ETag of {} bytes: the limit is {MAX_ETAG}", etag.len());
+        return Err(refuse::invalid(message));
+    }
+    let inode = with_content(args, inode, (size, extents), &upload.root, apply)?;
+    let inode = InodeRow { nlink: 0, ..inode };
+    apply.account(&upload.root, usage::of_part(&inode));
+    let key = tables::part_key(&upload.row.upload_id, number);
+    if let Some(old) = apply.get::<PartRow>(tables::MULTIPART_PARTS, &key)? {
+        release_part(upload, old, apply)?;
+    }
+    let row = PartRow {
+        version: ROW_VERSION,
+        number,
+        etag,
+        modified_ms: apply.time_ms(),
+        inode: Some(inode),
+    };
+    apply.put(tables::MULTIPART_PARTS, &key, &row);
+    Ok(())
+}
+
+/// Queues a part for reclamation, and subtracts it from the bucket's usage.
+fn release_part(upload: &Upload, part: PartRow, apply: &mut Apply<'_>) -> Result<()> {
+    let inode = part.inode.unwrap_or_default();
+    apply.account(&upload.root, -usage::of_part(&inode));
+    let (volume, bucket) = (upload.root.volume_id, upload.root.bucket_id);
+    unlink::reclaim(apply, volume, bucket, inode, unlink::NEVER_LINKED);
+    Ok(())
+}
+
+/// Assembles the key from the listed parts, and ends the upload.
+pub fn complete(
+    request: &MultipartUploadCompleteRequest,
+    apply: &mut Apply<'_>,
+) -> Result<MultipartUploadCompleteResponse> {
+    let args = &request.key_args;
+    let upload = match upload(args, apply) {
+        Err(missing) => return already_completed(args, apply)?.ok_or(missing),
+        Ok(upload) => upload,
+    };
+    let path = key_path::split(&upload.root, &args.key_name)?;
+    check_path(apply, &upload.root, &path)?;
+    let parts = load_listed_parts(&upload, &request.parts_list, apply)?;
+    let mut new = InodeRow {
+        object_id: apply.next_id()?,
+        btime_ns: apply.time_ns,
+        uploaded: Some(UploadedParts {
+            upload_id: upload.row.upload_id.clone(),
+            runs: runs(&parts),
+        }),
+        ..upload.row.inode.clone().unwrap_or_default()
+    };
+    new.metadata.extend(args.metadata.iter().cloned());
+    let (mut size, mut extents) = (0u64, Vec::new());
+    for part in &parts {
+        let inode = part.inode.clone().unwrap_or_default();
+        // Copied parts have the replication of their source.
+        new.replication = inode.replication;
+        extents.extend(share_extents(
+            apply,
+            (FileId::of(&upload.root, &inode), &inode),
+            (0, inode.size),
+            (FileId::of(&upload.root, &new), size),
+        )?);
+        size = limits::file_size(size.saturating_add(inode.size))?;
+        if extents.len() > MAX_EXTENTS {
+            let message = format!("cannot complete an upload with more than {MAX_EXTENTS} extents");
+            return Err(refuse::invalid(message));
+        }
+    }
+    let row = with_content(args, new, (size, extents), &upload.root, apply)?;
+    let hash = etag::of(&row);
+    let args = &KeyArgs {
+        exact_acl: Some(upload.row.exact_acl),
+        ..args.clone()
+    };
+    put(args, &upload.root, &path, row, apply)?;
+    end(&upload, apply)?;
+    Ok(completed(args, hash))
+}
+
+fn completed(args: &KeyArgs, hash: String) -> MultipartUploadCompleteResponse {
+    MultipartUploadCompleteResponse {
+        volume: Some(args.volume_name.clone()),
+        bucket: Some(args.bucket_name.clone()),
+        key: Some(args.key_name.clone()),
+        hash: Some(hash),
+    }
+}
+
+/// Makes completion idempotent, because clients retry it after a lost response. Returns the reply if the key is still
+/// the result of this upload.
+fn already_completed(
+    args: &KeyArgs,
+    rows: &impl Rows,
+) -> Result<Option<MultipartUploadCompleteResponse>> {
+    let bucket = namespace::bucket(rows, &args.volume_name, &args.bucket_name)?;
+    let root = namespace::bucket_root(&bucket);
+    let found = key_path::resolve(rows, &root, &args.key_name)?;
+    let id = args.multipart_upload_id();
+    let created = found.map(|(_, _, found)| found.row).filter(|row| {
+        let uploaded = row.uploaded.as_ref();
+        let same = uploaded.is_some_and(|uploaded| uploaded.upload_id == id);
+        same && !id.is_empty() && stored_digest(&row.metadata) == digest(args)
+    });
+    Ok(created.map(|row| completed(args, etag::of(&row))))
+}
+
+/// Returns the part sizes, run-length encoded.
+fn runs(parts: &[PartRow]) -> Vec<PartRun> {
+    let mut runs: Vec<PartRun> = Vec::new();
+    for part in parts {
+        let size = part.inode.as_ref().map_or(0, |inode| inode.size);
+        match runs.last_mut() {
+            Some(last) if last.size == size => last.count += 1,
+            _ => runs.push(PartRun { size, count: 1 }),
+        }
+    }
+    runs
+}
+
+/// Loads the listed parts, and validates their order, ETags and sizes.
+fn load_listed_parts(upload: &Upload, list: &[Part], apply: &Apply<'_>) -> Result<Vec<PartRow>> {
+    let mut found: Vec<PartRow> = Vec::with_capacity(list.len());
+    for wanted in list {
+        let number = wanted.part_number;
+        if found.last().is_some_and(|last| last.number >= number) {
+            let message = "The list of parts was not in ascending order";
+            return Err(OmError::refused(Status::InvalidPartOrder, message));
+        }
+        let key = tables::part_key(&upload.row.upload_id, number);
+        let part: Option<PartRow> = apply.get(tables::MULTIPART_PARTS, &key)?;
+        let part = part.filter(|part| part.etag == wanted.e_tag());
+        found.push(part.ok_or_else(|| {
+            let message = format!("Part {number} was not uploaded, or has a different ETag");
+            OmError::refused(Status::InvalidPart, message)
+        })?);
+    }
+    let size = |part: &PartRow| part.inode.as_ref().map_or(0, |inode| inode.size);
+    let small = found
+        .iter()
+        .rev()
+        .skip(1)
+        .find(|part| size(part) < MIN_PART);
+    if let Some(part) = small {
+        let message = format!(
+            "Part {} has {} bytes: every part but the last must have at least {MIN_PART}",
+            part.number,
+            size(part)
+        );
+        return Err(OmError::refused(Status::EntityTooSmall, message));
+    }
+    match found.is_empty() {
+        true => Err(refuse::invalid("the list of parts is empty")),
+        false => Ok(found),
+    }
+}
+
+/// Aborts an upload.
+pub fn abort(
+    request: &MultipartUploadAbortRequest,
+    apply: &mut Apply<'_>,
+) -> Result<MultipartUploadAbortResponse> {
+    let upload = upload(&request.key_args, apply)?;
+    end(&upload, apply)?;
+    Ok(MultipartUploadAbortResponse {})
+}
+
+/// Aborts the abandoned upload with this table key, if it still exists.
+pub fn expire(key: &[u8], apply: &mut Apply<'_>) -> Result<()> {
+    let Some(row) = apply.get::<MultipartRow>(tables::MULTIPART_INFO, key)? else {
+        return Ok(());
+    };
+    let bucket = namespace::bucket(apply, &row.volume, &row.bucket)?;
+    let upload = Upload {
+        key: key.to_vec(),
+        row,
+        root: namespace::bucket_root(&bucket),
+    };
+    end(&upload, apply)
+}
+
+/// Removes the upload and releases all its parts.
+fn end(upload: &Upload, apply: &mut Apply<'_>) -> Result<()> {
+    let prefix = tables::parts_prefix(&upload.row.upload_id);
+    for (key, value) in apply.scan(tables::MULTIPART_PARTS, &prefix, None, usize::MAX)? {
+        let part: PartRow = decode(tables::MULTIPART_PARTS, &value)?;
+        apply.delete(tables::MULTIPART_PARTS, &key);
+        release_part(upload, part, apply)?;
+    }
+    apply.delete(tables::MULTIPART_INFO, &upload.key);
+    Ok(())
+}

@@ -1,0 +1,329 @@
+//! Expands the registry table into implementations of the operation traits for the request body.
+//!
+//! Every method forwards to the message inside the body. Dispatch is static, so no future is boxed. The fallback arms
+//! cover the verbs of other sections, and replies that belong to another verb.
+
+/// Defines `kind` and the trait implementations. Each entry is `request variant => response variant`.
+macro_rules! registry {
+    (
+        write { $($write:ident => $write_reply:ident,)* }
+        read { $($read:ident => $read_reply:ident,)* }
+        leader { $($leader:ident => $leader_reply:ident,)* }
+    ) => {
+        /// Returns the section of the registry that lists the verb.
+        pub(crate) fn kind(body: &Body) -> Kind {
+            match body {
+                $(Body::$write(_) => Kind::Write,)*
+                $(Body::$read(_) => Kind::Read,)*
+                $(Body::$leader(_) => Kind::Leader,)*
+            }
+        }
+
+        /// Returns the name of the verb's variant.
+        pub(crate) fn name(body: &Body) -> &'static str {
+            match body {
+                $(Body::$write(_) => stringify!($write),)*
+                $(Body::$read(_) => stringify!($read),)*
+                $(Body::$leader(_) => stringify!($leader),)*
+            }
+        }
+
+        // The block keeps these imports out of the registry's module.
+        const _: () = {
+            use ozone_proto::namespace::Change;
+            use ozone_proto::om::OzoneAclInfo;
+            use $crate::access::Principal;
+            use $crate::apply::{BatchOverlay, CommandContext};
+            use $crate::delegations::Grantor;
+            use $crate::leader::Leader;
+            use $crate::replica::Replica;
+            use $crate::leases::Leasable;
+            use $crate::operation::*;
+            use $crate::retry_cache::RetryCache;
+            use $crate::rights::Owner;
+            use $crate::runner::Runner;
+            use $crate::incremental::Steps;
+
+            registry!(@all $($write $write_reply)* $($read $read_reply)* $($leader $leader_reply)*);
+            registry!(@write $($write $write_reply)*);
+            registry!(@read $($read $read_reply)*);
+            registry!(@leader $($leader $leader_reply)*);
+        };
+    };
+
+    (@all $($verb:ident $reply:ident)*) => {
+        #[deny(clippy::missing_trait_methods)]
+        impl Operation for Body {
+            type Reply = Reply;
+
+            fn access(&self) -> Access<'_> {
+                match self {
+                    $(Body::$verb(op) => op.access(),)*
+                }
+            }
+
+            fn targets(&self, visit: Visitor<'_>) {
+                match self {
+                    $(Body::$verb(op) => op.targets(visit),)*
+                }
+            }
+
+            fn row_bound(&self) -> RowBound {
+                match self {
+                    $(Body::$verb(op) => op.row_bound(),)*
+                }
+            }
+
+            fn needs(&self, visit: NeedVisitor<'_>) {
+                match self {
+                    $(Body::$verb(op) => op.needs(visit),)*
+                }
+            }
+
+            fn s3_action(&self) -> Option<&'static str> {
+                match self {
+                    $(Body::$verb(op) => op.s3_action(),)*
+                }
+            }
+
+            fn wanted_buckets(&mut self) -> Vec<&mut Vec<u64>> {
+                match self {
+                    $(Body::$verb(op) => op.wanted_buckets(),)*
+                }
+            }
+
+            fn is_heartbeat(&self) -> bool {
+                match self {
+                    $(Body::$verb(op) => op.is_heartbeat(),)*
+                }
+            }
+
+            fn is_cancellable(&self) -> bool {
+                match self {
+                    $(Body::$verb(op) => op.is_cancellable(),)*
+                }
+            }
+
+            fn content_access(&self) -> Option<ContentAccess<'_>> {
+                match self {
+                    $(Body::$verb(op) => op.content_access(),)*
+                }
+            }
+
+            fn leasable<'r>(&self, reply: &'r mut Reply) -> Option<Leasable<'r>> {
+                match (self, reply) {
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.leasable(reply),)*
+                    _ => None,
+                }
+            }
+
+            fn grant_delegations(&self, reply: &mut Reply, grantor: &Grantor<'_>) {
+                match (self, reply) {
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.grant_delegations(reply, grantor),)*
+                    _ => {}
+                }
+            }
+        }
+    };
+
+    (@write $($verb:ident $reply:ident)*) => {
+        #[deny(clippy::missing_trait_methods)]
+        impl WriteOperation for Body {
+            fn space(&self) -> Space {
+                match self {
+                    $(Body::$verb(op) => op.space(),)*
+                    _ => Space::Frees,
+                }
+            }
+
+            fn since_layout(&self) -> u32 {
+                match self {
+                    $(Body::$verb(op) => op.since_layout(),)*
+                    _ => $crate::store::storage_dirs::FIRST_LAYOUT,
+                }
+            }
+
+            fn needs_early_check(&self) -> bool {
+                match self {
+                    $(Body::$verb(op) => op.needs_early_check(),)*
+                    _ => true,
+                }
+            }
+
+            fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
+                match self {
+                    $(Body::$verb(op) => op.restrict(owner),)*
+                    _ => Ok(()),
+                }
+            }
+
+            fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+                match self {
+                    $(Body::$verb(op) => op.acls_mut(),)*
+                    _ => &mut [],
+                }
+            }
+
+            fn new_owner(&self) -> Option<&str> {
+                match self {
+                    $(Body::$verb(op) => op.new_owner(),)*
+                    _ => None,
+                }
+            }
+
+            fn validate(&self) -> Result<()> {
+                match self {
+                    $(Body::$verb(op) => op.validate(),)*
+                    _ => Ok(()),
+                }
+            }
+
+            async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+                match self {
+                    $(Body::$verb(op) => op.prepare(ctx).await,)*
+                    _ => Ok(()),
+                }
+            }
+
+            async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
+                match self {
+                    $(Body::$verb(op) => op.run_steps(steps).await,)*
+                    _ => Ok(()),
+                }
+            }
+
+            fn accepted_parts(&self, reply: &Reply) -> Vec<bool> {
+                match (self, reply) {
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.accepted_parts(reply),)*
+                    _ => Vec::new(),
+                }
+            }
+
+            fn lease_effects(&self) -> LeaseEffects {
+                match self {
+                    $(Body::$verb(op) => op.lease_effects(),)*
+                    _ => LeaseEffects::DEFAULT,
+                }
+            }
+
+            fn apply(&self, ctx: &mut Apply<'_>) -> Result<Reply> {
+                match self {
+                    $(Body::$verb(op) => op.apply(ctx).map(Reply::$reply),)*
+                    _ => Err(refuse::not_applicable()),
+                }
+            }
+
+            fn apply_parts(&self, command: &CommandContext, rows: &mut BatchOverlay) -> Option<Result<(Reply, Vec<Change>)>> {
+                match self {
+                    $(Body::$verb(op) => {
+                        let applied = op.apply_parts(command, rows)?;
+                        Some(applied.map(|(reply, changes)| (Reply::$reply(reply), changes)))
+                    },)*
+                    _ => None,
+                }
+            }
+
+            fn update_retry_cache(&self, reply: &Reply, client: &[u8], cache: &mut RetryCache) {
+                match (self, reply) {
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.update_retry_cache(reply, client, cache),)*
+                    _ => {}
+                }
+            }
+
+            fn snapshot_step(&self) -> Option<SnapshotStep> {
+                match self {
+                    $(Body::$verb(op) => op.snapshot_step(),)*
+                    _ => None,
+                }
+            }
+
+            fn register_opens(&self, reply: &Reply, leader: &Leader) {
+                match (self, reply) {
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.register_opens(reply, leader),)*
+                    _ => {}
+                }
+            }
+
+            async fn after_apply(&self, reply: Option<&Reply>, client: &[u8], runner: &Runner) -> Result<()> {
+                match self {
+                    $(Body::$verb(op) => {
+                        let reply = match reply {
+                            Some(Reply::$reply(reply)) => Some(reply),
+                            _ => None,
+                        };
+                        op.after_apply(reply, client, runner).await
+                    },)*
+                    _ => Ok(()),
+                }
+            }
+        }
+    };
+
+    (@read $($verb:ident $reply:ident)*) => {
+        #[deny(clippy::missing_trait_methods)]
+        impl ReadOperation for Body {
+            async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
+                match self {
+                    $(Body::$verb(op) => op.prepare_read(leader).await,)*
+                    _ => Ok(()),
+                }
+            }
+
+            fn read(&self, rows: &impl Rows) -> Result<Reply> {
+                match self {
+                    $(Body::$verb(op) => op.read(rows).map(Reply::$reply),)*
+                    _ => Err(refuse::not_supported()),
+                }
+            }
+
+            fn read_snapshot(&mut self, bucket: (&str, &str), rows: &impl Rows) -> Result<Reply> {
+                match self {
+                    $(Body::$verb(op) => op.read_snapshot(bucket, rows).map(Reply::$reply),)*
+                    _ => Err(refuse::not_supported()),
+                }
+            }
+
+            fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Reply> {
+                match self {
+                    $(Body::$verb(op) => op.read_snapshot_dir(rows).map(Reply::$reply),)*
+                    _ => Err(refuse::not_supported()),
+                }
+            }
+
+            async fn complete(&self, reply: &mut Reply, replica: &Replica, principal: Option<&Principal>) -> Result<()> {
+                match (self, reply) {
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.complete(reply, replica, principal).await,)*
+                    _ => Ok(()),
+                }
+            }
+
+            fn resolved_inode(&self, reply: &Reply) -> Option<u64> {
+                match (self, reply) {
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.resolved_inode(reply),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+
+    (@leader $($verb:ident $reply:ident)*) => {
+        #[deny(clippy::missing_trait_methods)]
+        impl LeaderOperation for Body {
+            fn needs_read_barrier(&self, leader: &Leader) -> bool {
+                match self {
+                    $(Body::$verb(op) => op.needs_read_barrier(leader),)*
+                    _ => true,
+                }
+            }
+
+            async fn serve(&self, runner: &Runner) -> Result<Reply> {
+                match self {
+                    $(Body::$verb(op) => op.serve(runner).await.map(Reply::$reply),)*
+                    _ => Err(refuse::not_supported()),
+                }
+            }
+        }
+    };
+}
+
+pub(crate) use registry;

@@ -1,0 +1,258 @@
+//! The interface between the request pipeline and the verbs in [`crate::ops`] (docs/adr/0008).
+//!
+//! Each request message implements [`Operation`] and one of [`WriteOperation`], [`ReadOperation`] and
+//! [`LeaderOperation`]. The registry implements all four for the request body, so the pipeline never inspects the verb.
+//! Each trait lists its required methods first. A new method also needs a forwarding method in [`dispatch`].
+
+mod declarations;
+pub(crate) mod dispatch;
+
+use ozone_proto::namespace::{Change, OpenHolders};
+use ozone_proto::om::OzoneAclInfo;
+
+pub(crate) use self::declarations::{
+    Access, ContentAccess, Kind, LeaseEffects, NeedVisitor, Right, RowBound, SnapshotStep, Space,
+    Target, Visitor, visit_key,
+};
+use crate::access::Principal;
+use crate::access::privileged_attributes::Owner;
+use crate::error::{Result, refuse};
+use crate::leader::Leader;
+use crate::leader::leases::Leasable;
+use crate::leader::pending_unlinks::PendingUnlink;
+use crate::leader::write_delegation::Grantor;
+use crate::ops::inode::incremental_truncate::Steps;
+use crate::replica::Replica;
+use crate::request::runner::Runner;
+use crate::state::apply::{Apply, BatchOverlay, CommandContext};
+use crate::state::retry_cache::RetryCache;
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::FIRST_LAYOUT;
+
+/// The declarations of every verb.
+pub(crate) trait Operation {
+    /// The response message.
+    type Reply;
+
+    /// Returns the right that the caller needs.
+    fn access(&self) -> Access<'_>;
+
+    /// Calls `visit` for each session and each part of the namespace that the request names.
+    fn targets(&self, visit: Visitor<'_>);
+
+    /// Returns the bound on the rows that the request touches.
+    fn row_bound(&self) -> RowBound;
+
+    /// Calls `visit` for each right that the request needs. By default, that is its [`access`](Self::access) on all targets.
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        if let Access::Right(right) = self.access() {
+            self.targets(&mut |target| visit(right, target));
+        }
+    }
+
+    /// Returns the name of the request in policies, in lower case, if that is not the one of its right.
+    fn s3_action(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Returns the lists of the buckets whose delegation the request asks for.
+    fn wanted_buckets(&mut self) -> Vec<&mut Vec<u64>> {
+        Vec::new()
+    }
+
+    /// Whether the request is dropped when its client disconnects. Otherwise it runs to completion in its own task.
+    fn is_cancellable(&self) -> bool {
+        false
+    }
+
+    /// Whether the request only keeps a session or its leases alive. The audit log leaves it out.
+    fn is_heartbeat(&self) -> bool {
+        false
+    }
+
+    /// Returns the file whose write delegations must be recalled first.
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        None
+    }
+
+    /// Returns the parts of the reply that the caller's session may cache under a lease.
+    fn leasable<'r>(&self, _reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        None
+    }
+
+    /// Grants write delegations and marks them in the reply. Not called for a retry.
+    fn grant_delegations(&self, _reply: &mut Self::Reply, _grantor: &Grantor<'_>) {}
+}
+
+/// A verb that changes the replicated state through the Raft log. The optional methods are in call order.
+pub(crate) trait WriteOperation: Operation {
+    /// Returns the effect on the OM's disk space.
+    fn space(&self) -> Space;
+
+    /// Applies the command on every replica. Must be deterministic. A refusal discards all writes of the command.
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply>;
+
+    /// Returns the first layout whose software can apply this request. A new verb, or a field that changes the result of
+    /// `apply`, needs a new [`LAYOUT_VERSION`](crate::store::storage_dirs::LAYOUT_VERSION).
+    fn since_layout(&self) -> u32 {
+        FIRST_LAYOUT
+    }
+
+    /// Whether the leader checks the caller's rights before it prepares the request. `apply` always checks them, which
+    /// suffices if nothing before it disturbs other users.
+    fn needs_early_check(&self) -> bool {
+        true
+    }
+
+    /// Replaces or refuses the owners and modes that an ordinary caller may not assign.
+    fn restrict(&mut self, _owner: &Owner<'_>) -> Result<()> {
+        Ok(())
+    }
+
+    /// Returns the ACL entries in the request. The leader validates them, and adds their ids.
+    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+        &mut []
+    }
+
+    /// Returns the name of the owner that the request assigns. The leader looks up its uid.
+    fn new_owner(&self) -> Option<&str> {
+        None
+    }
+
+    /// Refuses oversized fields.
+    fn validate(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Runs on the leader, and stores in the request all inputs of `apply` that are not deterministic.
+    async fn prepare(&mut self, _ctx: &mut Prepare<'_>) -> Result<()> {
+        Ok(())
+    }
+
+    /// Proposes preliminary commands, so that the request itself stays within its row bound.
+    async fn run_steps(&self, _steps: &mut Steps<'_>) -> Result<()> {
+        Ok(())
+    }
+
+    /// Returns for each part of a successful trial apply whether the part was accepted.
+    fn accepted_parts(&self, _reply: &Self::Reply) -> Vec<bool> {
+        vec![true]
+    }
+
+    /// Returns how the change affects the caches of mounts.
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::DEFAULT
+    }
+
+    /// Replaces `apply` for a verb whose parts succeed or fail independently. Also returns the invalidations.
+    fn apply_parts(
+        &self,
+        _command: &CommandContext,
+        _rows: &mut BatchOverlay,
+    ) -> Option<Result<(Self::Reply, Vec<Change>)>> {
+        None
+    }
+
+    /// Runs on every replica after a successful `apply`, but not after a trial.
+    fn update_retry_cache(&self, _reply: &Self::Reply, _client: &[u8], _cache: &mut RetryCache) {}
+
+    /// Returns the checkpoint work that must directly follow the command. Called on an empty message of the verb.
+    fn snapshot_step(&self) -> Option<SnapshotStep> {
+        None
+    }
+
+    /// Records the files that the request has opened. Also called for a reply from the retry cache.
+    fn register_opens(&self, _reply: &Self::Reply, _leader: &Leader) {}
+
+    /// Updates the leader's soft state. `reply` is `None` if `apply` refused the request.
+    async fn after_apply(
+        &self,
+        _reply: Option<&Self::Reply>,
+        _client: &[u8],
+        _runner: &Runner,
+    ) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// A verb that reads one consistent view of the live tables or of a snapshot, after a read barrier.
+pub(crate) trait ReadOperation: Operation {
+    /// Builds the reply. May run more than once.
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply>;
+
+    /// Runs on the leader before a read of the live tables.
+    async fn prepare_read(&mut self, _leader: &Leader) -> Result<()> {
+        Ok(())
+    }
+
+    /// Replaces `read` inside a snapshot. `bucket` holds the volume and bucket names of the snapshot.
+    fn read_snapshot(&mut self, _bucket: (&str, &str), rows: &impl Rows) -> Result<Self::Reply> {
+        self.read(rows)
+    }
+
+    /// Replaces `read` in the `.snapshot` directory itself.
+    fn read_snapshot_dir(&self, _rows: &impl Rows) -> Result<Self::Reply> {
+        Err(refuse::invalid(
+            "the .snapshot directory does not support this request",
+        ))
+    }
+
+    /// Adds data that the tables do not contain: block locations and tokens, and names.
+    async fn complete(
+        &self,
+        _reply: &mut Self::Reply,
+        _replica: &Replica,
+        _principal: Option<&Principal>,
+    ) -> Result<()> {
+        Ok(())
+    }
+
+    /// Returns the inode that a name resolved to. The runner repeats the read if that inode is being unlinked.
+    fn resolved_inode(&self, _reply: &Self::Reply) -> Option<u64> {
+        None
+    }
+}
+
+/// A verb that the leader serves from its soft state or its background jobs.
+pub(crate) trait LeaderOperation: Operation {
+    /// Builds the reply.
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply>;
+
+    /// Whether all committed writes must be applied first. Otherwise the runner only confirms the leadership.
+    fn needs_read_barrier(&self, _leader: &Leader) -> bool {
+        true
+    }
+}
+
+/// The context of [`WriteOperation::prepare`]. The runner keeps it until the command is applied.
+pub(crate) struct Prepare<'a> {
+    pub(crate) leader: &'a Leader,
+    session: u64,
+    pending_unlinks: Vec<PendingUnlink<'a>>,
+}
+
+impl<'a> Prepare<'a> {
+    /// `session` is the caller's session, or 0.
+    pub(crate) fn new(leader: &'a Leader, session: u64) -> Self {
+        Self {
+            leader,
+            session,
+            pending_unlinks: Vec::new(),
+        }
+    }
+
+    /// Records that the caller's session has the inode open, unless the session has ended.
+    pub(crate) fn record_open(&self, inode: u64) {
+        let opens = &self.leader.open_files;
+        if opens.silence(self.session, self.leader.now()).is_some() {
+            opens.opened(self.session, inode);
+        }
+    }
+
+    /// Delays opens of an inode that is about to lose a name. Returns the sessions for which it must be kept.
+    pub(crate) fn begin_unlink(&mut self, inode: Option<u64>) -> Option<OpenHolders> {
+        let (pending_unlink, keep) = self.leader.begin_unlink(inode, self.session)?;
+        self.pending_unlinks.push(pending_unlink);
+        Some(keep)
+    }
+}

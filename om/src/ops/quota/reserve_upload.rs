@@ -1,0 +1,142 @@
+//! ReserveUpload: sets quota aside for a key that a mount is still writing, so that its PutKey cannot exceed the quota
+//! (docs/quotas.md).
+
+use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, Replication, Reservation, Usage};
+use ozone_proto::om::{KeyArgs, ReserveUploadRequest, ReserveUploadResponse};
+
+use crate::error::{Result, refuse};
+use crate::ops::inode;
+use crate::ops::key::create::replication_of;
+use crate::ops::operation::{
+    Access, LeaseEffects, NeedVisitor, Operation, Right, RowBound, Space, Target, Visitor,
+    WriteOperation, visit_key,
+};
+use crate::state::apply::Apply;
+use crate::state::limits;
+use crate::state::namespace::{self, key_path};
+use crate::state::usage::limits as quotas;
+use crate::store::storage_dirs::UPLOAD_LAYOUT;
+
+/// An upload gets as many bytes in advance as it has, within these bounds. Few of its writes then need a command.
+const MIN_ADVANCE: u64 = 64 << 10;
+const MAX_ADVANCE: u64 = 8 << 20;
+/// Maximum number of uploads with a reservation in a bucket. Every change of its usage rewrites them.
+const MAX_UPLOADS: usize = 256;
+
+impl Operation for ReserveUploadRequest {
+    type Reply = ReserveUploadResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Put)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit_key(&self.key_args, visit);
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        // A user that has lost the right must still be able to return the quota.
+        if self.key_args.data_size.is_some() {
+            visit(Right::Put, Target::key(&self.key_args));
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for ReserveUploadRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        UPLOAD_LAYOUT
+    }
+
+    fn validate(&self) -> Result<()> {
+        let args = &self.key_args;
+        if args.session() == 0 || args.upload() == 0 {
+            return Err(refuse::invalid(
+                "a reservation requires a session and an upload number",
+            ));
+        }
+        limits::check_key(args)
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let args = &self.key_args;
+        let mut bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
+        if !namespace::bucket_root(&bucket).is_object_store() {
+            return Err(refuse::invalid(
+                "only an object store reserves quota for uploads",
+            ));
+        }
+        redeem(args, &mut bucket, apply);
+        let size = args
+            .data_size
+            .filter(|_| bucket.quota_mode() != QuotaMode::Unlimited);
+        let room = size.map(|size| reserve(args, limits::file_size(size)?, &mut bucket, apply));
+        Ok(ReserveUploadResponse {
+            room: room.transpose()?,
+        })
+    }
+}
+
+/// Ends the reservation of the upload in `args`, if it has one. It pays for the growth of this command.
+pub(crate) fn redeem(args: &KeyArgs, bucket: &mut BucketRow, apply: &mut Apply<'_>) {
+    let Some(state) = bucket.accounting.as_mut().filter(|_| args.upload() != 0) else {
+        return;
+    };
+    let is_own = |it: &mut Reservation| (it.session, it.upload) == (args.session(), args.upload());
+    if let Some(own) = state.reservations.extract_if(.., is_own).last() {
+        apply.usage.prepaid = own.amount.unwrap_or_default();
+        apply.put_bucket(bucket);
+    }
+}
+
+/// Reserves the growth from a key of `size` bytes, and an advance. Returns the size that is covered.
+fn reserve(
+    args: &KeyArgs,
+    size: u64,
+    bucket: &mut BucketRow,
+    apply: &mut Apply<'_>,
+) -> Result<u64> {
+    inode::commit::check_session(apply, args.session())?;
+    let replication = replication_of(args, bucket, apply)?;
+    let copies = u64::from(replication.map_or(1, Replication::copies));
+    let replaced = key_path::resolve(apply, &namespace::bucket_root(bucket), &args.key_name)?;
+    let freed = replaced.map_or_else(Amount::default, |(_, _, old)| Amount {
+        space: old.row.content_usage().amount().space,
+        names: 1,
+    });
+    let growth = |size: u64| {
+        let space = size.saturating_mul(copies);
+        Amount { space, names: 1 } - freed
+    };
+    quotas::check_bucket(apply, bucket, Usage::from(growth(size)))?;
+    if bucket.uploads().count() >= MAX_UPLOADS {
+        quotas::drop_ended_reservations(apply, bucket)?;
+    }
+    if bucket.uploads().count() >= MAX_UPLOADS {
+        return Ok(size);
+    }
+    let spare = super::usage::share(bucket, growth(size)).space / copies;
+    let room = size + size.clamp(MIN_ADVANCE, MAX_ADVANCE).min(spare);
+    let amount = growth(room);
+    if amount != Amount::default() {
+        let state = bucket.accounting.get_or_insert_default();
+        state.reservations.push(Reservation {
+            session: args.session(),
+            amount: Some(amount),
+            upload: args.upload(),
+        });
+        apply.put_bucket(bucket);
+    }
+    Ok(room)
+}

@@ -1,0 +1,428 @@
+//! SetVolumeProperty, SetBucketProperty and SetDirectoryQuota: owners, quotas and the default replication.
+//!
+//! A new quota takes two commands. LimitBucket makes mounts stop buffering without a reservation. After they have sent
+//! their buffers, the request itself sets the limits, so no acknowledged write is refused (docs/quotas.md).
+
+use std::sync::LazyLock;
+
+use ozone_proto::namespace::{
+    BucketRow, Change, DirRef, LimitBucketRequest, LimitBucketResponse, Quota, QuotaMode,
+    Replication, SetDirectoryQuotaRequest, SetDirectoryQuotaResponse, Usage,
+};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{
+    BucketArgs, SetBucketPropertyRequest, SetBucketPropertyResponse, SetVolumePropertyRequest,
+    SetVolumePropertyResponse, Status, Type,
+};
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::operation::{
+    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::request::runner::internal_request;
+use crate::state::apply::Apply;
+use crate::state::limits;
+use crate::state::namespace::{self, implied, key_path};
+use crate::state::usage::{boundaries, limits as quotas};
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::QUOTA_LAYOUT;
+use crate::tables;
+
+/// How long a new quota waits for mounts: less than it takes until a slow mount loses its lease.
+const FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// Ozone's fields are unsigned, with 2^64-1 for no quota.
+fn requested(space: Option<u64>, names: Option<u64>) -> [Option<i64>; 2] {
+    [space, names].map(|limit| limit.map(u64::cast_signed))
+}
+
+impl Operation for SetVolumePropertyRequest {
+    type Reply = SetVolumePropertyResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Volume(&self.volume_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for SetVolumePropertyRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn new_owner(&self) -> Option<&str> {
+        self.owner_name.as_deref()
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(self.owner_name())
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::GLOBAL
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let old = namespace::volume(apply, &self.volume_name)?;
+        let mut volume = old.clone();
+        let used = Usage {
+            names: volume.used_namespace.cast_signed(),
+            ..Usage::default()
+        };
+        let quota = Quota::from_signed(volume.quota_bytes, volume.quota_namespace);
+        let wanted = requested(self.quota_in_bytes, self.quota_in_namespace);
+        (volume.quota_bytes, volume.quota_namespace) =
+            quotas::changed("volume", quota, used, wanted)?.to_signed();
+        if self.quota_in_bytes.is_some() {
+            let unlimited = "Can not set volume space quota on volume as some of buckets in this volume have no quota set.";
+            quotas::check_volume_space(apply, &volume, unlimited)?;
+        }
+        volume.owner = self.owner_name.clone().unwrap_or(volume.owner);
+        apply.put_volume(&volume);
+        set_owner_uid(apply, namespace::volume_inode(volume.clone()))?;
+        Ok(SetVolumePropertyResponse {
+            response: Some(volume != old),
+        })
+    }
+}
+
+/// A request without arguments names no bucket, and is refused for that.
+fn args_of(request: &SetBucketPropertyRequest) -> &BucketArgs {
+    static NONE: LazyLock<BucketArgs> = LazyLock::new(BucketArgs::default);
+    request.bucket_args.as_ref().unwrap_or(&NONE)
+}
+
+impl Operation for SetBucketPropertyRequest {
+    type Reply = SetBucketPropertyResponse;
+
+    /// A bucket's owner must not lift the quota that the volume's owner has set.
+    fn access(&self) -> Access<'_> {
+        let args = args_of(self);
+        let volume = &args.volume_name;
+        match (
+            args.quota_in_bytes,
+            args.quota_in_namespace,
+            &args.owner_name,
+        ) {
+            (None, None, None) => Access::BucketOwner {
+                volume,
+                bucket: &args.bucket_name,
+                action: "change their replication",
+            },
+            _ => Access::VolumeOwner {
+                volume,
+                action: "change the quotas and owners of their buckets",
+            },
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        let args = args_of(self);
+        visit(Target::Bucket(&args.volume_name, &args.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for SetBucketPropertyRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn new_owner(&self) -> Option<&str> {
+        args_of(self).owner_name.as_deref()
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(args_of(self).owner_name())
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let args = args_of(self);
+        let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
+        // A request that will be refused must not slow down the bucket's mounts.
+        let (volume, name) = (args.volume_name.clone(), args.bucket_name.clone());
+        let check = move |rows: &crate::store::Store| {
+            let bucket = not_a_link(rows, &volume, &name)?;
+            quotas::changed("bucket", bucket.quota(), bucket.usage(), wanted)
+        };
+        ctx.leader.read(check).await?;
+        let names = (&*args.volume_name, &*args.bucket_name);
+        limit_bucket(ctx.leader, names, wanted, QuotaMode::Bucket).await
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        self.new_owner()
+            .map_or(LeaseEffects::METADATA, |_| LeaseEffects::GLOBAL)
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let args = args_of(self);
+        let mut bucket = not_a_link(apply, &args.volume_name, &args.bucket_name)?;
+        let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
+        if bucket.uploads().next().is_some() {
+            quotas::drop_ended_reservations(apply, &mut bucket)?;
+        }
+        let quota = quotas::changed(
+            "bucket",
+            bucket.quota(),
+            bucket.usage_with_uploads(),
+            wanted,
+        )?;
+        check_mode(&bucket, wanted, QuotaMode::Bucket)?;
+        (bucket.quota_bytes, bucket.quota_namespace) = quota.to_signed();
+        quotas::update_mode(&mut bucket, 0);
+        let is_new_owner = args
+            .owner_name
+            .as_ref()
+            .is_none_or(|it| *it != bucket.owner);
+        bucket.owner = args.owner_name.clone().unwrap_or(bucket.owner);
+        if let Some(config) = &args.default_replication_config {
+            let replication = Replication {
+                r#type: config.r#type,
+                factor: config.factor.unwrap_or_default(),
+            };
+            limits::check_replication(&replication)?;
+            bucket.replication = Some(replication);
+        }
+        apply.put_bucket(&bucket);
+        set_owner_uid(apply, namespace::bucket_inode(bucket.clone()))?;
+        if args.quota_in_bytes.is_some() {
+            let unlimited =
+                "Can not clear bucket spaceQuota because volume spaceQuota is not cleared.";
+            quotas::check_volume_space(
+                apply,
+                &namespace::volume(apply, &bucket.volume)?,
+                unlimited,
+            )?;
+        }
+        Ok(SetBucketPropertyResponse {
+            response: Some(is_new_owner),
+        })
+    }
+}
+
+fn set_owner_uid(apply: &mut Apply<'_>, mut found: namespace::StoredInode) -> Result<()> {
+    let Some(uid) = apply.command.owner_uid.filter(|uid| *uid != found.row.uid) else {
+        return Ok(());
+    };
+    found.row.uid = uid;
+    apply.store(&found.slot, &found.row)
+}
+
+fn not_a_link(rows: &impl Rows, volume: &str, name: &str) -> Result<BucketRow> {
+    let bucket = namespace::bucket_entry(rows, volume, name)?;
+    match namespace::is_link(&bucket) {
+        false => Ok(bucket),
+        true => Err(OmError::refused(
+            Status::NotSupportedOperation,
+            format!(
+                "Cannot set property on link: set it on {}/{}",
+                bucket.source_volume, bucket.source_bucket
+            ),
+        )),
+    }
+}
+
+impl Operation for SetDirectoryQuotaRequest {
+    type Reply = SetDirectoryQuotaResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::BucketOwner {
+            volume: &self.volume,
+            bucket: &self.bucket,
+            action: "change the quotas of directories",
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Key(&self.volume, &self.bucket, &self.key));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for SetDirectoryQuotaRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        // A mistyped path must not slow down the bucket's mounts.
+        let (request, wanted) = (self.clone(), [self.max_space, self.max_names]);
+        let layout = ctx.leader.common_layout();
+        let check = move |rows: &crate::store::Store| {
+            let bucket = namespace::bucket(rows, &request.volume, &request.bucket)?;
+            let (_, row) =
+                key_path::directory(rows, &namespace::bucket_root(&bucket), &request.key)?;
+            boundaries::check_new_quota(layout, &bucket, &row, request.max_space)?;
+            quotas::changed(
+                "directory",
+                Quota::default(),
+                row.usage.unwrap_or_default(),
+                wanted,
+            )
+        };
+        ctx.leader.read(check).await?;
+        let names = (&*self.volume, &*self.bucket);
+        limit_bucket(ctx.leader, names, wanted, QuotaMode::Directories).await
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let mut bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
+        let root = namespace::bucket_root(&bucket);
+        let (id, mut row) = key_path::directory(apply, &root, &self.key)?;
+        boundaries::check_new_quota(apply.command.layout, &bucket, &row, self.max_space)?;
+        let (old, used) = (row.quota, row.usage.unwrap_or_default());
+        let quota = quotas::changed(
+            "directory",
+            old.unwrap_or_default(),
+            used,
+            [self.max_space, self.max_names],
+        )?;
+        check_mode(
+            &bucket,
+            [self.max_space, self.max_names],
+            QuotaMode::Directories,
+        )?;
+        row.quota = Some(quota).filter(|quota| *quota != Quota::default());
+        apply.put(
+            tables::DIRECTORY_ID,
+            &tables::id_key(root.volume_id, root.bucket_id, id),
+            &row,
+        );
+        quotas::update_mode(
+            &mut bucket,
+            i64::from(row.quota.is_some()) - i64::from(old.is_some()),
+        );
+        apply.put_bucket(&bucket);
+        if row.quota.is_some() {
+            let mut found = namespace::directory(
+                apply,
+                &DirRef {
+                    parent_id: id,
+                    ..root
+                },
+            )?;
+            implied::make_explicit(apply, &mut found.row);
+            apply.store_unchanged(&found.slot, found.row)?;
+        }
+        Ok(SetDirectoryQuotaResponse {})
+    }
+}
+
+fn sets_limit(wanted: [Option<i64>; 2]) -> bool {
+    wanted
+        .iter()
+        .any(|limit| limit.is_some_and(|limit| limit > 0))
+}
+
+/// Refuses a limit if another change has undone [`limit_bucket`], so that mounts may buffer freely again.
+fn check_mode(bucket: &BucketRow, wanted: [Option<i64>; 2], needed: QuotaMode) -> Result<()> {
+    match sets_limit(wanted) && bucket.quota_mode() < needed {
+        true => Err(OmError::refused(
+            Status::QuotaError,
+            "The bucket was changed at the same time: set the quota again.",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// If `wanted` sets a limit, raises the bucket's mode, and waits until all mounts follow it and have sent their buffers.
+async fn limit_bucket(
+    leader: &Leader,
+    (volume, bucket): (&str, &str),
+    wanted: [Option<i64>; 2],
+    mode: QuotaMode,
+) -> Result<()> {
+    if !sets_limit(wanted) {
+        return Ok(());
+    }
+    let names = (volume.to_owned(), bucket.to_owned());
+    let row = leader.read(move |rows| namespace::bucket(rows, &names.0, &names.1));
+    let root = namespace::bucket_root(&row.await?);
+    let request = LimitBucketRequest {
+        root: Some(root),
+        mode: mode.into(),
+    };
+    leader
+        .propose_checked(internal_request(
+            Type::LimitBucket,
+            Body::LimitBucket(request),
+        ))
+        .await?;
+    let notice = Change {
+        object_id: root.bucket_id,
+        quota: true,
+        ..Default::default()
+    };
+    tokio::select! {
+        () = leader.leases.broadcast(notice) => Ok(()),
+        () = leader.clock.sleep(FLUSH_TIMEOUT) => Err(OmError::refused(
+            Status::QuotaError,
+            "A mount is still sending buffered changes, which the quota might refuse: set it again.",
+        )),
+    }
+}
+
+impl Operation for LimitBucketRequest {
+    type Reply = LimitBucketResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for LimitBucketRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> u32 {
+        QUOTA_LAYOUT
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let root = namespace::dir_of(self.root.as_ref())?;
+        let bucket = namespace::bucket_by_id(apply, root.volume_id, root.bucket_id)?;
+        let mut bucket = bucket.ok_or_else(|| refuse::no_directory(root.bucket_id))?;
+        let mode = bucket.quota_mode().max(self.mode());
+        bucket.accounting.get_or_insert_default().set_mode(mode);
+        apply.put_bucket(&bucket);
+        Ok(LimitBucketResponse {})
+    }
+}

@@ -1,0 +1,59 @@
+//! StatFs: the capacity and free space of the cluster, or of a quota.
+
+use ozone_proto::namespace::{StatFsRequest, StatFsResponse};
+
+use crate::error::Result;
+use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
+use crate::request::runner::Runner;
+use crate::state::namespace;
+use crate::state::usage::limits as quotas;
+
+impl Operation for StatFsRequest {
+    type Reply = StatFsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for StatFsRequest {
+    /// Divides the raw space by the replication factor of the request's bucket.
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let leader = &runner.leader;
+        let mut raw = leader.blocks.stat_fs().await?;
+        let dir = *namespace::dir_of(self.dir.as_ref())?;
+        let limits = leader.read(move |rows| quotas::above(rows, &dir)).await?;
+        let limits = || {
+            limits
+                .iter()
+                .map(|(quota, used)| (quota, used.amount(), quota.free(used.amount())))
+        };
+        let spaces =
+            limits().filter_map(|(quota, used, free)| Some((free.space, quota.space?, used.space)));
+        if let Some((free, limit, used)) = spaces.min() {
+            (raw.capacity, raw.used, raw.available) = (limit, used, raw.available.min(free));
+        }
+        let names = limits()
+            .filter_map(|(quota, used, free)| quota.names.map(|_| (free.names, used.names)));
+        let names = names.min();
+        let replication = leader.bucket_replication(dir).await?;
+        let copies = replication
+            .unwrap_or(leader.default_replication)
+            .factor
+            .max(1);
+        let usable = |bytes: u64| bytes / u64::from(copies.unsigned_abs());
+        Ok(StatFsResponse {
+            capacity: usable(raw.capacity),
+            used: usable(raw.used),
+            available: usable(raw.available),
+            files: names.map_or(raw.files, |(_, used)| used),
+            files_free: names.map(|(free, _)| free),
+        })
+    }
+}

@@ -1,0 +1,255 @@
+//! GetAcl, AddAcl, RemoveAcl and SetAcl: the native ACLs of volumes, buckets, keys and prefixes.
+
+use ozone_proto::namespace::{AclEntry, AclType, InodeRow, PrefixAcl};
+use ozone_proto::native_acl::{AclEdit, READ, WRITE};
+use ozone_proto::om::ozone_obj::ObjectType;
+use ozone_proto::om::{
+    AddAclRequest, AddAclResponse, GetAclRequest, GetAclResponse, OzoneAclInfo, OzoneObj,
+    RemoveAclRequest, RemoveAclResponse, SetAclRequest, SetAclResponse,
+};
+
+use crate::access::{Principal, new_objects, rules};
+use crate::error::{Result, refuse};
+use crate::ops::operation::{
+    Access, LeaseEffects, NeedVisitor, Operation, ReadOperation, Right, RowBound, Space, Target,
+    Visitor, WriteOperation,
+};
+use crate::replica::Replica;
+use crate::state::apply::Apply;
+use crate::state::content::fencing;
+use crate::state::namespace::{self, Slot, StoredInode, key_path};
+use crate::state::reads::key_info;
+use crate::state::snapshots;
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::ACL_LAYOUT;
+
+/// Returns the volume, the bucket and the key of the object.
+fn names(object: &OzoneObj) -> [&str; 3] {
+    let mut parts = object
+        .path
+        .strip_prefix('/')
+        .unwrap_or(&object.path)
+        .splitn(3, '/');
+    [(); 3].map(|()| parts.next().unwrap_or_default())
+}
+
+fn target(object: &OzoneObj) -> Target<'_> {
+    let [volume, bucket, key] = names(object);
+    match object.res_type() {
+        ObjectType::Volume => Target::Volume(volume),
+        ObjectType::Bucket | ObjectType::Prefix => Target::Bucket(volume, bucket),
+        ObjectType::Key => Target::Key(volume, bucket, key),
+    }
+}
+
+/// Returns the inode with its owner's name. With `follow`, a bucket link stands for its source.
+fn find(rows: &impl Rows, object: &OzoneObj, follow: bool) -> Result<(StoredInode, String)> {
+    let [volume, bucket, key] = names(object);
+    if object.res_type() == ObjectType::Volume {
+        let row = namespace::volume(rows, volume)?;
+        let owner = row.owner.clone();
+        return Ok((namespace::volume_inode(row), owner));
+    }
+    let is_bucket = object.res_type() == ObjectType::Bucket;
+    let row = match follow || !is_bucket {
+        true => namespace::bucket(rows, volume, bucket)?,
+        false => namespace::bucket_entry(rows, volume, bucket)?,
+    };
+    if is_bucket {
+        let owner = row.owner.clone();
+        return Ok((namespace::bucket_inode(row), owner));
+    }
+    let found = key_path::resolve(rows, &namespace::bucket_root(&row), key)?;
+    let (_, _, found) = found.ok_or_else(|| key_path::not_found(key))?;
+    let owner = found.row.owner.clone();
+    Ok((found, owner))
+}
+
+fn prefix_of(object: &OzoneObj) -> Result<&str> {
+    match names(object)[2] {
+        prefix if prefix.ends_with('/') && !prefix.starts_with('/') && !prefix.contains("//") => {
+            Ok(prefix)
+        }
+        prefix => Err(refuse::invalid(format!(
+            "Missing trailing slash '/' in prefix name, or an empty component: {prefix:?}"
+        ))),
+    }
+}
+
+impl Operation for GetAclRequest {
+    type Reply = GetAclResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::ReadAcl)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(target(&self.obj));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        let [volume, bucket, prefix] = names(&self.obj);
+        match self.obj.res_type() {
+            // The empty key is the bucket that a link leads to.
+            ObjectType::Prefix if !prefix.is_empty() => {
+                visit(Right::ReadAcl, Target::Key(volume, bucket, ""))
+            }
+            _ => visit(Right::ReadAcl, target(&self.obj)),
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl ReadOperation for GetAclRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        if self.obj.res_type() == ObjectType::Prefix {
+            let ([volume, bucket, _], prefix) = (names(&self.obj), prefix_of(&self.obj)?);
+            let rules = rules::of(rows, &namespace::bucket(rows, volume, bucket)?)?;
+            let own = rules.prefixes.into_iter().filter(|it| it.prefix == prefix);
+            let acls = own.flat_map(|it| it.acls).map(OzoneAclInfo::from).collect();
+            return Ok(GetAclResponse { acls, owner: None });
+        }
+        let (found, owner) = find(rows, &self.obj, false)?;
+        let is_link = self.obj.res_type() == ObjectType::Bucket && !namespace::is_dir(&found.row);
+        Ok(GetAclResponse {
+            acls: match is_link {
+                true => link_acl(found.row, &owner),
+                false => key_info::acls(found.row, &owner),
+            },
+            owner: Some(owner),
+        })
+    }
+
+    fn read_snapshot(
+        &mut self,
+        (volume, bucket): (&str, &str),
+        rows: &impl Rows,
+    ) -> Result<Self::Reply> {
+        let (_, key) = snapshots::reads::split(names(&self.obj)[2]).unwrap_or_default();
+        self.obj.path = format!("/{volume}/{bucket}/{key}");
+        self.read(rows)
+    }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        key_info::complete_acls(&mut reply.acls, replica).await
+    }
+}
+
+/// Every user may follow a bucket link: the ACL of its source decides. Ozone shows that as a first entry.
+fn link_acl(link: InodeRow, owner: &str) -> Vec<OzoneAclInfo> {
+    let everyone = AclEntry::new(AclType::World, "", READ | WRITE).into();
+    let own = key_info::acls(
+        InodeRow {
+            mode: 0o640,
+            ..link
+        },
+        owner,
+    );
+    std::iter::once(everyone).chain(own).collect()
+}
+
+/// Returns whether the ACL has changed.
+fn edit(apply: &mut Apply<'_>, object: &OzoneObj, edit: AclEdit<'_>) -> Result<bool> {
+    if object.res_type() == ObjectType::Prefix {
+        return edit_prefix(apply, object, edit);
+    }
+    let (StoredInode { slot, mut row }, _) = find(apply, object, true)?;
+    let changed = row.edit_native_acl(edit);
+    if !namespace::is_dir(&row) && row.acls.iter().any(|entry| entry.is_default) {
+        return Err(refuse::invalid(
+            "a key cannot have DEFAULT entries: set them on its directory, prefix or bucket",
+        ));
+    }
+    new_objects::check_count(row.acls.len().max(row.native_acl().len()))?;
+    if changed {
+        store(apply, &slot, row)?;
+    }
+    Ok(changed)
+}
+
+fn store(apply: &mut Apply<'_>, slot: &Slot, mut row: InodeRow) -> Result<()> {
+    fencing::check_and_stamp(&mut row.attribute_stamp, None, apply.command)?;
+    namespace::implied::make_explicit(apply, &mut row);
+    row.ctime_ns = apply.time_ns;
+    apply.store(slot, &row)
+}
+
+fn edit_prefix(apply: &mut Apply<'_>, object: &OzoneObj, edit: AclEdit<'_>) -> Result<bool> {
+    let ([volume, bucket, _], prefix) = (names(object), prefix_of(object)?.to_owned());
+    let bucket = namespace::bucket(apply, volume, bucket)?;
+    let mut rules = rules::of(apply, &bucket)?;
+    let known = rules.prefixes.iter().position(|it| it.prefix == prefix);
+    let old = known
+        .map(|at| rules.prefixes.remove(at).acls)
+        .unwrap_or_default();
+    let mut acls = old.clone();
+    edit.apply(&mut acls);
+    new_objects::check_count(acls.len())?;
+    let changed = acls != old;
+    rules.prefixes.push(PrefixAcl { prefix, acls });
+    rules::store(apply, bucket, rules)?;
+    Ok(changed)
+}
+
+/// Implements a request that changes an ACL. `$entries` and `$entries_mut` turn its field `acl` into a slice.
+macro_rules! acl_change {
+    ($request:ident -> $response:ident, $entries:expr, $entries_mut:expr, $edit:expr) => {
+        impl Operation for $request {
+            type Reply = $response;
+
+            fn access(&self) -> Access<'_> {
+                Access::Right(Right::WriteAcl)
+            }
+
+            fn targets(&self, visit: Visitor<'_>) {
+                visit(target(&self.obj));
+            }
+
+            fn row_bound(&self) -> RowBound {
+                RowBound::Few
+            }
+        }
+
+        impl WriteOperation for $request {
+            fn space(&self) -> Space {
+                // Access must be revocable on a full disk.
+                Space::Frees
+            }
+
+            fn since_layout(&self) -> u32 {
+                ACL_LAYOUT
+            }
+
+            fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
+                $entries_mut(&mut self.acl)
+            }
+
+            fn lease_effects(&self) -> LeaseEffects {
+                LeaseEffects {
+                    acl: true,
+                    beyond_buckets: self.obj.res_type() != ObjectType::Key,
+                    ..LeaseEffects::METADATA
+                }
+            }
+
+            fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+                let to_edit: fn(&[AclEntry]) -> AclEdit<'_> = $edit;
+                let entries = new_objects::entries($entries(&self.acl));
+                let response = edit(apply, &self.obj, to_edit(&entries))?;
+                Ok($response { response })
+            }
+        }
+    };
+}
+
+acl_change!(AddAclRequest -> AddAclResponse, std::slice::from_ref, std::slice::from_mut, |one| AclEdit::Add(&one[0]));
+acl_change!(RemoveAclRequest -> RemoveAclResponse, std::slice::from_ref, std::slice::from_mut, |one| AclEdit::Remove(&one[0]));
+acl_change!(SetAclRequest -> SetAclResponse, Vec::as_slice, Vec::as_mut_slice, |all| AclEdit::Set(all));

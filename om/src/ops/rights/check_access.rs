@@ -1,0 +1,70 @@
+//! CheckAccess: has no effect but the check of one right, and its line in the audit log. A mount with `rights=om` asks
+//! before each call that it could serve from its cache.
+
+use ozone_proto::namespace::check_access_request::Target as Named;
+use ozone_proto::namespace::{CheckAccessRequest, CheckAccessResponse, CheckedRight};
+
+use crate::access::Principal;
+use crate::access::admins::ACL_KEY;
+use crate::error::{Result, refuse};
+use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::replica::Replica;
+use crate::store::rows::Rows;
+
+impl Operation for CheckAccessRequest {
+    type Reply = CheckAccessResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(match self.right() {
+            CheckedRight::Stat => Right::Stat,
+            CheckedRight::Read => Right::Read,
+            CheckedRight::List => Right::List,
+            CheckedRight::Write => Right::Write,
+            CheckedRight::Create => Right::Create,
+            CheckedRight::Put => Right::Put,
+        })
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        match &self.target {
+            Some(Named::Inode(inode)) => visit(Target::Inode(Some(inode))),
+            Some(Named::Entry(entry)) => visit(Target::Entry(entry.dir.as_ref(), &entry.name)),
+            Some(Named::Listing(page)) => visit(Target::Listing(page)),
+            Some(Named::Key(it)) => visit(Target::Key(&it.volume, &it.bucket, &it.key)),
+            None => {}
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+}
+
+impl ReadOperation for CheckAccessRequest {
+    fn read(&self, _: &impl Rows) -> Result<Self::Reply> {
+        Ok(CheckAccessResponse {})
+    }
+
+    fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        self.read(rows)
+    }
+
+    /// Without ACLs, the mount would be open to all.
+    async fn complete(
+        &self,
+        _: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        match replica.admins.enforces_acls {
+            true => Ok(()),
+            false => Err(refuse::invalid(format!(
+                "the OM enforces no rights: set {ACL_KEY}=true there, or mount without rights=om"
+            ))),
+        }
+    }
+}

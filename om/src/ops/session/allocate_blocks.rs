@@ -1,0 +1,116 @@
+//! AllocateBlocks: allocates blocks from SCM for a session. They are not freed before the session releases them, even
+//! if no file references them.
+
+use ozone_proto::namespace::{AllocateBlocksRequest, AllocateBlocksResponse};
+use ozone_proto::om::{AllocateBlockRequest, AllocateBlockResponse};
+
+use crate::error::{Result, refuse};
+use crate::leader::Leader;
+use crate::ops::inode;
+use crate::ops::operation::{
+    Access, Operation, Prepare, Right, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::content::block_refs;
+use crate::state::namespace;
+
+/// Maximum number of blocks in one request.
+const MAX_BLOCKS: u32 = 64;
+
+impl Operation for AllocateBlocksRequest {
+    type Reply = AllocateBlocksResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Enter)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+        visit(Target::Blocks(self.bucket.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for AllocateBlocksRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        prepare(self, ctx.leader).await
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+impl Operation for AllocateBlockRequest {
+    type Reply = AllocateBlockResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Put)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::upload(&self.key_args));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for AllocateBlockRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    fn apply(&self, _ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        // Apache Ozone's allocation for an open key is not supported.
+        Err(refuse::not_applicable())
+    }
+}
+
+/// Runs on the leader: allocates the blocks from SCM and stores them in the request.
+pub async fn prepare(request: &mut AllocateBlocksRequest, leader: &Leader) -> Result<()> {
+    let count = request.count.clamp(1, MAX_BLOCKS);
+    let replication = match request.replication {
+        Some(replication) => replication,
+        None => {
+            let dir = *namespace::dir_of(request.bucket.as_ref())?;
+            let found = leader.bucket_replication(dir).await?;
+            found.ok_or_else(|| refuse::no_directory(dir.bucket_id))?
+        }
+    };
+    let exclude = request.exclude.take();
+    request.allocated = leader
+        .blocks
+        .allocate(
+            count,
+            (request.size, request.max_size),
+            replication,
+            exclude,
+        )
+        .await?;
+    Ok(())
+}
+
+pub fn apply(
+    request: &AllocateBlocksRequest,
+    apply: &mut Apply<'_>,
+) -> Result<AllocateBlocksResponse> {
+    inode::commit::check_session(apply, request.session)?;
+    if request.session == 0 {
+        return Err(refuse::invalid("block allocation requires a session"));
+    }
+    for block in &request.allocated {
+        block_refs::open_block(apply, request.session, block.container, block.local);
+    }
+    Ok(AllocateBlocksResponse {
+        blocks: request.allocated.clone(),
+    })
+}

@@ -1,0 +1,112 @@
+//! KeepAlive and RenewLeases: the periodic requests of a session.
+//!
+//! Both skip the read barrier unless they read rows, so that a slow apply cannot expire a session.
+
+use ozone_proto::namespace::{
+    KeepAliveRequest, KeepAliveResponse, RenewLeasesRequest, RenewLeasesResponse,
+};
+
+use crate::error::{Result, refuse};
+use crate::leader::Leader;
+use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Target, Visitor};
+use crate::request::runner::Runner;
+
+impl Operation for KeepAliveRequest {
+    type Reply = KeepAliveResponse;
+
+    fn is_heartbeat(&self) -> bool {
+        true
+    }
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for KeepAliveRequest {
+    fn needs_read_barrier(&self, _leader: &Leader) -> bool {
+        self.announcing
+    }
+
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let leader = &runner.leader;
+        let session = self.session;
+        let Some(must_announce) = leader.open_files.keep_alive(session, leader.now()) else {
+            return Err(refuse::session(session));
+        };
+        if self.announcing {
+            for object in self.open_files.iter().filter(|_| must_announce) {
+                leader.delegations.presume(session, *object);
+            }
+            leader.open_files.announced(session, &self.open_files);
+            let mut closed = leader.orphans_of(session).await?;
+            // The announcement lacks an unnamed file that was created after it was sent.
+            closed.retain(|id| !leader.open_files.may_have_open(session, *id));
+            leader.release_orphans(session, closed).await?;
+        }
+        Ok(KeepAliveResponse {
+            reannounce: must_announce && !self.announcing,
+        })
+    }
+}
+
+impl Operation for RenewLeasesRequest {
+    type Reply = RenewLeasesResponse;
+
+    fn is_heartbeat(&self) -> bool {
+        true
+    }
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+    }
+
+    fn wanted_buckets(&mut self) -> Vec<&mut Vec<u64>> {
+        vec![&mut self.requested_buckets, &mut self.optional_buckets]
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for RenewLeasesRequest {
+    fn needs_read_barrier(&self, leader: &Leader) -> bool {
+        leader.leases.acks_reset(self)
+    }
+
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let leader = &runner.leader;
+        if leader
+            .open_files
+            .keep_alive(self.session, leader.now())
+            .is_none()
+        {
+            return Err(refuse::session(self.session));
+        }
+        // No bucket delegations on a nearly full disk: the buffered changes might not fit.
+        let may_delegate = !leader.group.is_out_of_space();
+        // Read before the session receives further notices.
+        let orphans = match leader.leases.acks_reset(self) {
+            true => leader.orphans_of(self.session).await?,
+            false => Vec::new(),
+        };
+        let response = leader.leases.renew(self, may_delegate).await;
+        leader.drop_unopened(self.session, orphans).await?;
+        // A deposed leader must not extend leases.
+        leader.tenure.read_index().await?;
+        Ok(response)
+    }
+}

@@ -1,0 +1,362 @@
+//! Sessions. A session owns the open files, locks and blocks of a mount or another writer, and releases them when it
+//! ends.
+
+use bytes::Bytes;
+use ozone_proto::namespace::{
+    BlockSource, CloseSessionRequest, CloseSessionResponse, DropOrphansRequest, OpenSessionRequest,
+    OpenSessionResponse, ReleaseBlocksRequest, ReleaseBlocksResponse, ReserveIdsRequest,
+    ReserveIdsResponse, SessionRow,
+};
+
+use crate::error::{Result, refuse};
+use crate::ops::operation::{Access, Operation, RowBound, Space, Target, Visitor, WriteOperation};
+use crate::request::runner::Runner;
+use crate::state::apply::Apply;
+use crate::state::content::block_refs;
+use crate::state::namespace::{ROW_VERSION, unlink};
+use crate::state::retry_cache::RetryCache;
+use crate::state::{limits, retained_sessions};
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Silence after which a session expires, in ms.
+pub const LEASE_MS: u64 = 10_000;
+/// Maximum number of object ids in one reservation.
+const MAX_IDS: u64 = 1_000_000;
+/// Maximum number of rows that one command releases from each table. The leader repeats the command for the rest.
+const PAGE: usize = 1000;
+
+impl Operation for OpenSessionRequest {
+    type Reply = OpenSessionResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for OpenSessionRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn validate(&self) -> Result<()> {
+        limits::check_label(&self.description)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        let client = ctx.command.client;
+        open(self, client.as_ref().map_or(&[], |id| id.as_slice()), ctx)
+    }
+
+    fn update_retry_cache(&self, reply: &Self::Reply, client: &[u8], cache: &mut RetryCache) {
+        cache.session_opened(reply.session, client);
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        let Some(reply) = reply else { return Ok(()) };
+        let (opens, now) = (&runner.leader.open_files, runner.leader.now());
+        opens.session_opened(reply.session, Bytes::copy_from_slice(client), now);
+        if self.resume != 0 {
+            opens.session_resumed(reply.session);
+        }
+        Ok(())
+    }
+}
+
+impl Operation for CloseSessionRequest {
+    type Reply = CloseSessionResponse;
+
+    fn access(&self) -> Access<'_> {
+        match self.expired || self.resumable.is_some() {
+            true => Access::Internal,
+            false => Access::Authenticated,
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for CloseSessionRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        close(self, ctx)
+    }
+
+    fn update_retry_cache(&self, _reply: &Self::Reply, _client: &[u8], cache: &mut RetryCache) {
+        cache.session_closed(self.session);
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        if reply.is_some() {
+            runner.session_closed(self.session);
+        }
+        Ok(())
+    }
+}
+
+impl Operation for ReserveIdsRequest {
+    type Reply = ReserveIdsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for ReserveIdsRequest {
+    fn space(&self) -> Space {
+        // The ids serve write-back, which stops while the disk is nearly full.
+        Space::Takes
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        reserve_ids(self, ctx)
+    }
+}
+
+impl Operation for ReleaseBlocksRequest {
+    type Reply = ReleaseBlocksResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(self.blocks.len())
+    }
+}
+
+impl WriteOperation for ReleaseBlocksRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        release_blocks(self, ctx)
+    }
+}
+
+impl Operation for DropOrphansRequest {
+    type Reply = CloseSessionResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for DropOrphansRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        drop_orphans(self, ctx)
+    }
+}
+
+/// Applies OpenSession.
+pub fn open(
+    request: &OpenSessionRequest,
+    client: &[u8],
+    apply: &mut Apply<'_>,
+) -> Result<OpenSessionResponse> {
+    let row = match retained_sessions::resume(apply, request.resume, client)? {
+        Some(row) => row,
+        None => SessionRow {
+            version: ROW_VERSION,
+            id: apply.next_id()?,
+            client_id: client.to_vec().into(),
+            description: request.description.clone(),
+            created_ms: apply.time_ms(),
+            without_leases: request.without_leases,
+            ..Default::default()
+        },
+    };
+    let id = row.id;
+    apply.put(tables::SESSION, &tables::number_key(&[id]), &row);
+    Ok(OpenSessionResponse {
+        session: id,
+        lease_ms: LEASE_MS,
+    })
+}
+
+/// Applies ReserveIds: reserves object ids that the caller's session assigns to buffered creates.
+pub fn reserve_ids(
+    request: &ReserveIdsRequest,
+    apply: &mut Apply<'_>,
+) -> Result<ReserveIdsResponse> {
+    let count = request.count;
+    if !(1..=MAX_IDS).contains(&count) {
+        let message = format!("{count} object ids: 1 to {MAX_IDS} can be reserved at a time");
+        return Err(refuse::invalid(message));
+    }
+    let mut row = caller_session(apply)?;
+    let first = apply.next_ids(count)?;
+    (row.next_id, row.end_id) = (first, first + count);
+    apply.put(tables::SESSION, &tables::number_key(&[row.id]), &row);
+    Ok(ReserveIdsResponse { first, count })
+}
+
+/// Returns the object id of a new inode. `wanted` must be in the session's remaining reservation; 0 allocates an id.
+pub fn assign_id(apply: &mut Apply<'_>, wanted: u64) -> Result<u64> {
+    if wanted == 0 {
+        return apply.next_id();
+    }
+    let mut row = caller_session(apply)?;
+    if !(row.next_id..row.end_id).contains(&wanted) {
+        return Err(refuse::invalid(format!(
+            "object id {wanted} is outside the reservation of session {}: {}..{}",
+            row.id, row.next_id, row.end_id
+        )));
+    }
+    row.next_id = wanted + 1;
+    apply.put(tables::SESSION, &tables::number_key(&[row.id]), &row);
+    Ok(wanted)
+}
+
+fn caller_session(apply: &Apply<'_>) -> Result<SessionRow> {
+    let session = apply.command.session;
+    apply
+        .get(tables::SESSION, &tables::number_key(&[session]))?
+        .ok_or_else(|| refuse::session(session))
+}
+
+/// Refuses session 0, under which `openBlockTable` indexes the blocks of all sessions.
+fn check_id(session: u64) -> Result<()> {
+    match session {
+        0 => Err(refuse::session(session)),
+        _ => Ok(()),
+    }
+}
+
+/// Applies CloseSession.
+pub fn close(request: &CloseSessionRequest, apply: &mut Apply<'_>) -> Result<CloseSessionResponse> {
+    check_id(request.session)?;
+    if retained_sessions::is_retained(apply, request.session)? {
+        if !request.expired {
+            return Err(refuse::session(request.session));
+        }
+        apply.delete(
+            tables::RETAINED_SESSION,
+            &tables::number_key(&[request.session]),
+        );
+    }
+    if let Some(retained) = &request.resumable {
+        retained_sessions::retain(apply, request.session, &retained.orphans)?;
+    }
+    end(apply, request.session)?;
+    Ok(CloseSessionResponse {})
+}
+
+/// Ends the session and releases one page of its resources. A background worker releases the rest ([`find_incomplete_cleanup`]).
+pub fn end(apply: &mut Apply<'_>, session: u64) -> Result<()> {
+    let prefix = tables::number_key(&[session]);
+    apply.delete(tables::SESSION, &prefix);
+    super::lock::end_session(apply, session)?;
+    for (key, _) in apply.scan(tables::SESSION_ORPHAN, &prefix, None, PAGE)? {
+        if let Some(file) = unlink::parse_session_orphan_key(&key) {
+            unlink::release_orphan(apply, session, file)?;
+        }
+    }
+    for (key, _) in apply.scan(tables::OPEN_BLOCK, &prefix, None, PAGE)? {
+        if let Some([_, container, local]) = tables::parse_number_key::<3>(&key) {
+            block_refs::close_block(apply, session, container, local)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns a session that has ended but still has orphans, blocks or locks.
+pub fn find_incomplete_cleanup(rows: &impl Rows) -> Result<Option<u64>> {
+    for table in [
+        tables::SESSION_ORPHAN,
+        tables::OPEN_BLOCK,
+        tables::SESSION_LOCK,
+    ] {
+        // Skip session 0, under which `openBlockTable` indexes the blocks of all sessions.
+        let mut session = 0;
+        loop {
+            // Above all keys of the session.
+            let after = tables::number_key(&[session, u64::MAX, u64::MAX, 0]);
+            let Some((key, _)) = rows.scan(table, &[], Some(&after), 1)?.pop() else {
+                break;
+            };
+            let Some([next]) = key.get(..8).and_then(tables::parse_number_key::<1>) else {
+                break;
+            };
+            session = next;
+            if !retained_sessions::exists(rows, session)? {
+                return Ok(Some(session));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Applies DropOrphans: the session has closed these inodes.
+pub fn drop_orphans(
+    request: &DropOrphansRequest,
+    apply: &mut Apply<'_>,
+) -> Result<CloseSessionResponse> {
+    for object in &request.object_ids {
+        for file in unlink::session_orphans(apply, request.session, *object)? {
+            unlink::release_orphan(apply, request.session, file)?;
+        }
+    }
+    Ok(CloseSessionResponse {})
+}
+
+/// Applies ReleaseBlocks.
+pub fn release_blocks(
+    request: &ReleaseBlocksRequest,
+    apply: &mut Apply<'_>,
+) -> Result<ReleaseBlocksResponse> {
+    check_id(request.session)?;
+    for BlockSource {
+        container, local, ..
+    } in &request.blocks
+    {
+        block_refs::close_block(apply, request.session, *container, *local)?;
+    }
+    Ok(ReleaseBlocksResponse {})
+}

@@ -1,0 +1,334 @@
+//! The durable lock table: SetLocks, DelegateLocks, and the end of a session's locks.
+//!
+//! A mount splits and merges ranges itself and sends all its locks on a file, so both commands are idempotent.
+
+use std::collections::HashSet;
+
+use ozone_proto::namespace::{
+    BucketLocksRow, DelegateLocksRequest, FileLock, FileLocksRow, LockOutcome, LockResponse,
+    LockingSession, QueryLockRequest, SessionRow, SetLocksRequest,
+};
+
+use crate::error::{Result, refuse};
+use crate::leader::locks;
+use crate::ops::operation::{
+    Access, LeaderOperation, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target,
+    Visitor, WriteOperation,
+};
+use crate::request::runner::Runner;
+use crate::state::apply::Apply;
+use crate::state::namespace::ROW_VERSION;
+use crate::store::rows::Rows;
+use crate::tables::{self, number_key};
+
+/// Locks and delegations of one session. While a mount returns a delegation, the table holds old and new locks.
+const MAX_PER_SESSION: u64 = 3 * FileLock::MAX_PER_MOUNT as u64;
+/// Files and locks that one command visits for an ended session.
+const PAGE_FILES: usize = 1000;
+const PAGE_LOCKS: usize = 20_000;
+/// Stands for the bucket itself where a key has a file id.
+const WHOLE_BUCKET: u64 = 0;
+
+impl Operation for SetLocksRequest {
+    type Reply = LockResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Lock)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+        visit(Target::ObjectId(self.object_id));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        if !self.locks.is_empty() {
+            visit(Right::Enter, Target::ObjectId(self.bucket_id));
+            visit(Right::Lock, Target::ObjectId(self.object_id));
+        }
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::PerItem(self.locks.len())
+    }
+}
+
+impl WriteOperation for SetLocksRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        locks::prepare_set(self, ctx.leader).await;
+        Ok(())
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        set(self, ctx)
+    }
+
+    async fn after_apply(
+        &self,
+        _reply: Option<&Self::Reply>,
+        _client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        runner.leader.locks.applied(self);
+        Ok(())
+    }
+}
+
+impl Operation for DelegateLocksRequest {
+    type Reply = LockResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+        visit(Target::ObjectId(self.bucket_id));
+    }
+
+    /// `apply` answers with a conflict instead, after which a mount takes its locks at the OM.
+    fn needs(&self, _: NeedVisitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for DelegateLocksRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        locks::prepare_delegate(self, ctx.leader);
+        Ok(())
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        delegate(self, ctx)
+    }
+
+    async fn after_apply(
+        &self,
+        _reply: Option<&Self::Reply>,
+        _client: &[u8],
+        runner: &Runner,
+    ) -> Result<()> {
+        if !self.acquire {
+            runner.leader.locks.wake_all();
+        }
+        Ok(())
+    }
+}
+
+impl Operation for QueryLockRequest {
+    type Reply = LockResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Lock)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+        visit(Target::ObjectId(self.object_id));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        visit(Right::Enter, Target::ObjectId(self.bucket_id));
+        visit(Right::Lock, Target::ObjectId(self.object_id));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+
+    fn is_cancellable(&self) -> bool {
+        // A wait must end with its caller, or it would count in deadlock detection.
+        true
+    }
+}
+
+impl LeaderOperation for QueryLockRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        Box::pin(locks::query(self, &runner.leader)).await
+    }
+}
+
+/// The locks of all sessions on a file. They are out of date while the bucket is delegated.
+pub fn file_locks(rows: &impl Rows, bucket: u64, file: u64) -> Result<Vec<FileLock>> {
+    if file == WHOLE_BUCKET {
+        return Err(refuse::invalid("a lock request must name a file"));
+    }
+    let row: Option<FileLocksRow> = rows.get(tables::LOCK, &number_key(&[bucket, file]))?;
+    Ok(row.unwrap_or_default().locks)
+}
+
+/// The delegate of a bucket, and the sessions that hold locks in it.
+pub fn bucket_locks(rows: &impl Rows, bucket: u64) -> Result<BucketLocksRow> {
+    let row = rows.get(tables::LOCK, &number_key(&[bucket, WHOLE_BUCKET]))?;
+    Ok(row.unwrap_or_default())
+}
+
+/// A reply that names no lock.
+pub fn reply(outcome: LockOutcome) -> LockResponse {
+    LockResponse {
+        outcome: outcome.into(),
+        conflict: None,
+    }
+}
+
+/// A reply that names the conflicting lock.
+pub fn conflict(lock: FileLock) -> LockResponse {
+    LockResponse {
+        outcome: LockOutcome::Conflict.into(),
+        conflict: Some(lock),
+    }
+}
+
+/// Applies SetLocks: all locks of the request are stored, or nothing changes.
+pub fn set(request: &SetLocksRequest, apply: &mut Apply<'_>) -> Result<LockResponse> {
+    let (session, bucket, file) = (request.session, request.bucket_id, request.object_id);
+    let row = session_row(apply, session)?;
+    if request.locks.iter().any(|lock| lock.start > lock.end) {
+        return Err(refuse::invalid("a lock ends before its start"));
+    }
+    let delegate = bucket_locks(apply, bucket)?.delegate;
+    if delegate != 0 && delegate != session && !request.locks.is_empty() {
+        return Ok(reply(LockOutcome::Delegated));
+    }
+    let (old, mut locks): (Vec<_>, Vec<_>) = file_locks(apply, bucket, file)?
+        .into_iter()
+        .partition(|lock| lock.session == session);
+    if locks.len() + request.locks.len() > FileLock::MAX_PER_FILE {
+        return Ok(reply(LockOutcome::TooMany));
+    }
+    let new = request
+        .locks
+        .iter()
+        .map(|lock| FileLock { session, ..*lock });
+    let granted: HashSet<_> = old.iter().collect();
+    for lock in new.clone().filter(|lock| !granted.contains(lock)) {
+        if let Some(held) = locks.iter().find(|held| held.conflicts_with(&lock)) {
+            return Ok(conflict(*held));
+        }
+    }
+    if !account(apply, row, old.len(), new.len()) {
+        return Ok(reply(LockOutcome::TooMany));
+    }
+    locks.extend(new);
+    store_file(apply, bucket, file, locks);
+    if old.is_empty() != request.locks.is_empty() {
+        index(apply, [session, bucket, file], old.is_empty())?;
+    }
+    Ok(reply(LockOutcome::Granted))
+}
+
+/// Applies DelegateLocks. A bucket is delegated only while no other session holds a lock in it.
+pub fn delegate(request: &DelegateLocksRequest, apply: &mut Apply<'_>) -> Result<LockResponse> {
+    let (session, hold) = (request.session, request.acquire);
+    let row = session_row(apply, session)?;
+    let bucket = bucket_locks(apply, request.bucket_id)?;
+    if (bucket.delegate == session) == hold {
+        return Ok(reply(LockOutcome::Granted));
+    }
+    if hold && (request.contended || bucket.sessions.iter().any(|s| s.session != session)) {
+        return Ok(reply(LockOutcome::Conflict));
+    }
+    if let Some(principal) = apply.command.principal.as_ref().filter(|_| hold)
+        && !principal.controls(apply, request.bucket_id)?
+    {
+        return Ok(reply(LockOutcome::Conflict));
+    }
+    if !account(apply, row, usize::from(!hold), usize::from(hold)) {
+        return Ok(reply(LockOutcome::TooMany));
+    }
+    index(apply, [session, request.bucket_id, WHOLE_BUCKET], hold)?;
+    Ok(reply(LockOutcome::Granted))
+}
+
+/// Removes one page of the locks and delegations of an ended session.
+pub fn end_session(apply: &mut Apply<'_>, session: u64) -> Result<()> {
+    let mut visited = 0;
+    for (key, _) in apply.scan(
+        tables::SESSION_LOCK,
+        &number_key(&[session]),
+        None,
+        PAGE_FILES,
+    )? {
+        let Some([_, bucket, file]) = tables::parse_number_key(&key) else {
+            continue;
+        };
+        if file != WHOLE_BUCKET {
+            let mut locks = file_locks(apply, bucket, file)?;
+            visited += locks.len();
+            locks.retain(|lock| lock.session != session);
+            store_file(apply, bucket, file, locks);
+        }
+        index(apply, [session, bucket, file], false)?;
+        if visited >= PAGE_LOCKS {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn session_row(apply: &Apply<'_>, session: u64) -> Result<SessionRow> {
+    let row = apply.get(tables::SESSION, &number_key(&[session]))?;
+    row.ok_or_else(|| refuse::session(session))
+}
+
+/// Updates the session's number of locks. Returns false, and changes nothing, above the limit.
+fn account(apply: &mut Apply<'_>, mut row: SessionRow, removed: usize, added: usize) -> bool {
+    row.locks = apply.adjust("lock count", row.locks, -(removed as i64)) + added as u64;
+    let fits = row.locks <= MAX_PER_SESSION;
+    if fits {
+        apply.put(tables::SESSION, &number_key(&[row.id]), &row);
+    }
+    fits
+}
+
+fn store_file(apply: &mut Apply<'_>, bucket: u64, file: u64, locks: Vec<FileLock>) {
+    let (key, version) = (number_key(&[bucket, file]), ROW_VERSION);
+    match locks.is_empty() {
+        true => apply.delete(tables::LOCK, &key),
+        false => apply.put(tables::LOCK, &key, &FileLocksRow { version, locks }),
+    }
+}
+
+/// Records that a session begins or ceases to hold locks on a file, or the delegation of a bucket.
+fn index(apply: &mut Apply<'_>, ids: [u64; 3], holds: bool) -> Result<()> {
+    let [session, bucket, file] = ids;
+    let mut row = bucket_locks(apply, bucket)?;
+    row.version = ROW_VERSION;
+    if file == WHOLE_BUCKET {
+        row.delegate = if holds { session } else { 0 };
+    }
+    let at = row.sessions.iter().position(|s| s.session == session);
+    let before = at.map_or(0, |at| row.sessions.swap_remove(at).rows);
+    let rows = if holds {
+        apply.put_raw(tables::SESSION_LOCK, &number_key(&ids), Vec::new());
+        before + 1
+    } else {
+        apply.delete(tables::SESSION_LOCK, &number_key(&ids));
+        apply.adjust("count of locked files", before, -1)
+    };
+    if rows > 0 {
+        row.sessions.push(LockingSession { session, rows });
+    }
+    debug_assert!(
+        apply.is_trial()
+            || row.delegate == 0
+            || row.sessions.iter().map(|s| s.session).eq([row.delegate]),
+        "the delegate is not the only session with locks in bucket {bucket}: {row:?}"
+    );
+    let key = number_key(&[bucket, WHOLE_BUCKET]);
+    match row.sessions.is_empty() {
+        true => apply.delete(tables::LOCK, &key),
+        false => apply.put(tables::LOCK, &key, &row),
+    }
+    Ok(())
+}

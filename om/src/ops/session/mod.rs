@@ -1,0 +1,8 @@
+//! Operations on sessions, and on their open files, locks and blocks.
+
+pub mod allocate_blocks;
+pub(crate) mod keep_alive;
+pub mod lifecycle;
+pub mod lock;
+pub(crate) mod open;
+pub mod orphans;

@@ -1,0 +1,155 @@
+//! Open, Release and ReturnDelegation: the leader's record of open files.
+
+use ozone_proto::namespace::{
+    OpenRequest, OpenResponse, ReleaseRequest, ReleaseResponse, ReturnDelegationRequest,
+    ReturnDelegationResponse,
+};
+
+use crate::error::{Result, refuse};
+use crate::leader::Leader;
+use crate::leader::leases::Leasable;
+use crate::leader::write_delegation::Grantor;
+use crate::ops::operation::{
+    Access, ContentAccess, LeaderOperation, Operation, ReadOperation, Right, RowBound, Target,
+    Visitor,
+};
+use crate::request::runner::Runner;
+use crate::state::reads::inode;
+use crate::store::rows::Rows;
+
+/// Maximum number of opens that one Release reports.
+const MAX_OPENED_IDS: usize = 1000;
+
+impl Operation for OpenRequest {
+    type Reply = OpenResponse;
+
+    fn access(&self) -> Access<'_> {
+        match self.write {
+            true => Access::Right(Right::Write),
+            false => Access::Right(Right::Read),
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn content_access(&self) -> Option<ContentAccess<'_>> {
+        let file = self.r#ref.as_ref()?;
+        Some(match self.write {
+            true => ContentAccess::Write(file),
+            false => ContentAccess::Read(file),
+        })
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(&mut reply.inode))
+    }
+
+    fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
+        if self.write {
+            grantor.grant_if_unshared(reply.inode.as_mut());
+        }
+    }
+}
+
+impl ReadOperation for OpenRequest {
+    async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
+        leader.open_files.refresh_location(self.r#ref.as_mut());
+        let Some(inode) = &self.r#ref else {
+            return Ok(());
+        };
+        if self.session != 0
+            && leader
+                .open_files
+                .keep_alive(self.session, leader.now())
+                .is_none()
+        {
+            return Err(refuse::session(self.session));
+        }
+        // Before the read, so that a concurrent unlink keeps the inode for this session.
+        leader.open_files.opened(self.session, inode.object_id);
+        leader.pending_unlinks.wait_applied(inode.object_id).await;
+        Ok(())
+    }
+
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        inode::open(self, rows)
+    }
+}
+
+impl Operation for ReleaseRequest {
+    type Reply = ReleaseResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for ReleaseRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let leader = &runner.leader;
+        if leader
+            .open_files
+            .silence(self.session, leader.now())
+            .is_none()
+        {
+            return Ok(ReleaseResponse {});
+        }
+        if self.opened_ids.len() > MAX_OPENED_IDS {
+            let message = format!("more than {MAX_OPENED_IDS} opened files in one request");
+            return Err(refuse::invalid(message));
+        }
+        for object in &self.opened_ids {
+            leader.open_files.opened(self.session, *object);
+            leader.delegations.opened_late(*object, self.session);
+        }
+        if self.object_ids.is_empty() {
+            return Ok(ReleaseResponse {});
+        }
+        for object in &self.object_ids {
+            leader.delegations.end(self.session, *object, None);
+            leader.open_files.released(self.session, *object);
+        }
+        let released = self.object_ids.clone();
+        leader.release_orphans(self.session, released).await?;
+        Ok(ReleaseResponse {})
+    }
+}
+
+impl Operation for ReturnDelegationRequest {
+    type Reply = ReturnDelegationResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for ReturnDelegationRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        let delegations = &runner.leader.delegations;
+        delegations.end(self.session, self.object_id, Some(self.delegation));
+        Ok(ReturnDelegationResponse {})
+    }
+}

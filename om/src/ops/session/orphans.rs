@@ -1,0 +1,99 @@
+//! Release of orphans: unlinked files that are kept for sessions.
+//!
+//! An orphan is kept for the sessions that have it open, and for those that cache its name and may be about to open it.
+//! The latter receive an invalidation, and release the file unless they have opened it.
+//!
+//! Two kinds of sessions never release an orphan themselves: those whose cache was reset before the invalidation
+//! arrived, and those recorded only as a precaution. The leader releases it for them.
+
+use ozone_proto::namespace::DropOrphansRequest;
+use ozone_proto::om::Type;
+use ozone_proto::om::om_request::Body;
+
+use crate::error::Result;
+use crate::leader::Leader;
+use crate::request::runner::internal_request;
+use crate::state::namespace::unlink;
+use crate::store::Store;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Maximum number of files that one command releases.
+const PAGE: usize = 1000;
+
+impl Leader {
+    /// Returns the object ids of the session's orphans.
+    pub async fn orphans_of(&self, session: u64) -> Result<Vec<u64>> {
+        self.read(move |rows| {
+            let prefix = tables::number_key(&[session]);
+            let rows = rows.scan(tables::SESSION_ORPHAN, &prefix, None, usize::MAX)?;
+            let keys = rows
+                .iter()
+                .filter_map(|(key, _)| unlink::parse_session_orphan_key(key));
+            let mut objects: Vec<u64> = keys.map(|file| file.object).collect();
+            objects.dedup();
+            Ok(objects)
+        })
+        .await
+    }
+
+    /// Releases those of the files that are orphans of the session.
+    pub async fn release_orphans(&self, session: u64, object_ids: Vec<u64>) -> Result<()> {
+        let pairs = object_ids.into_iter().map(|id| (session, id)).collect();
+        let orphaned = self.read(move |rows| orphaned(rows, pairs)).await?;
+        let object_ids = orphaned.into_iter().map(|(_, id)| id).collect();
+        self.drop_orphans(session, object_ids).await
+    }
+
+    /// Releases the orphans that the session does not have open. After a cache reset, it no longer knows their names.
+    pub async fn drop_unopened(&self, session: u64, mut orphans: Vec<u64>) -> Result<()> {
+        orphans.retain(|id| !self.open_files.may_have_open(session, *id));
+        self.drop_orphans(session, orphans).await
+    }
+
+    /// Releases new orphans for the sessions that have neither a lease on them nor an open handle. The leaseholders
+    /// must already have been notified.
+    pub(crate) async fn release_unneeded_orphans(&self, gone: &[u64]) -> Result<()> {
+        let mut pairs = Vec::new();
+        for id in gone {
+            let holders: Vec<u64> = self.leases.holders(*id).collect();
+            let sessions_without = self.open_files.sessions_without(*id).into_iter();
+            pairs.extend(
+                sessions_without
+                    .filter(|session| !holders.contains(session))
+                    .map(|session| (session, *id)),
+            );
+        }
+        if pairs.is_empty() {
+            return Ok(());
+        }
+        for (session, id) in self.read(move |rows| orphaned(rows, pairs)).await? {
+            self.drop_orphans(session, vec![id]).await?;
+        }
+        Ok(())
+    }
+
+    /// Bypasses lease revocation, because releasing an orphan invalidates no cached state.
+    async fn drop_orphans(&self, session: u64, object_ids: Vec<u64>) -> Result<()> {
+        for page in object_ids.chunks(PAGE) {
+            let body = Body::DropOrphans(DropOrphansRequest {
+                session,
+                object_ids: page.to_vec(),
+            });
+            self.propose_raw(&mut internal_request(Type::DropOrphans, body))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the (session, object id) pairs in which the file is an orphan of the session.
+fn orphaned(rows: &Store, pairs: Vec<(u64, u64)>) -> Result<Vec<(u64, u64)>> {
+    let mut orphaned = Vec::new();
+    for (session, id) in pairs {
+        if !unlink::session_orphans(rows, session, id)?.is_empty() {
+            orphaned.push((session, id));
+        }
+    }
+    Ok(orphaned)
+}

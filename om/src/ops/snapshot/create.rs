@@ -1,0 +1,157 @@
+//! CreateSnapshot: writes the snapshot's row. The state machine creates the checkpoint directly after this command.
+
+use ozone_proto::namespace::SnapshotRow;
+use ozone_proto::om::{CreateSnapshotRequest, CreateSnapshotResponse, Status};
+use time::OffsetDateTime;
+use time::macros::format_description;
+use uuid::Uuid;
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::operation::{
+    Access, Operation, Prepare, RowBound, SnapshotStep, Space, Target, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::namespace::{self, ROW_VERSION};
+use crate::state::snapshots;
+use crate::tables;
+
+impl Operation for CreateSnapshotRequest {
+    type Reply = CreateSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::BucketOwner {
+            volume: self.volume_name(),
+            bucket: self.bucket_name(),
+            action: "create snapshots",
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        let (volume, bucket) = (self.volume_name(), self.bucket_name());
+        visit(match self.no_flush() {
+            true => Target::BucketMetadata(volume, bucket),
+            false => Target::Bucket(volume, bucket),
+        });
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for CreateSnapshotRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        prepare(self, ctx.leader).await
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+
+    fn snapshot_step(&self) -> Option<SnapshotStep> {
+        Some(SnapshotStep::Create)
+    }
+}
+
+/// Runs on the leader: assigns the snapshot's id and default name. Also flushes large memtables, so that the checkpoint
+/// blocks apply only briefly.
+pub async fn prepare(request: &mut CreateSnapshotRequest, leader: &Leader) -> Result<()> {
+    let settings = &leader.snapshots;
+    if !settings.enabled {
+        let message = "snapshots are switched off: set ozone.filesystem.snapshot.enabled to true";
+        return Err(OmError::refused(Status::FeatureNotEnabled, message));
+    }
+    let (high, low) = leader.rng.uuid().as_u64_pair();
+    request.snapshot_id = Some(ozone_proto::hdds::Uuid {
+        most_sig_bits: high.cast_signed(),
+        least_sig_bits: low.cast_signed(),
+    });
+    request.limit = Some(settings.limit);
+    if request.snapshot_name().is_empty() {
+        request.snapshot_name = Some(automatic_name(leader.clock.wall_ns())?);
+    }
+    let (volume, bucket, name) = names(request);
+    leader
+        .read(move |store| {
+            let bucket = namespace::bucket(store, &volume, &bucket)?;
+            snapshots::check_name(&name)?;
+            let key = snapshots::info_key(&bucket.volume, &bucket.name, &name);
+            snapshots::check_free(store, &key, &name)?;
+            store.flush_if_large()
+        })
+        .await
+}
+
+fn names(request: &CreateSnapshotRequest) -> (String, String, String) {
+    (
+        request.volume_name().to_owned(),
+        request.bucket_name().to_owned(),
+        request.snapshot_name().to_owned(),
+    )
+}
+
+/// `sYYYYMMDD-HHMMSS.mmm`, as Ozone names snapshots.
+fn automatic_name(now_ns: u64) -> Result<String> {
+    let format =
+        format_description!("s[year][month][day]-[hour][minute][second].[subsecond digits:3]");
+    OffsetDateTime::from_unix_timestamp_nanos(now_ns.into())
+        .map_err(|error| refuse::invalid(format!("the OM's clock is wrong: {error}")))?
+        .format(format)
+        .map_err(|error| refuse::invalid(error.to_string()))
+}
+
+pub fn apply(
+    request: &CreateSnapshotRequest,
+    apply: &mut Apply<'_>,
+) -> Result<CreateSnapshotResponse> {
+    let (volume, bucket_name, name) = names(request);
+    let bucket = namespace::bucket(apply, &volume, &bucket_name)?;
+    snapshots::check_name(&name)?;
+    let key = snapshots::info_key(&bucket.volume, &bucket.name, &name);
+    snapshots::check_free(apply, &key, &name)?;
+    let count = snapshots::count(apply)?;
+    check_limit(request, count)?;
+    let id = request.snapshot_id.unwrap_or_default();
+    let id = Uuid::from_u64_pair(
+        id.most_sig_bits.cast_unsigned(),
+        id.least_sig_bits.cast_unsigned(),
+    );
+    let row = SnapshotRow {
+        version: ROW_VERSION,
+        id: id.as_bytes().to_vec().into(),
+        name,
+        volume: bucket.volume.clone(),
+        bucket: bucket.name.clone(),
+        volume_id: bucket.volume_id,
+        bucket_id: bucket.id(),
+        index: apply.index,
+        created_ms: apply.time_ms(),
+        deleted_ms: 0,
+        referenced_bytes: bucket.used_bytes,
+        inode: bucket.inode,
+    };
+    apply.put(tables::SNAPSHOT_INFO, &key, &row);
+    let index = snapshots::index_key(row.bucket_id, row.index);
+    apply.put_raw(tables::SNAPSHOT, &index, key);
+    apply.put(tables::META, tables::LAST_SNAPSHOT_KEY, &row);
+    snapshots::set_count(apply, count + 1);
+    Ok(CreateSnapshotResponse {
+        snapshot_info: Some(snapshots::info(&row)),
+    })
+}
+
+fn check_limit(request: &CreateSnapshotRequest, count: u64) -> Result<()> {
+    if count < request.limit.unwrap_or(u64::MAX) {
+        return Ok(());
+    }
+    let message = format!(
+        "there are {count} snapshots, and ozone.om.fs.snapshot.max.limit allows no more: delete some, \
+         or raise it"
+    );
+    Err(OmError::refused(Status::InvalidSnapshotError, message))
+}

@@ -1,0 +1,73 @@
+//! DeleteSnapshot: hides the snapshot immediately. [`super::reclaim`] frees its space in the background.
+
+use ozone_proto::namespace::SnapshotRow;
+use ozone_proto::om::{DeleteSnapshotRequest, DeleteSnapshotResponse};
+
+use crate::error::Result;
+use crate::ops::operation::{Access, Operation, RowBound, Space, Target, Visitor, WriteOperation};
+use crate::state::apply::Apply;
+use crate::state::snapshots;
+use crate::tables;
+
+impl Operation for DeleteSnapshotRequest {
+    type Reply = DeleteSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::BucketOwner {
+            volume: self.volume_name(),
+            bucket: self.bucket_name(),
+            action: "delete snapshots",
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for DeleteSnapshotRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+pub fn apply(
+    request: &DeleteSnapshotRequest,
+    apply: &mut Apply<'_>,
+) -> Result<DeleteSnapshotResponse> {
+    let (volume, bucket, name) = (
+        request.volume_name(),
+        request.bucket_name(),
+        request.snapshot_name(),
+    );
+    let row = snapshots::find(apply, volume, bucket, name)?;
+    let count = snapshots::count(apply)?;
+    let left = apply.adjust("snapshot count", count, -1);
+    snapshots::set_count(apply, left);
+    apply.delete(
+        tables::SNAPSHOT_INFO,
+        &snapshots::info_key(&row.volume, &row.bucket, name),
+    );
+    apply.delete(
+        tables::SNAPSHOT,
+        &snapshots::index_key(row.bucket_id, row.index),
+    );
+    let deleted = SnapshotRow {
+        deleted_ms: apply.time_ms(),
+        ..row
+    };
+    let key = tables::number_key(&[deleted.bucket_id, deleted.index]);
+    apply.put(tables::SNAPSHOT_DELETED, &key, &deleted);
+    Ok(DeleteSnapshotResponse {})
+}

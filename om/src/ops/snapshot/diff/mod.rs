@@ -1,0 +1,110 @@
+//! Submit, fetch, cancel and list snapshot diff jobs. [`crate::state::snapshots::diff`] runs the jobs.
+
+mod service;
+
+use ozone_proto::om::{
+    CancelSnapshotDiffRequest, CancelSnapshotDiffResponse, ListSnapshotDiffJobRequest,
+    ListSnapshotDiffJobResponse, SnapshotDiffRequest, SnapshotDiffResponse,
+    SubmitSnapshotDiffRequest, SubmitSnapshotDiffResponse,
+};
+
+use crate::error::Result;
+use crate::ops::operation::{Access, LeaderOperation, Operation, Right, RowBound, Target, Visitor};
+use crate::request::runner::Runner;
+
+impl Operation for SubmitSnapshotDiffRequest {
+    type Reply = SubmitSnapshotDiffResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Background
+    }
+}
+
+impl LeaderOperation for SubmitSnapshotDiffRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        Box::pin(service::submit(self, &runner.leader)).await
+    }
+}
+
+impl Operation for SnapshotDiffRequest {
+    type Reply = SnapshotDiffResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for SnapshotDiffRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        Box::pin(service::report(self, &runner.leader)).await
+    }
+}
+
+impl Operation for CancelSnapshotDiffRequest {
+    type Reply = CancelSnapshotDiffResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for CancelSnapshotDiffRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        Box::pin(service::cancel(self, &runner.leader)).await
+    }
+}
+
+impl Operation for ListSnapshotDiffJobRequest {
+    type Reply = ListSnapshotDiffJobResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::List)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(&self.volume_name, &self.bucket_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl LeaderOperation for ListSnapshotDiffJobRequest {
+    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+        Box::pin(service::list(self, &runner.leader)).await
+    }
+}

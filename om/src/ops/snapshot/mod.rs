@@ -1,0 +1,8 @@
+//! Operations on snapshots and their diffs.
+
+pub mod create;
+pub mod delete;
+pub(crate) mod diff;
+pub(crate) mod read;
+pub mod reclaim;
+pub mod rename;

@@ -1,0 +1,98 @@
+//! ReclaimSnapshot: one bounded unit of cleanup for a deleted snapshot. It frees the snapshot's exclusive blocks, then
+//! trims the change log, then removes the row. The state machine removes the checkpoint.
+//!
+//! A reference that only snapshots hold is keyed by the newest of them. If that snapshot is deleted and an older one
+//! still holds the reference, the key does not change. The references to free therefore lie between the index of this
+//! snapshot and that of the next newer one.
+
+use ozone_proto::namespace::{ReclaimSnapshotRequest, ReclaimSnapshotResponse};
+
+use crate::error::Result;
+use crate::ops::operation::{
+    Access, Operation, RowBound, SnapshotStep, Space, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::content::block_refs;
+use crate::state::snapshots::{self, change_log};
+use crate::store::rows::Rows;
+use crate::tables;
+
+impl Operation for ReclaimSnapshotRequest {
+    type Reply = ReclaimSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl WriteOperation for ReclaimSnapshotRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+
+    fn snapshot_step(&self) -> Option<SnapshotStep> {
+        Some(SnapshotStep::Reclaim)
+    }
+}
+
+pub fn apply(
+    request: &ReclaimSnapshotRequest,
+    apply: &mut Apply<'_>,
+) -> Result<ReclaimSnapshotResponse> {
+    let (bucket, index) = (request.bucket_id, request.index);
+    let row = tables::number_key(&[bucket, index]);
+    if apply.get_raw(tables::SNAPSHOT_DELETED, &row)?.is_none() {
+        return Ok(ReclaimSnapshotResponse { done: true });
+    }
+    let limit = request.limit.max(1) as usize;
+    let span = SnapshotSpan::around(apply, bucket, index)?;
+    let freed = block_refs::free_exclusive_references(apply, &span, limit)?;
+    if freed == limit {
+        return Ok(ReclaimSnapshotResponse { done: false });
+    }
+    // Diffs compare existing snapshots, so they need no entries from before the oldest one.
+    if span.older == 0 {
+        let before = span.newer.unwrap_or(u64::MAX);
+        if change_log::trim_before(apply, bucket, before, limit)? == limit {
+            return Ok(ReclaimSnapshotResponse { done: false });
+        }
+    }
+    apply.delete(tables::SNAPSHOT_DELETED, &row);
+    Ok(ReclaimSnapshotResponse { done: true })
+}
+
+/// A snapshot and its nearest existing neighbours.
+pub struct SnapshotSpan {
+    /// Bucket id.
+    pub bucket: u64,
+    /// Index of the snapshot itself.
+    pub index: u64,
+    /// Index of the next older snapshot, or 0.
+    pub older: u64,
+    /// Index of the next newer snapshot.
+    pub newer: Option<u64>,
+}
+
+impl SnapshotSpan {
+    /// Finds the neighbours of an existing or deleted snapshot.
+    pub fn around(rows: &impl Rows, bucket: u64, index: u64) -> Result<Self> {
+        let older = snapshots::newest_before(rows, bucket, index)?.unwrap_or(0);
+        let newer = snapshots::oldest_after(rows, bucket, index)?;
+        Ok(Self {
+            bucket,
+            index,
+            older,
+            newer,
+        })
+    }
+}

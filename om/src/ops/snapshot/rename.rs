@@ -1,0 +1,85 @@
+//! RenameSnapshot: changes only the name of a snapshot.
+
+use ozone_proto::namespace::SnapshotRow;
+use ozone_proto::om::{RenameSnapshotRequest, RenameSnapshotResponse, Status};
+
+use crate::error::{OmError, Result};
+use crate::leader::Leader;
+use crate::ops::operation::{
+    Access, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::snapshots;
+use crate::tables;
+
+impl Operation for RenameSnapshotRequest {
+    type Reply = RenameSnapshotResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::BucketOwner {
+            volume: self.volume_name(),
+            bucket: self.bucket_name(),
+            action: "rename snapshots",
+        }
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::BucketMetadata(
+            self.volume_name(),
+            self.bucket_name(),
+        ));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for RenameSnapshotRequest {
+    fn space(&self) -> Space {
+        Space::Takes
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        prepare(ctx.leader)
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        apply(self, ctx)
+    }
+}
+
+/// Runs on the leader: refuses the request if the configuration disables renaming.
+pub fn prepare(leader: &Leader) -> Result<()> {
+    if leader.snapshots.rename_allowed {
+        return Ok(());
+    }
+    let message = "snapshots may not be renamed: set ozone.om.snapshot.rename.allowed to true";
+    Err(OmError::refused(Status::FeatureNotEnabled, message))
+}
+
+pub fn apply(
+    request: &RenameSnapshotRequest,
+    apply: &mut Apply<'_>,
+) -> Result<RenameSnapshotResponse> {
+    let (volume, bucket) = (request.volume_name(), request.bucket_name());
+    let (old, new) = (request.snapshot_old_name(), request.snapshot_new_name());
+    let row = snapshots::find(apply, volume, bucket, old)?;
+    snapshots::check_name(new)?;
+    let key = snapshots::info_key(&row.volume, &row.bucket, new);
+    snapshots::check_free(apply, &key, new)?;
+    apply.delete(
+        tables::SNAPSHOT_INFO,
+        &snapshots::info_key(&row.volume, &row.bucket, old),
+    );
+    let row = SnapshotRow {
+        name: new.to_owned(),
+        ..row
+    };
+    apply.put(tables::SNAPSHOT_INFO, &key, &row);
+    let index = snapshots::index_key(row.bucket_id, row.index);
+    apply.put_raw(tables::SNAPSHOT, &index, key);
+    Ok(RenameSnapshotResponse {
+        snapshot_info: Some(snapshots::info(&row)),
+    })
+}

@@ -1,0 +1,5 @@
+//! Operations on volumes.
+
+pub mod create;
+pub mod delete;
+pub(crate) mod read;

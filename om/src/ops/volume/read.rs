@@ -1,0 +1,82 @@
+//! InfoVolume and ListVolume.
+
+use ozone_proto::om::{
+    InfoVolumeRequest, InfoVolumeResponse, ListVolumeRequest, ListVolumeResponse, VolumeInfo,
+};
+
+use crate::access::Principal;
+use crate::error::Result;
+use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::replica::Replica;
+use crate::state::reads::{key_info, listing};
+use crate::store::rows::Rows;
+
+impl Operation for InfoVolumeRequest {
+    type Reply = InfoVolumeResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Read)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Volume(&self.volume_name));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for InfoVolumeRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        listing::info_volume(self, rows)
+    }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        complete_acls(&mut reply.volume_info, replica).await
+    }
+}
+
+impl Operation for ListVolumeRequest {
+    type Reply = ListVolumeResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::List)
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for ListVolumeRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        listing::list_volumes(self, rows)
+    }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        complete_acls(&mut reply.volume_info, replica).await
+    }
+}
+
+async fn complete_acls(
+    volumes: impl IntoIterator<Item = &mut VolumeInfo>,
+    replica: &Replica,
+) -> Result<()> {
+    for volume in volumes {
+        key_info::complete_acls(&mut volume.volume_acls, replica).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,62 @@
+//! Values that follow from the membership and that every request needs.
+
+use ozone_proto::om::Status;
+use ozone_raft::LogPosition;
+use parking_lot::Mutex;
+use tonic::metadata::AsciiMetadataValue;
+
+use crate::error::{OmError, Result};
+use crate::replica::Replica;
+use crate::store::storage_dirs::{FIRST_LAYOUT, LAYOUT_VERSION};
+
+/// The value of [`ozone_rpc::MEMBERS_HEADER`].
+#[derive(Default)]
+pub(crate) struct ClientAddresses(Mutex<(Option<AsciiMetadataValue>, Option<LogPosition>)>);
+
+impl ClientAddresses {
+    /// Returns `None` for a single OM. The value is computed once for each membership.
+    pub(crate) fn get(&self, replica: &Replica) -> Option<AsciiMetadataValue> {
+        let current = replica.group.membership_position();
+        let mut cached = self.0.lock();
+        if current != cached.1 {
+            let members = replica.group.members().into_iter();
+            let addresses: Vec<_> = members.map(|member| member.info.client_address).collect();
+            let value = addresses.join(",").parse().ok();
+            *cached = (value.filter(|_| addresses.len() > 1), current);
+        }
+        cached.0.clone()
+    }
+}
+
+impl Replica {
+    /// Returns the newest layout that all members can apply. During a rolling upgrade it is the old one, until the last
+    /// member runs the new release. A member that has not announced its layout counts as the oldest.
+    pub(crate) fn common_layout(&self) -> u32 {
+        self.group
+            .common_layout()
+            .clamp(FIRST_LAYOUT, LAYOUT_VERSION)
+    }
+}
+
+/// Refuses a command that needs a newer layout than `common`.
+pub(crate) fn check_layout(common: u32, needed: u32) -> Result<()> {
+    if needed <= common {
+        return Ok(());
+    }
+    let message = format!(
+        "this request needs layout {needed}, but an OM supports only {common}: upgrade or decommission it"
+    );
+    Err(OmError::refused(Status::NotSupportedOperation, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_member_limits_the_commands() {
+        assert!(check_layout(FIRST_LAYOUT, FIRST_LAYOUT).is_ok());
+        let refused = check_layout(FIRST_LAYOUT, FIRST_LAYOUT + 1);
+        assert!(refused.is_err_and(|error| error.message().contains("upgrade")));
+    }
+}

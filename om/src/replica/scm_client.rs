@@ -1,0 +1,479 @@
+//! The OM's client of SCM. Allocates, locates and deletes blocks, and adds the tokens that datanodes require.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::clock::Clock;
+use ozone_common::request::current_context;
+use ozone_common::rng::Rng;
+use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
+use ozone_proto::hdds::block::scm_block_location_request::Body;
+use ozone_proto::hdds::block::scm_block_location_response::Body as Reply;
+use ozone_proto::hdds::block::{
+    AllocateScmBlockRequestProto, ContainerLocation, DeleteScmKeyBlocksRequestProto,
+    GetContainerLocationsRequest, GetContainerLocationsResponse, GetScmInfoRequestProto,
+    GetScmInfoResponseProto, KeyBlocks, ScmBlockLocationRequest, ScmBlockLocationResponse, Status,
+    Type, UserInfo,
+};
+use ozone_proto::hdds::{BlockId, ContainerBlockId, ExcludeListProto, Pipeline};
+use ozone_proto::namespace::{BlockLocation, Extent, Replication, StatFsResponse, extent::Source};
+use ozone_proto::om::KeyLocation;
+use ozone_rpc::channel::{ChannelError, Channels};
+use ozone_rpc::failover::{Classify, Failover, FailoverError, Verdict};
+use ozone_rpc::trust::describe;
+use ozone_security::signer::scm_policy;
+use parking_lot::Mutex;
+
+use crate::access::Principal;
+use crate::error::{OmError, Result};
+use crate::replica::block_tokens::Tokens;
+use crate::replica::cluster_id::Cluster;
+
+/// How long a container's location is cached.
+const LOCATION_TTL: Duration = Duration::from_secs(30);
+/// How long to wait for SCM before falling back to expired cache entries.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Retry interval while SCM is still collecting container reports.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the totals for statfs are cached.
+const SPACE_TTL: Duration = Duration::from_secs(1);
+/// Protocol version, as sent by Apache Ozone's clients.
+const VERSION: u32 = 3;
+
+/// The failure of one attempt to call SCM.
+#[derive(Debug, thiserror::Error)]
+enum ScmError {
+    #[error(transparent)]
+    Address(#[from] ChannelError),
+    #[error("{}", describe(.0))]
+    Transport(#[from] tonic::Status),
+    /// One of several SCMs belongs to another cluster.
+    #[error("the SCM at {0} belongs to another cluster: empty its directories and bootstrap it")]
+    Foreign(String),
+    #[error("{}: {message}", .status.as_str_name())]
+    Refused {
+        status: Status,
+        message: String,
+        leader: Option<String>,
+    },
+}
+
+/// The failure of a call to SCM after all retries.
+enum ScmFailure {
+    SafeMode(String),
+    OtherCluster,
+    Other(String),
+}
+
+impl From<ScmFailure> for OmError {
+    fn from(refusal: ScmFailure) -> Self {
+        match refusal {
+            ScmFailure::SafeMode(why) => Self::refused(ozone_proto::om::Status::ScmInSafeMode, why),
+            ScmFailure::OtherCluster => Self::Scm("SCM belongs to another cluster".to_owned()),
+            ScmFailure::Other(why) => Self::Scm(why),
+        }
+    }
+}
+
+impl Classify for ScmError {
+    fn verdict(&self) -> Verdict {
+        match self {
+            Self::Address(_) => Verdict::Fatal,
+            Self::Foreign(_) => Verdict::Retry,
+            Self::Transport(status) => status.verdict(),
+            Self::Refused {
+                status: Status::ScmNotLeader,
+                leader,
+                ..
+            } => Verdict::NotLeader(leader.clone()),
+            Self::Refused { .. } => Verdict::Fatal,
+        }
+    }
+}
+
+/// The block service of SCM, with caches of locations and free space.
+pub struct Blocks {
+    channels: Arc<Channels>,
+    failover: Failover,
+    clock: Arc<dyn Clock>,
+    owner: String,
+    pub(crate) tokens: Arc<Tokens>,
+    cluster: Option<Arc<Cluster>>,
+    locations: Mutex<HashMap<u64, (Duration, Pipeline)>>,
+    space: Mutex<Option<(Duration, StatFsResponse)>>,
+}
+
+pub struct BlocksOptions {
+    pub channels: Arc<Channels>,
+    /// `host:port` of SCM's block service.
+    pub scm: Vec<String>,
+    pub clock: Arc<dyn Clock>,
+    pub rng: Arc<dyn Rng>,
+    /// The name under which blocks are allocated.
+    pub owner: String,
+    pub tokens: Arc<Tokens>,
+    /// The cluster that SCM must belong to. `None` during initialization, when the OM only fetches the cluster id.
+    pub cluster: Option<Arc<Cluster>>,
+}
+
+impl Blocks {
+    /// Creates the client. It connects to SCM on first use.
+    pub fn new(options: BlocksOptions) -> Self {
+        let policy = scm_policy(Duration::from_secs(30));
+        let BlocksOptions {
+            channels,
+            scm,
+            clock,
+            rng,
+            owner,
+            tokens,
+            cluster,
+        } = options;
+        let failover =
+            Failover::new(scm, clock.clone(), rng, policy).with_liveness(channels.clone());
+        Self {
+            channels,
+            failover,
+            clock,
+            owner,
+            tokens,
+            cluster,
+            locations: Mutex::default(),
+            space: Mutex::default(),
+        }
+    }
+
+    /// Verifies SCM's cluster, then sends the request. The request carries the cluster id, so a foreign SCM that has
+    /// since taken over the address refuses it.
+    async fn send(&self, kind: Type, body: Body) -> Result<Reply> {
+        self.check_cluster().await?;
+        let cluster = self.cluster.as_ref();
+        let id = cluster.map(|cluster| cluster.id().to_owned());
+        let sent = self.call(kind, body, id).await;
+        if let (Err(ScmFailure::OtherCluster), Some(cluster)) = (&sent, cluster) {
+            cluster.verify(&self.scm_info().await?)?;
+        }
+        Ok(sent?)
+    }
+
+    /// Returns the id of this OM's cluster. Empty during initialization.
+    pub(crate) fn cluster_id(&self) -> &str {
+        self.cluster.as_ref().map_or("", |cluster| cluster.id())
+    }
+
+    /// Fails unless SCM belongs to this OM's cluster. Calls SCM only until it has replied once.
+    pub async fn check_cluster(&self) -> Result<()> {
+        let Some(cluster) = &self.cluster else {
+            return Ok(());
+        };
+        match cluster.verdict() {
+            Some(known) => known,
+            None => cluster.verify(&self.scm_info().await?),
+        }
+    }
+
+    /// Calls SCM with failover. `cluster` is the cluster id that SCM must have.
+    async fn call(
+        &self,
+        kind: Type,
+        body: Body,
+        cluster: Option<String>,
+    ) -> Result<Reply, ScmFailure> {
+        let request = ScmBlockLocationRequest {
+            cmd_type: kind.into(),
+            trace_id: current_context(),
+            user_info: Some(UserInfo {
+                user_name: Some(self.owner.clone()),
+                remote_address: None,
+            }),
+            version: Some(VERSION),
+            cluster_id: cluster,
+            body: Some(body),
+        };
+        let attempt = |address: String| self.send_to(address, request.clone());
+        let response = self.failover.call(attempt).await;
+        response.map_err(|error| match error {
+            FailoverError::Refused(ScmError::Refused {
+                status: Status::SafeModeException,
+                message,
+                ..
+            }) => ScmFailure::SafeMode(message),
+            FailoverError::Refused(ScmError::Refused {
+                status: Status::ScmNotInitialized,
+                ..
+            }) => ScmFailure::OtherCluster,
+            other => ScmFailure::Other(other.to_string()),
+        })
+    }
+
+    async fn send_to(
+        &self,
+        address: String,
+        request: ScmBlockLocationRequest,
+    ) -> Result<Reply, ScmError> {
+        let channel = self.channels.get(&address)?;
+        let mut client = ScmBlockLocationProtocolServiceClient::new(channel)
+            .max_decoding_message_size(ozone_rpc::MAX_MESSAGE);
+        let response: ScmBlockLocationResponse = client.send(request).await?.into_inner();
+        let status = response.status();
+        if self.failover.servers().len() > 1 && self.is_foreign(status, response.body.as_ref()) {
+            let foreign = ScmError::Foreign(address);
+            tracing::warn!("{foreign}");
+            return Err(foreign);
+        }
+        match (status, response.body) {
+            (Status::Ok, Some(reply)) => Ok(reply),
+            _ => Err(ScmError::Refused {
+                status,
+                message: response.message.unwrap_or_default(),
+                leader: response.leader_scm_node_id,
+            }),
+        }
+    }
+
+    fn is_foreign(&self, status: Status, reply: Option<&Reply>) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| match reply {
+            Some(Reply::GetScmInfoResponse(info)) => info.cluster_id != cluster.id(),
+            _ => status == Status::ScmNotInitialized,
+        })
+    }
+
+    /// Fetches SCM's id and cluster id.
+    pub async fn scm_info(&self) -> Result<GetScmInfoResponseProto> {
+        let body = Body::GetScmInfoRequest(GetScmInfoRequestProto::default());
+        match self.call(Type::GetScmInfo, body, None).await? {
+            Reply::GetScmInfoResponse(info) => Ok(info),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Allocates blocks with write tokens. SCM reserves `size` bytes for each; the token allows up to `longest`.
+    pub async fn allocate(
+        &self,
+        count: u32,
+        (size, longest): (u64, u64),
+        replication: Replication,
+        exclude: Option<ExcludeListProto>,
+    ) -> Result<Vec<BlockLocation>> {
+        let request = AllocateScmBlockRequestProto {
+            size,
+            num_blocks: count,
+            r#type: replication.r#type,
+            factor: Some(replication.factor),
+            owner: self.owner.clone(),
+            exclude_list: exclude,
+            ec_replication_config: None,
+            client: None,
+        };
+        let reply = self
+            .send(
+                Type::AllocateScmBlock,
+                Body::AllocateScmBlockRequest(request),
+            )
+            .await?;
+        let Reply::AllocateScmBlockResponse(found) = reply else {
+            return Err(unexpected());
+        };
+        let mut blocks = Vec::with_capacity(found.blocks.len());
+        for block in found.blocks {
+            let (Some(id), Some(pipeline)) = (block.container_block_id, block.pipeline) else {
+                continue;
+            };
+            let (container, local) = (id.container_id as u64, id.local_id as u64);
+            self.cache_location(container, pipeline.clone());
+            let token = self.tokens.write(container, local, longest.max(size))?;
+            blocks.push(BlockLocation {
+                container,
+                local,
+                pipeline: Some(pipeline),
+                token,
+            });
+        }
+        if blocks.is_empty() {
+            return Err(OmError::Scm("no block could be allocated".into()));
+        }
+        Ok(blocks)
+    }
+
+    fn cache_location(&self, container: u64, pipeline: Pipeline) {
+        self.locations
+            .lock()
+            .insert(container, (self.clock.monotonic(), pipeline));
+    }
+
+    /// Returns the locations of the blocks of `extents`, with read tokens. `fresh` forces a request to SCM.
+    pub async fn locate(
+        &self,
+        extents: &[Extent],
+        fresh: bool,
+        principal: Option<&Principal>,
+    ) -> Result<Vec<BlockLocation>> {
+        let is_confined = principal.is_some_and(|principal| principal.is_confined);
+        let mut blocks: BTreeMap<(u64, u64), Vec<Range<u64>>> = BTreeMap::new();
+        for extent in extents {
+            if let Some(Source::Block(block)) = &extent.source {
+                let readable = blocks.entry((block.container, block.local)).or_default();
+                readable.extend(is_confined.then(|| block.offset..block.offset + extent.length));
+            }
+        }
+        let containers: BTreeSet<u64> = blocks.keys().map(|b| b.0).collect();
+        let pipelines = self.pipelines(containers, fresh).await?;
+        blocks
+            .into_iter()
+            .map(|((container, local), readable)| {
+                let token = self.tokens.read(container, local, readable)?;
+                Ok(BlockLocation {
+                    container,
+                    local,
+                    pipeline: pipelines.get(&container).cloned(),
+                    token,
+                })
+            })
+            .collect()
+    }
+
+    /// Fills in the pipelines of a key's block locations.
+    pub async fn complete(&self, keys: &mut [KeyLocation]) -> Result<()> {
+        let container = |k: &KeyLocation| k.block_id.container_block_id.container_id as u64;
+        let containers = keys.iter().map(container).collect();
+        let pipelines = self.pipelines(containers, false).await?;
+        for key in keys {
+            key.pipeline = pipelines.get(&container(key)).cloned();
+        }
+        Ok(())
+    }
+
+    /// Returns the pipelines of the containers. With `fresh`, the call fails if SCM is unreachable. The cached
+    /// locations then remain available to other callers.
+    async fn pipelines(
+        &self,
+        containers: BTreeSet<u64>,
+        fresh: bool,
+    ) -> Result<HashMap<u64, Pipeline>> {
+        let now = self.clock.monotonic();
+        let mut known = HashMap::new();
+        let (mut unknown, mut all_cached) = (Vec::new(), true);
+        {
+            let cache = self.locations.lock();
+            for container in containers {
+                let cached = cache.get(&container);
+                let is_new = |at: Duration| now.saturating_sub(at) < LOCATION_TTL;
+                if fresh || !cached.is_some_and(|(at, _)| is_new(*at)) {
+                    unknown.push(container as i64);
+                }
+                all_cached &= cached.is_some();
+                known.extend(cached.map(|(_, pipeline)| (container, pipeline.clone())));
+            }
+        }
+        if unknown.is_empty() {
+            return Ok(known);
+        }
+        let fetch = self.find(unknown);
+        let found = match all_cached && !fresh {
+            false => fetch.await?,
+            true => match tokio::time::timeout(REFRESH_TIMEOUT, fetch).await {
+                Ok(Ok(found)) => found,
+                // Containers rarely move, and a client whose read fails requests fresh locations.
+                Ok(Err(_)) | Err(_) => {
+                    let old = known.iter();
+                    old.for_each(|(id, pipeline)| self.cache_location(*id, pipeline.clone()));
+                    return Ok(known);
+                }
+            },
+        };
+        // A restarted SCM knows no replicas yet: keep the cached locations in that case.
+        for location in found {
+            let Some(pipeline) = location.pipeline else {
+                continue;
+            };
+            self.cache_location(location.container_id as u64, pipeline.clone());
+            known.insert(location.container_id as u64, pipeline);
+        }
+        Ok(known)
+    }
+
+    /// Fetches the container locations. Retries while some are missing and SCM is still collecting reports.
+    async fn find(&self, containers: Vec<i64>) -> Result<Vec<ContainerLocation>> {
+        loop {
+            let found = self.locations_of(containers.clone()).await?;
+            let all = found
+                .locations
+                .iter()
+                .all(|location| location.pipeline.is_some());
+            if all || !found.awaiting_reports() {
+                return Ok(found.locations);
+            }
+            self.clock.sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn locations_of(
+        &self,
+        container_i_ds: Vec<i64>,
+    ) -> Result<GetContainerLocationsResponse> {
+        let request = GetContainerLocationsRequest { container_i_ds };
+        match self
+            .send(
+                Type::GetContainerLocations,
+                Body::GetContainerLocationsRequest(request),
+            )
+            .await?
+        {
+            Reply::GetContainerLocationsResponse(found) => Ok(found),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Returns the raw disk space of the cluster, in bytes.
+    pub async fn stat_fs(&self) -> Result<StatFsResponse> {
+        let now = self.clock.monotonic();
+        if let Some((at, space)) = self.space.lock().as_ref()
+            && now.saturating_sub(*at) < SPACE_TTL
+        {
+            return Ok(*space);
+        }
+        let found = self.locations_of(Vec::new()).await?;
+        let space = StatFsResponse {
+            capacity: found.capacity(),
+            used: found.used(),
+            available: found.remaining(),
+            ..Default::default()
+        };
+        *self.space.lock() = Some((now, space));
+        Ok(space)
+    }
+
+    /// Hands blocks to SCM for deletion. Each is `[container, local id]`.
+    pub async fn delete(&self, blocks: &[[u64; 2]]) -> Result<()> {
+        let ids = blocks
+            .iter()
+            .map(|[container, local]| BlockId {
+                container_block_id: ContainerBlockId {
+                    container_id: *container as i64,
+                    local_id: *local as i64,
+                },
+                block_commit_sequence_id: None,
+            })
+            .collect();
+        let key = KeyBlocks {
+            key: self.owner.clone(),
+            blocks: ids,
+            ..Default::default()
+        };
+        let request = DeleteScmKeyBlocksRequestProto {
+            key_blocks: vec![key],
+        };
+        self.send(
+            Type::DeleteScmKeyBlocks,
+            Body::DeleteScmKeyBlocksRequest(request),
+        )
+        .await?;
+        Ok(())
+    }
+}
+
+fn unexpected() -> OmError {
+    OmError::Scm("unexpected reply type".into())
+}

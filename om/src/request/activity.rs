@@ -1,0 +1,145 @@
+//! Request counters by interface, and the slowest recent requests.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use ozone_common::audit::shortened;
+use ozone_proto::monitor::{InterfaceCount, SlowRequest};
+use ozone_proto::om::{OmRequest, Status};
+use parking_lot::Mutex;
+
+use crate::ops;
+use crate::ops::operation::{Kind, Operation};
+use crate::state::reads::paths::Place;
+use crate::store::rows::Rows;
+
+/// The last one stands for all others.
+const INTERFACES: [&str; 5] = ["mount", "s3", "shell", "console", "other"];
+/// Faster requests are not listed.
+const SLOW: Duration = Duration::from_millis(2);
+const LISTED: usize = 10;
+/// How long a slow request is listed.
+const LISTED_FOR: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(crate) struct Activity {
+    counters: [Counters; INTERFACES.len()],
+    slowest: Mutex<Vec<Slow>>,
+}
+
+#[derive(Default)]
+struct Counters {
+    requests: AtomicU64,
+    failed: AtomicU64,
+    micros: AtomicU64,
+}
+
+#[derive(Clone)]
+struct Slow {
+    /// Monotonic time of the reply.
+    at: Duration,
+    place: Option<Place>,
+    request: SlowRequest,
+}
+
+fn interface_of(request: &OmRequest) -> usize {
+    let name = match request
+        .context
+        .as_ref()
+        .map_or("", |context| context.interface())
+    {
+        "sh" | "fs" | "admin" | "repair" => "shell",
+        name => name,
+    };
+    INTERFACES
+        .iter()
+        .position(|known| *known == name)
+        .unwrap_or(INTERFACES.len() - 1)
+}
+
+impl Activity {
+    /// Counts a request that has ended at `now`. Requests for soft state do not count: many of them wait by design.
+    pub(crate) fn record(
+        &self,
+        request: &OmRequest,
+        status: Status,
+        (took, now): (Duration, Duration),
+    ) {
+        let Some(body) = request
+            .body
+            .as_ref()
+            .filter(|body| ops::kind(body) != Kind::Leader)
+        else {
+            return;
+        };
+        let (interface, micros) = (
+            interface_of(request),
+            u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
+        );
+        let counters = &self.counters[interface];
+        counters.requests.fetch_add(1, Ordering::Relaxed);
+        counters.micros.fetch_add(micros, Ordering::Relaxed);
+        if matches!(
+            status,
+            Status::InternalError | Status::RatisError | Status::Timeout | Status::MetadataError
+        ) {
+            counters.failed.fetch_add(1, Ordering::Relaxed);
+        }
+        if took < SLOW {
+            return;
+        }
+        let mut slowest = self.slowest.lock();
+        slowest.retain(|slow| now < slow.at + LISTED_FOR);
+        let rank = slowest.partition_point(|slow| slow.request.micros >= micros);
+        if rank == LISTED {
+            return;
+        }
+        let mut place = None;
+        body.targets(&mut |target| place = place.take().or_else(|| Place::of(target)));
+        let request = SlowRequest {
+            op: ops::name(body).trim_end_matches("Request").to_owned(),
+            path: String::new(),
+            user: shortened(
+                request
+                    .user_info
+                    .as_ref()
+                    .map_or("", |user| user.user_name()),
+            ),
+            interface: INTERFACES[interface].to_owned(),
+            micros,
+            request_id: shortened(ozone_common::request::split(request.trace_id()).0),
+        };
+        slowest.insert(
+            rank,
+            Slow {
+                at: now,
+                place,
+                request,
+            },
+        );
+        slowest.truncate(LISTED);
+    }
+
+    pub(crate) fn interfaces(&self) -> Vec<InterfaceCount> {
+        let count = |(name, counters): (&&str, &Counters)| InterfaceCount {
+            name: (*name).to_owned(),
+            requests: counters.requests.load(Ordering::Relaxed),
+            failed: counters.failed.load(Ordering::Relaxed),
+            micros: counters.micros.load(Ordering::Relaxed),
+        };
+        INTERFACES.iter().zip(&self.counters).map(count).collect()
+    }
+
+    /// Returns the slowest requests of the last minute, the slowest first.
+    pub(crate) fn slowest(&self, now: Duration, rows: &impl Rows) -> Vec<SlowRequest> {
+        let slowest = self.slowest.lock().clone();
+        let recent = slowest
+            .into_iter()
+            .filter(|slow| now < slow.at + LISTED_FOR);
+        let named = |slow: Slow| SlowRequest {
+            path: slow.place.map(|it| it.path(rows)).unwrap_or_default(),
+            ..slow.request
+        };
+        recent.map(named).collect()
+    }
+}

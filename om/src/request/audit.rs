@@ -1,0 +1,72 @@
+//! The OM's lines in the audit log.
+
+use std::net::IpAddr;
+
+use ozone_common::audit::{AuditLog, Event, Pending, shortened};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{OmRequest, OmResponse, Status};
+use serde_json::json;
+
+use crate::ops;
+use crate::ops::operation::{Operation, Target};
+
+/// A request with more targets gets several lines, so that a batch omits no name.
+const TARGETS_PER_LINE: usize = 4;
+
+/// The lines of a request that waits for its result.
+#[derive(Default)]
+pub(crate) struct Entry(Vec<Pending>);
+
+/// Converts `CreateVolumeRequest` to `CREATE_VOLUME`. The body decides, because `cmd_type` is not validated.
+fn op_name(body: &Body) -> String {
+    let mut name = String::new();
+    for letter in ops::name(body).trim_end_matches("Request").chars() {
+        name.extend((letter.is_uppercase() && !name.is_empty()).then_some('_'));
+        name.push(letter.to_ascii_uppercase());
+    }
+    name
+}
+
+impl Entry {
+    /// `user` is the one of the connection's certificate, unless that may act for others. Heartbeats get no line.
+    pub(crate) fn new(
+        log: &AuditLog,
+        request: &OmRequest,
+        user: Option<&str>,
+        ip: Option<IpAddr>,
+    ) -> Self {
+        let Some(body) = request.body.as_ref().filter(|body| !body.is_heartbeat()) else {
+            return Self::default();
+        };
+        let mut all = Vec::new();
+        body.targets(&mut |target| {
+            if !matches!(target, Target::Session(0)) {
+                all.push(shortened(&target.to_string()));
+            }
+        });
+        let claimed = request.user_info.as_ref().map_or("", |it| it.user_name());
+        let line = |targets| {
+            log.begin(Event {
+                user: shortened(user.unwrap_or(claimed)),
+                ip,
+                op: op_name(body),
+                params: json!({ "targets": targets, "requestId": shortened(ozone_common::request::split(request.trace_id()).0) }),
+                failure: None,
+            })
+        };
+        let none = all.is_empty().then_some(&[][..]);
+        Self(all.chunks(TARGETS_PER_LINE).chain(none).map(line).collect())
+    }
+
+    /// Writes the lines, and returns `response`.
+    pub(crate) fn finish(self, response: OmResponse) -> OmResponse {
+        for line in self.0 {
+            let status = response.status();
+            line.finish(
+                (status != Status::Ok)
+                    .then(|| format!("{} {}", status.as_str_name(), response.message())),
+            );
+        }
+        response
+    }
+}

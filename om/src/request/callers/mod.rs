@@ -1,0 +1,175 @@
+//! Authentication of requests. The connection's certificate names the user, and the OM's user database supplies the ids
+//! and groups. Only a trusted connection may act for other users, as a gateway and a multi-user mount must: one with
+//! root's certificate, or any while security is off, which all come from this host.
+
+use std::net::IpAddr;
+
+use ozone_common::caller::{Caller, NOBODY};
+use ozone_proto::native_acl::UNMAPPED;
+use ozone_proto::om::{CallContext, LeaderContext, OmRequest, Standing, Status};
+use ozone_security::identity::Subject;
+
+use crate::access::admins::Admins;
+use crate::access::privileged_attributes;
+use crate::access::users::Users;
+use crate::error::{OmError, Result, refuse};
+use crate::ops::operation::WriteOperation;
+
+/// The user whose certificate may act for others.
+pub(crate) const SUPERUSER: &str = "root";
+/// The user of unsigned requests, in the log and as the owner of their keys. No user may have it.
+const ANONYMOUS: &str = "(anonymous)";
+
+/// The other end of a connection.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Peer<'a> {
+    pub(crate) certificate: Option<&'a Subject>,
+    pub(crate) address: Option<IpAddr>,
+}
+
+/// Checks the claimed user against the certificate, replaces the request's ids with verified ones, and records how rights
+/// apply to it. Fails with `PERMISSION_DENIED` on a mismatch.
+pub(crate) async fn authenticate(
+    peer: Peer<'_>,
+    admins: &Admins,
+    users: &Users,
+    request: &mut OmRequest,
+) -> Result<()> {
+    // Only the leader may set these fields.
+    request.leader_context = None;
+    check_client(request)?;
+    check_user(peer.certificate, request)?;
+    let is_trusted = peer.certificate.is_none_or(|it| it.id == SUPERUSER);
+    let (context, claims) = (
+        request.context.get_or_insert_default(),
+        request.user_info.get_or_insert_default(),
+    );
+    if !is_trusted {
+        (
+            context.kernel_checked,
+            context.anonymous,
+            context.session_policy,
+        ) = (None, None, None);
+        (context.s3_action, context.s3_versioned) = (None, None);
+        claims.remote_address = None;
+    }
+    if context.anonymous() {
+        claims.user_name = Some(ANONYMOUS.to_owned());
+    }
+    let is_narrowed = context.anonymous() || context.session_policy.is_some();
+    if is_trusted
+        && !is_narrowed
+        && (context.kernel_checked()
+            || !admins.enforces_acls
+            || admins.is_admin(claims.user_name()))
+    {
+        return Ok(());
+    }
+    let known = users.find(claims.user_name()).await?;
+    context.groups = known
+        .as_ref()
+        .map(|user| user.groups.clone())
+        .unwrap_or_default();
+    let is_admin = admins.is_admin_with(claims.user_name(), &context.groups);
+    let standing = match () {
+        () if context.anonymous() => Standing::Anonymous,
+        () if is_admin || !admins.enforces_acls => Standing::Exempt,
+        () if admins.is_reader(claims.user_name(), &context.groups) => Standing::Reader,
+        () => Standing::Ordinary,
+    };
+    match known {
+        Some(user) => set_ids(context, &user),
+        // An unknown administrator keeps the claimed ids, because administrators may assign any owner anyway.
+        None if is_admin => {}
+        None => set_unknown(
+            context,
+            if standing == Standing::Exempt {
+                NOBODY
+            } else {
+                UNMAPPED
+            },
+        ),
+    }
+    let is_checked = standing != Standing::Exempt || is_narrowed;
+    if claims.remote_address.is_none() && is_checked {
+        claims.remote_address = peer.address.map(|address| address.to_string());
+    }
+    let is_unprivileged = !is_admin && (!is_trusted || standing != Standing::Exempt);
+    request.leader_context = Some(LeaderContext {
+        unprivileged_caller: is_unprivileged.then_some(true),
+        standing: is_checked.then_some(standing.into()),
+        confined: (is_checked && !is_trusted).then_some(true),
+        ..Default::default()
+    });
+    match is_unprivileged {
+        true => restrict(request),
+        false => Ok(()),
+    }
+}
+
+fn set_ids(context: &mut CallContext, user: &Caller) {
+    context.uid = Some(user.uid);
+    // Keep the client's choice of primary group if the user is a member of it.
+    if !context.gid.is_some_and(|gid| user.gids.contains(&gid)) {
+        context.gid = Some(user.gid);
+    }
+    context.gids.clone_from(&user.gids);
+}
+
+fn set_unknown(context: &mut CallContext, id: u32) {
+    (context.uid, context.gid, context.gids) = (Some(id), Some(id), vec![id]);
+}
+
+/// Refuses ids that the retry cache cannot store: a retry of such a call would be applied twice.
+fn check_client(request: &OmRequest) -> Result<()> {
+    let context = request.context.as_ref();
+    // The retry cache drops a reply by raising its low-water mark above the call.
+    if context.is_some_and(|context| context.call_id == Some(u64::MAX)) {
+        return Err(refuse::invalid("the call id must be below 2^64-1"));
+    }
+    match context.and_then(|context| context.client_id.as_ref()) {
+        Some(client) if client.len() != 16 => Err(refuse::invalid(format!(
+            "the client id has {} bytes: expected 16",
+            client.len()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a request whose user name is missing or does not match the certificate.
+fn check_user(caller: Option<&Subject>, request: &OmRequest) -> Result<()> {
+    let user = request.user_info.as_ref();
+    let claimed = user.map_or("", |user| user.user_name());
+    if claimed.is_empty() || claimed == ANONYMOUS {
+        let message = "the request has no user name";
+        return Err(OmError::refused(Status::PermissionDenied, message));
+    }
+    let Some(caller) = caller.filter(|caller| caller.id != SUPERUSER) else {
+        return Ok(());
+    };
+    let uid = request.context.as_ref().and_then(|context| context.uid);
+    if claimed == caller.id && uid != Some(0) {
+        return Ok(());
+    }
+    let uid = uid.map_or_else(String::new, |uid| format!(" (uid {uid})"));
+    Err(OmError::refused(
+        Status::PermissionDenied,
+        format!(
+            "{caller} may not act as user {claimed}{uid}: only {SUPERUSER} may act for other users"
+        ),
+    ))
+}
+
+/// Restricts the owners and modes that an unprivileged caller assigns to new objects.
+fn restrict(request: &mut OmRequest) -> Result<()> {
+    let context = request.context.as_ref();
+    let user = request.user_info.as_ref();
+    let user = user.map_or("", |user| user.user_name());
+    match &mut request.body {
+        Some(body) => body.restrict(&privileged_attributes::Owner::of(user, context)),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

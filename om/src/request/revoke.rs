@@ -1,0 +1,178 @@
+//! Revoke first: a command enters the log only after all leases that contradict it are revoked.
+//!
+//! The leader predicts the affected inodes and names by a trial apply. Concurrent commands can make the prediction
+//! wrong, so the command carries a digest of it. On a mismatch apply has no effect and returns the actual list, and the
+//! leader starts again. Commands therefore need no locks, and still share writes of the log.
+
+use std::collections::BTreeSet;
+
+use ozone_common::checksum::crc32c;
+use ozone_common::metric;
+use ozone_proto::bucket::{GDPR, OBJECT_STORE};
+use ozone_proto::namespace::Change;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{OmRequest, OmResponse};
+
+use crate::error::Result;
+use crate::leader::leases::Author;
+use crate::leader::{Leader, decode, session_of};
+use crate::ops::operation::{LeaseEffects, WriteOperation};
+use crate::request::state_machine;
+
+/// The outcome of a command, to be passed to [`Leader::send_invalidations`].
+pub struct Applied {
+    /// The reply of apply.
+    pub response: OmResponse,
+    /// The leases that were revoked before the command was proposed.
+    pub revoked: Vec<Change>,
+}
+
+impl Leader {
+    /// Revokes the leases that contradict the request, then proposes it. `buckets` are those that it touches.
+    ///
+    /// Fails if this OM stops leading. There is no timeout: no lease may be granted while the command can still apply.
+    pub async fn apply_change(&self, request: &mut OmRequest, buckets: &[u64]) -> Result<Applied> {
+        let body = request.body.as_ref();
+        let effects = body.map_or(LeaseEffects::METADATA, Body::lease_effects);
+        let anywhere = effects.beyond_buckets;
+        let author = Author {
+            session: session_of(request),
+            caches_old_state: !anywhere && effects.system_call,
+        };
+        if anywhere {
+            self.leases.wait_grace_period(author.session).await;
+            return Box::pin(self.revoke_and_log(request, author, effects, buckets)).await;
+        }
+        // Mounts cache nothing inside object stores.
+        let cached = buckets.iter().filter(|id| *id & OBJECT_STORE == 0);
+        let Some(unshared) = self
+            .leases
+            .begin_unshared(cached.copied().collect(), author)
+        else {
+            return Box::pin(self.revoke_and_log(request, author, effects, buckets)).await;
+        };
+        let response = decode(self.propose_raw(request).await?)?;
+        unshared.applied(&response.invalidations);
+        let revoked = Vec::new();
+        Ok(Applied { response, revoked })
+    }
+
+    async fn revoke_and_log(
+        &self,
+        request: &mut OmRequest,
+        author: Author,
+        effects: LeaseEffects,
+        buckets: &[u64],
+    ) -> Result<Applied> {
+        metrics::counter!(metric::OM_TRIAL_APPLIES).increment(1);
+        self.decide(request);
+        let tried = request.clone();
+        let trial = self.read(move |store| state_machine::trial(&tried, store));
+        // The trial has no consistent view, so ignore its errors. Only apply decides the outcome.
+        let mut revoked = trial.await.unwrap_or_default();
+        let mut turn = None;
+        loop {
+            for change in &mut revoked {
+                change.content = effects.content && change.name.is_empty();
+            }
+            let revocation = self.leases.revoke(&revoked, author).await;
+            request
+                .leader_context
+                .get_or_insert_default()
+                .revoked_digest = Some(digest(&revoked));
+            let response = decode(self.propose_raw(request).await?)?;
+            drop(revocation);
+            if !response.mispredicted() {
+                if effects.acl {
+                    // The kernel caches ACLs without a lease, so all holders need a second notice.
+                    revoked.clear();
+                }
+                return Ok(Applied { response, revoked });
+            }
+            metrics::counter!(metric::OM_MISPREDICTED_CHANGES).increment(1);
+            revoked = response.invalidations;
+            if turn.is_none() {
+                let bucket = buckets.first().copied().unwrap_or_default();
+                turn = Some(self.leases.retry_turn(bucket).await);
+            }
+        }
+    }
+}
+
+/// The leases that `changes` contradict, sorted. Objects from the id `first_new` on are new, and have no leases.
+pub(crate) fn contradicted(changes: &[Change], first_new: u64) -> Vec<Change> {
+    let old = changes
+        .iter()
+        .filter(|change| change.object_id & !(OBJECT_STORE | GDPR) < first_new);
+    let keys: BTreeSet<_> = old.map(|c| (c.object_id, c.name.clone())).collect();
+    let change = |(object_id, name)| Change {
+        object_id,
+        name,
+        ..Default::default()
+    };
+    keys.into_iter().map(change).collect()
+}
+
+/// A checksum of the result of [`contradicted`]. It is part of the log's format.
+pub(crate) fn digest(changes: &[Change]) -> u32 {
+    let mut bytes = Vec::new();
+    for change in changes {
+        bytes.extend(change.object_id.to_be_bytes());
+        bytes.extend((change.name.len() as u64).to_be_bytes());
+        bytes.extend(&change.name);
+    }
+    crc32c(&bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_proto::namespace::{CreateRequest, DirRef, InodeKind};
+    use ozone_proto::om::{CallContext, Status};
+    use ozone_raft::{ApplyBatch, Command, StateMachine};
+    use prost::Message;
+
+    use super::*;
+    use crate::request::state_machine::OmState;
+
+    #[test]
+    fn a_mispredicted_command_has_no_effect_and_can_be_proposed_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = OmState::open(dir.path(), 1).unwrap();
+        let mut request = OmRequest {
+            context: Some(CallContext {
+                client_id: Some(vec![1; 16].into()),
+                call_id: Some(1),
+                ..Default::default()
+            }),
+            body: Some(Body::Create(CreateRequest {
+                dir: Some(DirRef::default()),
+                name: "volume".into(),
+                kind: InodeKind::Directory.into(),
+                exclusive: true,
+                ..Default::default()
+            })),
+            ..Default::default()
+        };
+        let predicted = state_machine::trial(&request, &state.store().unwrap()).unwrap();
+        let mut apply = |index: u64, revoked: &[Change]| {
+            request
+                .leader_context
+                .get_or_insert_default()
+                .revoked_digest = Some(digest(revoked));
+            let data = request.encode_to_vec().into();
+            let batch = ApplyBatch {
+                commands: &[Command {
+                    index,
+                    term: 1,
+                    data,
+                }],
+                position: &index.to_be_bytes(),
+            };
+            decode(state.apply(batch).unwrap().remove(0)).unwrap()
+        };
+        let first = apply(1, &[]);
+        assert!(first.mispredicted());
+        assert_eq!(first.invalidations, predicted);
+        assert_eq!(apply(2, &predicted).status(), Status::Ok);
+    }
+}

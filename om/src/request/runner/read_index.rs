@@ -1,0 +1,48 @@
+//! The leader's part of follower reads: it makes the buffered changes of other clients visible, as for a read of its own.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use ozone_proto::om::{OmRequest, ReadIndexRequest, ReadIndexResponse};
+
+use super::{Runner, client_body};
+use crate::error::{Result, refuse};
+use crate::leader::session_of;
+use crate::request::targets::RequestTargets;
+use crate::state::snapshots;
+
+/// How long the other reads of a batch wait for the recalls of one. A slower read is repeated at the leader.
+const RECALL_TIMEOUT: Duration = Duration::from_millis(100);
+
+impl Runner {
+    /// Returns the index from which a follower may serve the reads. Their buckets stay undelegated for a lease period.
+    pub(crate) async fn read_index(&self, request: &ReadIndexRequest) -> Result<ReadIndexResponse> {
+        let recalls = request.reads.iter().map(async |read| {
+            tokio::select! {
+                biased;
+                recalled = self.recall_for(read) => recalled.is_ok(),
+                () = self.leader.clock.sleep(RECALL_TIMEOUT) => false,
+            }
+        });
+        let recalled = (0..).zip(join_all(recalls).await);
+        let refused = recalled
+            .filter_map(|(at, done)| (!done).then_some(at))
+            .collect();
+        let index = self.leader.tenure.read_index().await?;
+        Ok(ReadIndexResponse { index, refused })
+    }
+
+    async fn recall_for(&self, read: &OmRequest) -> Result<()> {
+        let body = client_body(read)?;
+        if !body.is_follower_read() {
+            return Err(refuse::not_supported());
+        }
+        let targets = RequestTargets::of(body);
+        self.check_sessions(read, &targets)?;
+        if snapshots::reads::target_of(body, &targets).is_none() {
+            let guard = self.enter(body, targets, session_of(read)).await?;
+            self.leader.access_file(body, guard.session()).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,117 @@
+//! The leader's part in the check of rights.
+
+use std::sync::Arc;
+
+use ozone_proto::native_acl::UNMAPPED;
+use ozone_proto::om::OmRequest;
+use ozone_proto::om::om_request::Body;
+
+use super::Runner;
+use crate::access::{Principal, new_objects};
+use crate::error::Result;
+use crate::ops;
+use crate::ops::operation::{Kind, Operation, WriteOperation};
+use crate::state::limits;
+use crate::store::View;
+use crate::store::storage_dirs::ACCESS_LAYOUT;
+
+/// A request with more targets is checked on a blocking thread.
+const FEW_TARGETS: usize = 4;
+/// The most buckets that one list of a renewal is searched for.
+const MAX_WANTED: usize = 64;
+
+/// Whether the request asks for the delegation of a bucket.
+pub(super) fn wants_delegations(request: &mut OmRequest) -> bool {
+    let wants_any = |body: &mut Body| body.wanted_buckets().iter().any(|list| !list.is_empty());
+    request.body.as_mut().is_some_and(wants_any)
+}
+
+impl Runner {
+    /// An anonymous caller or a lent key must not be able to fill the log, and apply checks less under an older
+    /// layout.
+    pub(super) fn needs_early_check(&self, principal: &Principal, body: &Body) -> bool {
+        match ops::kind(body) {
+            Kind::Read => body.content_access().is_some_and(|it| it.writes()),
+            Kind::Leader => true,
+            Kind::Write => {
+                body.needs_early_check()
+                    || principal.is_anonymous()
+                    || principal.has_session_policy()
+                    || self.leader.common_layout() < ACCESS_LAYOUT
+            }
+        }
+    }
+
+    /// Refuses a request before it has any effect on others. Returns true instead if its first copy has been applied
+    /// meanwhile, which may have changed the rights.
+    pub(super) async fn check_early(
+        &self,
+        principal: &Arc<Principal>,
+        request: &OmRequest,
+        body: &Body,
+    ) -> Result<bool> {
+        let mut needs_any = false;
+        body.needs(&mut |_, _| needs_any = true);
+        if !needs_any {
+            return Ok(false);
+        }
+        limits::check(body)?;
+        let (principal, checked) = (principal.clone(), body.clone());
+        let check = move |rows: &View<'_>| principal.check(&checked, rows).map(drop);
+        let mut targets = 0;
+        body.targets(&mut |_| targets += 1);
+        let outcome = match targets <= FEW_TARGETS {
+            true => self.leader.read_cached(check).await,
+            false => self.leader.read(move |store| check(&store.view())).await,
+        };
+        match outcome {
+            Err(_) if matches!(self.leader.state.cached_reply(request), Ok(Some(_))) => Ok(true),
+            outcome => outcome.map(|()| false),
+        }
+    }
+
+    /// Drops the caller's requests for delegations of buckets in which the OM might refuse a buffered change.
+    pub(super) async fn limit_delegations(&self, request: &mut OmRequest) -> Result<()> {
+        let Some(principal) = Principal::of(request).map(Arc::new) else {
+            return Ok(());
+        };
+        for list in request.body.iter_mut().flat_map(Body::wanted_buckets) {
+            for bucket in std::mem::take(list).into_iter().take(MAX_WANTED) {
+                let principal = principal.clone();
+                let controls = self
+                    .leader
+                    .read_cached(move |rows| principal.controls(rows, bucket));
+                list.extend(controls.await?.then_some(bucket));
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks up the ids of the users and groups that a write names.
+    pub(super) async fn resolve_names(&self, request: &mut OmRequest) -> Result<()> {
+        let (users, Some(body)) = (&self.leader.users, &mut request.body) else {
+            return Ok(());
+        };
+        new_objects::validate(body.acls_mut())?;
+        users.add_ids(body.acls_mut()).await?;
+        let caller = request.user_info.as_ref().map(|user| user.user_name());
+        let Some(owner) = body.new_owner() else {
+            return Ok(());
+        };
+        limits::check_label(owner)?;
+        let context = request.context.get_or_insert_default();
+        let uid = match Some(owner) == caller {
+            true => context.uid,
+            false => {
+                let owner = users.find(owner).await?;
+                // The creator's group gets no rights on another user's volume or bucket.
+                context.gid = Some(owner.as_ref().map_or(UNMAPPED, |owner| owner.gid));
+                owner.map(|owner| owner.uid)
+            }
+        };
+        // The previous owner must not stay one by its uid.
+        let uid = uid.or(self.leader.admins.enforces_acls.then_some(UNMAPPED));
+        request.leader_context.get_or_insert_default().owner_uid = uid;
+        Ok(())
+    }
+}

@@ -1,0 +1,50 @@
+//! The expiry of sessions.
+
+use ozone_proto::namespace::{CloseSessionRequest, ResumableState};
+use ozone_proto::om::Type;
+use ozone_proto::om::om_request::Body;
+
+use super::{Runner, internal_request};
+use crate::error::Result;
+use crate::ops;
+use crate::state::retained_sessions;
+
+impl Runner {
+    /// Expires the sessions that have been silent, or have ignored a lock recall, for too long.
+    pub async fn expire_sessions(&self) -> Result<()> {
+        let lease = std::time::Duration::from_millis(ops::session::lifecycle::LEASE_MS);
+        let mut sessions = self.leader.open_files.silent(self.leader.now(), lease);
+        sessions.extend(self.leader.locks.take_overdue(self.leader.now()));
+        sessions.sort_unstable();
+        sessions.dedup();
+        for session in sessions {
+            tracing::info!(session, "session is silent: expiring it");
+            let mut orphans = self.leader.orphans_of(session).await?;
+            orphans.retain(|object| self.leader.open_files.has_open(session, *object));
+            orphans.truncate(retained_sessions::MAX_ORPHANS);
+            let body = Body::CloseSession(CloseSessionRequest {
+                session,
+                expired: true,
+                resumable: Some(ResumableState { orphans }),
+            });
+            self.leader
+                .propose(internal_request(Type::CloseSession, body))
+                .await?;
+            if let Some(successor) = retained_sessions::successor(session) {
+                self.leader.open_files.copy_to_successor(session, successor);
+                self.leader
+                    .delegations
+                    .session_ended(session, Some(successor));
+            }
+            self.session_closed(session);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn session_closed(&self, session: u64) {
+        self.leader.delegations.session_ended(session, None);
+        self.leader.open_files.session_closed(session);
+        self.leader.leases.session_closed(session);
+        self.leader.locks.wake_all();
+    }
+}

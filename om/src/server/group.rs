@@ -1,0 +1,175 @@
+//! The Raft group of the OMs: its configured members, and opening it on its directory.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use ozone_common::config::{Config, ServiceNode, om_nodes, own_node};
+use ozone_common::disk::Disk;
+use ozone_raft::{
+    Group, GroupConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions, ScrubConfig,
+    ServiceConfig,
+};
+
+use crate::error::{OmError, Result};
+use crate::request::state_machine::OmState;
+use crate::server::settings::number;
+use crate::server::{OmOptions, blocking, start};
+use crate::store::storage_dirs::{self, LAYOUT_VERSION, Layout};
+
+/// The node id of an OM without a service id, as in Ozone.
+const DEFAULT_NODE_ID: &str = "om1";
+
+/// The configured OMs.
+pub(crate) struct Nodes {
+    pub(crate) own: ServiceNode,
+    others: Vec<ServiceNode>,
+    may_found: bool,
+}
+
+impl Nodes {
+    /// Identifies this OM among the configured ones. Without `may_found`, there must be others to join.
+    pub(crate) async fn find(config: &Config, may_found: bool) -> Result<Self> {
+        let config = config.clone();
+        let (own, others) = blocking(move || split_nodes(&config)).await?;
+        if others.is_empty() && !may_found {
+            return Err(start(
+                "--bootstrap joins other OMs, but none is configured: list them in ozone.om.nodes.<service>",
+            ));
+        }
+        Ok(Self {
+            own,
+            others,
+            may_found,
+        })
+    }
+
+    pub(crate) fn is_single(&self) -> bool {
+        self.others.is_empty()
+    }
+}
+
+/// Returns this OM and the others. Blocks on name resolution.
+pub(crate) fn split_nodes(config: &Config) -> Result<(ServiceNode, Vec<ServiceNode>)> {
+    let mut nodes = om_nodes(config).map_err(start)?;
+    let own = own_node(config, &nodes, "ozone.om.node.id").map_err(start)?;
+    Ok((nodes.remove(own), nodes))
+}
+
+/// The parameters of [`open`].
+pub(crate) struct GroupOptions<'a> {
+    pub(crate) options: &'a OmOptions,
+    pub(crate) layout: &'a Layout,
+    pub(crate) cluster_id: &'a str,
+    pub(crate) nodes: &'a Nodes,
+    /// The Raft listener and the client listener. A configured port may be 0.
+    pub(crate) bound: (SocketAddr, SocketAddr),
+}
+
+impl GroupOptions<'_> {
+    fn service(&self) -> Result<ServiceConfig> {
+        let Nodes {
+            own,
+            others,
+            may_found,
+        } = self.nodes;
+        let interval = self
+            .options
+            .config
+            .get_duration("ozone.om.checksum.interval");
+        Ok(ServiceConfig {
+            own: MemberInfo {
+                name: if own.id.is_empty() {
+                    DEFAULT_NODE_ID
+                } else {
+                    &own.id
+                }
+                .to_owned(),
+                address: own.ratis.with_port(self.bound.0.port()).to_string(),
+                client_address: own.address.with_port(self.bound.1.port()).to_string(),
+                layout_version: LAYOUT_VERSION,
+            },
+            others: others.iter().map(|node| node.ratis.to_string()).collect(),
+            may_found: *may_found,
+            checksum_interval: interval.map_err(start)?,
+            scrub: Some(ScrubConfig::from_config(&self.options.config).map_err(start)?),
+        })
+    }
+
+    fn raft(&self) -> Result<RaftOptions> {
+        let gap: u64 = number(&self.options.config, "ozone.om.ratis.log.purge.gap")?;
+        let segment_bytes = self.options.config.get_size("ozone.om.ratis.segment.size");
+        // Also for a single OM: others may join it, and a read lease is safe only if all use the same timeouts.
+        Ok(RaftOptions {
+            disk: self.options.disk.clone(),
+            segment_bytes: segment_bytes.map_err(start)?,
+            ..RaftOptions::service(gap)
+        })
+    }
+}
+
+/// Opens the group of the cluster. A single OM is its only member; with several, it founds or joins it later.
+pub(crate) async fn open(
+    options: GroupOptions<'_>,
+    host: &Arc<RaftHost>,
+    state: Arc<OmState>,
+) -> Result<Arc<Group>> {
+    let service = options.service()?;
+    let own = Peer {
+        id: host.node_id(),
+        address: service.own.address.clone(),
+    };
+    let config = GroupConfig {
+        group_id: storage_dirs::group_id(options.cluster_id),
+        storage_dir: options.layout.raft.clone(),
+        members: options
+            .nodes
+            .is_single()
+            .then_some(own)
+            .into_iter()
+            .collect(),
+        options: options.raft()?,
+    };
+    let error = match host.open_group(config, state).await {
+        Ok(group) => {
+            group.maintain(service);
+            return Ok(group);
+        }
+        Err(error) => error,
+    };
+    let (layout, cluster_id) = (options.layout.clone(), options.cluster_id.to_owned());
+    let (disk, is_single) = (options.options.disk.clone(), options.nodes.is_single());
+    let error = blocking(move || Ok(explain(&layout, &*disk, (&cluster_id, error)))).await?;
+    Err(match is_single {
+        true => error,
+        false => start(format!(
+            "{error}; to copy the data of the other OMs instead, empty this OM's directories and run `ozone om --bootstrap`"
+        )),
+    })
+}
+
+/// Converts the error, and adds the config key of the directory at fault.
+fn explain(layout: &Layout, disk: &dyn Disk, (cluster_id, error): (&str, RaftError)) -> OmError {
+    match error {
+        RaftError::LogLost { last: None, .. } => match layout.foreign_log_error(disk, cluster_id) {
+            Some(other) => start(other),
+            None => start(format!("ozone.om.ratis.storage.dir: {error}")),
+        },
+        RaftError::LogLost { .. } => start(format!("ozone.om.ratis.storage.dir: {error}")),
+        RaftError::StateLost { .. } | RaftError::StateCorrupt(_) | RaftError::NotAMember { .. } => {
+            let data = layout.data.display();
+            start(format!("ozone.om.db.dirs ({data}): {error}"))
+        }
+        other => start(other),
+    }
+}
+
+/// Returns the id of the OM service, or Apache Ozone's default for a single OM.
+pub(crate) fn service_id(config: &Config) -> Result<String> {
+    let service = om_nodes(config)
+        .map_err(start)?
+        .pop()
+        .map(|node| node.service);
+    Ok(service
+        .filter(|id| !id.is_empty())
+        .unwrap_or_else(|| "omServiceIdDefault".to_owned()))
+}

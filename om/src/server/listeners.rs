@@ -1,0 +1,125 @@
+//! The OM's listeners for clients, Raft and monitoring.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use ozone_common::config::{HostPort, ServiceNode};
+use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
+use ozone_proto::monitor::om_monitor_service_server::OmMonitorServiceServer;
+use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerServiceServer;
+use ozone_proto::om::ozone_manager_service_server::OzoneManagerServiceServer;
+use ozone_raft::{Group, LogPosition, RaftHost};
+use ozone_rpc::server::{Listener, ServerHandle};
+use ozone_security::guard::Guard;
+use ozone_security::settings::tls_enabled;
+use ozone_security::tls::Transport;
+use tonic::service::Routes;
+use tonic::service::interceptor::InterceptedService;
+
+use crate::error::{OmError, Result};
+use crate::replica::Replica;
+use crate::server::monitor::MonitorService;
+use crate::server::tenures::Serving;
+use crate::server::transport::grpc::{OmService, PeerService};
+use crate::server::{OmOptions, blocking};
+
+fn start(error: impl std::fmt::Display) -> OmError {
+    OmError::Start(error.to_string())
+}
+
+/// Resolves an address on a blocking thread. `key` names its config key in errors.
+async fn resolve(key: &'static str, address: HostPort) -> Result<SocketAddr> {
+    blocking(move || {
+        let resolved = address.resolve();
+        resolved.map_err(|error| OmError::Start(format!("{key}: {address}: {error}")))
+    })
+    .await
+}
+
+/// Binds an address without serving it yet.
+pub(crate) async fn listen(
+    (options, transport): (&OmOptions, &Transport),
+    key: &'static str,
+    address: HostPort,
+) -> Result<Listener> {
+    let identity = transport.listener.clone();
+    let address = resolve(key, address).await?;
+    let bound = Listener::bind(&*options.net, address, identity).await;
+    bound.map_err(|error| OmError::Start(error.hint(key)))
+}
+
+pub(crate) fn serve_clients(
+    listener: Listener,
+    service: &Arc<OmService>,
+    monitor: MonitorService,
+) -> ServerHandle {
+    let routes = OzoneManagerServiceServer::from_arc(service.clone())
+        .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
+        .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
+    listener.serve(Routes::new(routes).add_service(OmMonitorServiceServer::new(monitor)))
+}
+
+/// Serves the requests of the other OMs.
+pub(crate) async fn serve_raft(
+    context: (&OmOptions, &Transport),
+    own: &ServiceNode,
+    (host, serving): (&Arc<RaftHost>, &Serving),
+    guard: Guard,
+) -> Result<ServerHandle> {
+    let listener = listen(context, "ozone.om.ratis.port", own.ratis.clone()).await?;
+    let raft = InterceptedService::new(host.service(), guard.clone());
+    let peers =
+        OzoneManagerPeerServiceServer::with_interceptor(PeerService(serving.clone()), guard);
+    Ok(listener.serve(Routes::new(raft).add_service(peers)))
+}
+
+/// Serves metrics and the health check.
+pub(crate) async fn serve_http(
+    options: &OmOptions,
+    own: &ServiceNode,
+    replica: &Replica,
+) -> Result<HttpServer> {
+    let key = "ozone.om.http-address";
+    let address = options
+        .config
+        .get_address(&own.key(&options.config, key))
+        .map_err(start)?;
+    let secure = tls_enabled(&options.config).map_err(start)?;
+    let address = resolve(key, address).await?;
+    let group = replica.group.clone();
+    let health = health_check(move || {
+        let health = health(&group);
+        async move { health }
+    });
+    let daemon = Monitoring {
+        names: ("OzoneManager", "OMMetrics"),
+        prefix: "om_",
+        config: options.config.clone(),
+        secure,
+        health,
+    };
+    let started = HttpServer::monitor(&*options.net, address, daemon).await;
+    started.map_err(|error| OmError::Start(error.hint(key)))
+}
+
+fn health(group: &Group) -> Health {
+    let (leader, status) = (group.leader(), group.status());
+    let index = |position: Option<LogPosition>| position.map(|position| position.index);
+    let leads = group.has_quorum();
+    Health {
+        healthy: group.is_in_quorum() && !group.is_damaged(),
+        details: serde_json::json!({
+            "role": if leads { "LEADER" } else { "FOLLOWER" },
+            "leader": leader.map(|peer| peer.address),
+            "fault": group.fault(),
+            "diverged": group.is_diverged(),
+            "corruption": group.corruption(),
+            "diskFull": group.is_disk_full(),
+            "term": group.term(),
+            "lastLog": status.last_log,
+            "committed": index(status.committed),
+            "applied": index(status.applied),
+            "flushed": index(status.flushed),
+        }),
+    }
+}

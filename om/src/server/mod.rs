@@ -1,0 +1,438 @@
+//! A running OM: its state, its Raft group, its listeners, its background work.
+
+pub(crate) mod group;
+pub(crate) mod listeners;
+pub(crate) mod monitor;
+pub mod security;
+pub(crate) mod settings;
+pub(crate) mod tenures;
+pub mod transport;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use ozone_common::audit::AuditLog;
+use ozone_common::clock::Clock;
+use ozone_common::config::{Config, scm_addresses};
+use ozone_common::disk::Disk;
+use ozone_common::http::HttpServer;
+use ozone_common::net::Net;
+use ozone_common::rng::Rng;
+use ozone_common::version_file::VersionFile;
+use ozone_common::worker::Workers;
+use ozone_kv::BlockCache;
+use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
+use ozone_raft::{ChannelConnect, Group, HostConfig, RaftHost};
+use ozone_rpc::channel::Channels;
+use ozone_rpc::server::ServerHandle;
+use ozone_security::enrol::Enrolment;
+use ozone_security::guard::Guard;
+use ozone_security::identity::Role;
+use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use crate::access::admins::Admins;
+use crate::access::users::Users;
+use crate::error::{OmError, Result};
+use crate::ops::credentials::delegation_tokens::Periods;
+use crate::replica::Replica;
+use crate::replica::block_tokens::{KeyRefresh, KeySource, Tokens};
+use crate::replica::cluster_id::{self, Cluster, ClusterWatch};
+use crate::replica::diff_jobs::Jobs;
+use crate::replica::scm_client::{Blocks, BlocksOptions};
+use crate::request::follower::Follower;
+use crate::request::state_machine::OmState;
+use crate::server::group::{self, GroupOptions, Nodes};
+use crate::server::listeners::{listen, serve_clients, serve_http, serve_raft};
+use crate::server::monitor::MonitorService;
+use crate::server::security::enrolment;
+use crate::server::settings::{default_replication, namespace_cache, number, snapshot_settings};
+use crate::server::tenures::{Serving, Tenures};
+use crate::server::transport::grpc::OmService;
+use crate::state::snapshots::diff::store::ReportStore;
+use crate::store::storage_dirs::{ClusterIdentity, Layout};
+use crate::workers::saved_metrics::SavedMetrics;
+
+/// Config keys of the OM's directories.
+const DIR_KEYS: &[&str] = &[
+    "ozone.metadata.dirs",
+    "ozone.om.db.dirs",
+    "ozone.om.ratis.storage.dir",
+];
+/// How long a stopping listener waits for requests in flight.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+
+/// The configuration and the injectable interfaces of an OM.
+#[derive(Clone)]
+pub struct OmOptions {
+    pub config: Config,
+    pub clock: Arc<dyn Clock>,
+    pub rng: Arc<dyn Rng>,
+    pub net: Arc<dyn Net>,
+    pub disk: Arc<dyn Disk>,
+}
+
+/// A running OM.
+pub struct OmServer {
+    service: Arc<OmService>,
+    /// `None` once its result was taken.
+    tenures: Mutex<Option<JoinHandle<Result<()>>>>,
+    stop_tenures: CancellationToken,
+    host: Arc<RaftHost>,
+    workers: Workers,
+    client: ServerHandle,
+    raft: ServerHandle,
+    http: HttpServer,
+    cluster: Arc<Cluster>,
+    metrics: SavedMetrics,
+}
+
+/// Where an OM listens.
+#[derive(Debug, Clone, Copy)]
+pub struct OmAddresses {
+    /// Client RPC.
+    pub client: SocketAddr,
+    /// `/prom` and `/health`.
+    pub http: SocketAddr,
+}
+
+pub(crate) fn start(error: impl std::fmt::Display) -> OmError {
+    OmError::Start(error.to_string())
+}
+
+/// Initializes the OM's directories for the cluster of its SCM, and obtains a certificate. Idempotent. Returns the
+/// cluster id.
+pub fn init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
+    Box::pin(async move {
+        let layout = Layout::from_config(&options.config)?;
+        let (disk, dirs, config) = (options.disk.clone(), layout.clone(), options.config.clone());
+        let known = blocking(move || {
+            dirs.check_not_older(&*disk)?;
+            config.create_dirs(DIR_KEYS).map_err(start)?;
+            VersionFile::read(&*disk, &dirs.current()).map_err(start)
+        });
+        let known = known.await?;
+        let uuid = known.map_or_else(|| options.rng.uuid(), |known| known.uuid);
+        let enrolment = Arc::new(make_enrolment(options, &layout, uuid).await?);
+        let identity = enrolment.identity().await.map_err(start)?;
+        let channels = Arc::new(Channels::new(options.net.clone(), identity));
+        let tokens = Arc::new(Tokens::new(options.clock.clone()));
+        let info = blocks(options, &channels, (tokens, None))?
+            .scm_info()
+            .await?;
+        let cluster = ClusterIdentity {
+            cluster_id: info.cluster_id,
+            scm_id: info.scm_id,
+        };
+        let now_ms = options.clock.wall_ms();
+        let disk = options.disk.clone();
+        let version = blocking(move || layout.init(&*disk, &cluster, now_ms, uuid)).await?;
+        enrolment.obtain().await.map_err(start)?;
+        Ok(version.cluster_id)
+    })
+}
+
+/// Opens the databases of an OM that was initialised.
+async fn open_state(
+    options: &OmOptions,
+    layout: &Layout,
+) -> Result<(VersionFile, OmState, ReportStore)> {
+    let (disk, layout) = (options.disk.clone(), layout.clone());
+    let cache = BlockCache::new(namespace_cache(&options.config)?);
+    let open_snapshots = number(&options.config, "ozone.om.snapshot.cache.max.size")?;
+    let feed_bytes = options
+        .config
+        .get_size("ozone.om.change.feed.size")
+        .map_err(start)?;
+    let feed_bytes = usize::try_from(feed_bytes).unwrap_or(usize::MAX);
+    let opened = blocking(move || {
+        let version = layout.version(&*disk)?;
+        // Open the database first: its lock also protects the diff directory, which is cleared next.
+        let state = OmState::open_with(&layout.data, open_snapshots, (cache, feed_bytes))?;
+        Ok((version, state, ReportStore::new(&layout.data)?))
+    });
+    opened.await
+}
+
+async fn make_enrolment(options: &OmOptions, layout: &Layout, uuid: Uuid) -> Result<Enrolment> {
+    let (options, layout) = (options.clone(), layout.clone());
+    blocking(move || enrolment(&options, &layout, uuid)).await
+}
+
+/// Runs on a thread that may block.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    ozone_kv::blocking(work).await.map_err(start)?
+}
+
+fn scm(config: &Config) -> Result<Vec<String>> {
+    scm_addresses(config, "ozone.scm.block.client.address").map_err(start)
+}
+
+fn blocks(
+    options: &OmOptions,
+    channels: &Arc<Channels>,
+    (tokens, cluster): (Arc<Tokens>, Option<Arc<Cluster>>),
+) -> Result<Blocks> {
+    let scm = scm(&options.config)?;
+    Ok(Blocks::new(BlocksOptions {
+        channels: channels.clone(),
+        scm,
+        clock: options.clock.clone(),
+        rng: options.rng.clone(),
+        owner: group::service_id(&options.config)?,
+        tokens,
+        cluster,
+    }))
+}
+
+fn make_tokens(options: &OmOptions, source: KeySource) -> Result<Arc<Tokens>> {
+    let lifetime = options.config.get_duration("hdds.block.token.expiry.time");
+    let tokens = Tokens::new(options.clock.clone()).with_lifetime(lifetime.map_err(start)?);
+    Ok(Arc::new(tokens.with_source(source)))
+}
+
+impl OmServer {
+    /// Starts an OM on directories that were initialised. If all configured OMs are empty, they found the service.
+    /// Otherwise an empty OM joins it. A single OM is the leader when this returns.
+    pub fn start(options: OmOptions) -> BoxFuture<'static, Result<Self>> {
+        Self::start_as(options, true)
+    }
+
+    /// Like [`start`](Self::start), but an empty OM only joins an existing service.
+    pub fn bootstrap(options: OmOptions) -> BoxFuture<'static, Result<Self>> {
+        Self::start_as(options, false)
+    }
+
+    fn start_as(options: OmOptions, may_found: bool) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let mut host = None;
+            let started = Self::start_on(options, may_found, &mut host).await;
+            if let (Err(_), Some(host)) = (&started, host) {
+                // Dropping the host would abort its group in the middle of its work.
+                host.shutdown().await;
+            }
+            started
+        })
+    }
+
+    /// Starts the OM. Stores the Raft host in `started_host`, so that the caller can shut it down after a failure.
+    async fn start_on(
+        options: OmOptions,
+        may_found: bool,
+        started_host: &mut Option<Arc<RaftHost>>,
+    ) -> Result<Self> {
+        let started = options.clock.monotonic();
+        let nodes = Nodes::find(&options.config, may_found).await?;
+        let layout = Layout::from_config(&options.config)?;
+        let (version, state, reports) = open_state(&options, &layout).await?;
+        let state = Arc::new(state);
+        let enrolment = make_enrolment(&options, &layout, version.uuid).await?;
+        let scm_security = enrolment.settings.scm.clone();
+        let (transport, keeper) = enrolment.start().await.map_err(start)?;
+        let host = RaftHost::new(HostConfig {
+            node_id: version.uuid,
+            connect: ChannelConnect::new(options.net.clone(), transport.client.clone()),
+        });
+        let host = started_host.insert(host.map_err(start)?).clone();
+        let channels = Arc::new(Channels::new(options.net.clone(), transport.client.clone()));
+        let key_source = KeySource {
+            channels: channels.clone(),
+            scm: scm_security,
+            cluster_id: version.cluster_id.parse().map_err(start)?,
+        };
+        let tokens = make_tokens(&options, key_source)?;
+        let cluster = Arc::new(Cluster::new(
+            &layout.current(),
+            &version,
+            scm(&options.config)?,
+        ));
+        let blocks = blocks(&options, &channels, (tokens.clone(), Some(cluster.clone())))?;
+        cluster_id::check_at_startup(&blocks).await?;
+        let guard = |roles| Guard::new(&version.cluster_id, roles);
+        let (context, serving) = ((&options, &transport), Serving::default());
+        let raft = serve_raft(context, &nodes.own, (&host, &serving), guard(&[Role::Om])).await?;
+        let listener = listen(context, "ozone.om.address", nodes.own.address.clone()).await?;
+        let audit = AuditLog::open(
+            &options.config,
+            ("om", "OMAudit"),
+            listener.address().port(),
+        )
+        .await;
+        let audit = audit.map_err(start)?;
+        let group_options = GroupOptions {
+            options: &options,
+            layout: &layout,
+            cluster_id: &version.cluster_id,
+            nodes: &nodes,
+            bound: (raft.address(), listener.address()),
+        };
+        let group = group::open(group_options, &host, state.clone()).await?;
+        let is_alone = nodes.is_single() && group.members().len() == 1;
+        let replica = Arc::new(replica(&options, (state, reports), group, blocks)?);
+        let http = serve_http(&options, &nodes.own, &replica).await?;
+        let (workers, metrics) = start_workers(&options, &layout, &replica)?;
+        workers.spawn(keeper);
+        workers.spawn(KeyRefresh(tokens));
+        let stop_tenures = CancellationToken::new();
+        let tenures = Tenures {
+            replica: replica.clone(),
+            serving: serving.clone(),
+            config: options.config.clone(),
+            channels: channels.clone(),
+            alone_since: is_alone.then_some(started),
+            stop: stop_tenures.clone(),
+        };
+        let mut tenures = tokio::spawn(tenures.run());
+        if is_alone {
+            tokio::select! {
+                () = serving.wait() => {}
+                failed = &mut tenures => {
+                    workers.shutdown().await;
+                    return Err(tenure_error(failed));
+                }
+            }
+        }
+        let monitor = MonitorService::new(
+            (&options, transport),
+            (&layout, &version),
+            (&replica, &serving),
+        )?;
+        let service = Arc::new(OmService {
+            follower: Follower::start(replica.clone(), channels),
+            replica,
+            serving,
+            audit,
+            members: Default::default(),
+            guard: guard(&[Role::Client, Role::Token]),
+            cluster_id: version.cluster_id.parse().map_err(start)?,
+        });
+        let client = serve_clients(listener, &service, monitor);
+        Ok(Self {
+            service,
+            tenures: Mutex::new(Some(tenures)),
+            stop_tenures,
+            host,
+            workers,
+            client,
+            raft,
+            http,
+            cluster,
+            metrics,
+        })
+    }
+
+    /// Waits for an error that requires a shutdown: SCM belongs to another cluster, the Raft log cannot be written, or
+    /// this OM was decommissioned.
+    pub async fn fatal_error(&self) -> OmError {
+        let tenures = async {
+            let mut task = self.tenures.lock().await;
+            let Some(running) = task.as_mut() else {
+                return std::future::pending().await;
+            };
+            let failed = running.await;
+            *task = None;
+            tenure_error(failed)
+        };
+        let group = &self.service.replica.group;
+        tokio::select! {
+            biased;
+            foreign = self.cluster.wait_for_mismatch() => foreign,
+            failed = group.failed() => OmError::from(failed),
+            failed = tenures => group.fault().map_or(failed, |cause| ozone_raft::RaftError::Fatal(cause).into()),
+        }
+    }
+
+    /// Returns the service for clients in this process. It trusts their claimed identity, as it does without TLS.
+    pub fn service(&self) -> Arc<dyn OzoneManagerService> {
+        self.service.clone()
+    }
+
+    /// Returns the bound addresses.
+    pub fn addresses(&self) -> OmAddresses {
+        OmAddresses {
+            client: self.client.address(),
+            http: self.http.address(),
+        }
+    }
+
+    /// Hands over the leadership, completes the requests in flight, then stops and flushes the database.
+    pub fn shutdown(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.service.replica.group.step_down().await;
+            self.stop_tenures.cancel();
+            if let Some(tenures) = self.tenures.into_inner()
+                && let Ok(Err(error)) = tenures.await
+            {
+                tracing::warn!(%error, "the OM had stopped leading");
+            }
+            self.workers.shutdown().await;
+            self.client.shutdown(SHUTDOWN_GRACE).await;
+            self.service.serving.clear();
+            self.host.shutdown().await;
+            // The other OMs keep their streams open, and the group is closed.
+            self.raft.shutdown(Duration::ZERO).await;
+            self.http.shutdown().await;
+            if let Err(error) = self.metrics.save().await {
+                tracing::warn!(%error, "cannot save the key count to omMetrics");
+            }
+            let state = self.service.replica.state.clone();
+            let flushed = ozone_kv::blocking(move || state.store().and_then(|s| s.flush())).await;
+            if let Ok(Err(error)) = flushed {
+                tracing::error!(%error, "last flush failed: the log will be replayed at the next start");
+            }
+        })
+    }
+}
+
+fn replica(
+    options: &OmOptions,
+    (state, reports): (Arc<OmState>, ReportStore),
+    group: Arc<Group>,
+    blocks: Blocks,
+) -> Result<Replica> {
+    Ok(Replica {
+        state,
+        group,
+        blocks,
+        default_replication: default_replication(&options.config)?,
+        snapshots: snapshot_settings(&options.config)?,
+        diffs: Jobs::new(reports),
+        clock: options.clock.clone(),
+        rng: options.rng.clone(),
+        admins: Admins::from_config(&options.config),
+        users: Users::new(options.clock.clone()),
+        activity: Default::default(),
+        token_periods: Periods::from_config(&options.config).map_err(start)?,
+    })
+}
+
+fn tenure_error(ended: Result<Result<()>, tokio::task::JoinError>) -> OmError {
+    match ended {
+        Ok(Err(error)) => error,
+        Ok(Ok(())) => ozone_raft::RaftError::ShuttingDown.into(),
+        Err(panic) => start(panic),
+    }
+}
+
+/// Starts the workers that run on every member.
+fn start_workers(
+    options: &OmOptions,
+    layout: &Layout,
+    replica: &Arc<Replica>,
+) -> Result<(Workers, SavedMetrics)> {
+    let interval = options
+        .config
+        .get_duration("ozone.om.save.metrics.interval");
+    let context = (options.disk.clone(), layout.data.as_path());
+    let metrics = SavedMetrics::new(replica.state.clone(), context, interval.map_err(start)?);
+    let workers = Workers::new(options.clock.clone());
+    workers.spawn(metrics.clone());
+    workers.spawn(ClusterWatch(replica.clone()));
+    Ok((workers, metrics))
+}

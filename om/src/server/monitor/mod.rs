@@ -1,0 +1,225 @@
+//! The reports of an OM for Recon and `ozone doctor` (docs/monitoring.md). Nothing here recalls a delegation, writes the log or
+//! waits for a mount.
+
+mod mounts;
+mod space;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::OptionFuture;
+use ozone_common::sampler::Sampler;
+use ozone_common::version_file::VersionFile;
+use ozone_proto::monitor::om_monitor_service_server::OmMonitorService;
+use ozone_proto::monitor::{
+    FollowRequest, FollowResponse, InspectRequest, LeaderReport, OmReport, ReplicaReport,
+    StandingRequest, StandingResponse,
+};
+use ozone_raft::Directories;
+use ozone_security::guard::Guard;
+use ozone_security::identity::Role;
+use ozone_security::tls::Transport;
+use tonic::{Request, Response, Status};
+
+use crate::error::{OmError, Result};
+use crate::leader::Leader;
+use crate::replica::Replica;
+use crate::server::OmOptions;
+use crate::server::tenures::Serving;
+use crate::state::limits;
+use crate::store::storage_dirs::Layout;
+use crate::store::{Store, feed};
+
+/// The gRPC service for observers.
+pub(crate) struct MonitorService {
+    replica: Arc<Replica>,
+    serving: Serving,
+    guard: Guard,
+    transport: Transport,
+    cluster_id: String,
+    directories: Directories,
+    /// The parts of the leader's report. Both read the database, and the second scans tables.
+    clients: Sampler<LeaderReport>,
+    space: Sampler<LeaderReport>,
+    /// The age from which a multipart upload is reported.
+    stale_upload_age: Duration,
+}
+
+fn unavailable(error: OmError) -> Status {
+    Status::unavailable(error.message())
+}
+
+#[tonic::async_trait]
+impl OmMonitorService for MonitorService {
+    async fn inspect(
+        &self,
+        request: Request<InspectRequest>,
+    ) -> Result<Response<OmReport>, Status> {
+        self.admit(&request).await?;
+        Ok(Response::new(self.report().await))
+    }
+
+    async fn follow(
+        &self,
+        request: Request<FollowRequest>,
+    ) -> Result<Response<FollowResponse>, Status> {
+        self.admit(&request).await?;
+        // A follower may be behind the reader.
+        let runner = self
+            .serving
+            .runner()
+            .ok_or_else(|| ozone_rpc::failover::not_leader(None))?;
+        let mut request = request.into_inner();
+        request.position = request
+            .position
+            .filter(|_| request.cluster_id == self.cluster_id);
+        let changes = runner
+            .leader
+            .read(move |store| feed::follow(store, &request))
+            .await;
+        let cluster_id = self.cluster_id.clone();
+        Ok(Response::new(FollowResponse {
+            cluster_id,
+            ..changes.map_err(unavailable)?
+        }))
+    }
+
+    async fn get_standing(
+        &self,
+        request: Request<StandingRequest>,
+    ) -> Result<Response<StandingResponse>, Status> {
+        self.admit(&request).await?;
+        self.standing(&request.get_ref().user)
+            .await
+            .map(Response::new)
+    }
+}
+
+impl MonitorService {
+    pub(crate) fn new(
+        (options, transport): (&OmOptions, Transport),
+        (layout, version): (&Layout, &VersionFile),
+        (replica, serving): (&Arc<Replica>, &Serving),
+    ) -> Result<Self> {
+        let expiry = options
+            .config
+            .get_duration("ozone.om.open.mpu.expire.threshold");
+        Ok(Self {
+            replica: replica.clone(),
+            serving: serving.clone(),
+            guard: Guard::new(&version.cluster_id, &[Role::Client]),
+            transport,
+            cluster_id: version.cluster_id.clone(),
+            directories: Directories::new(
+                options.disk.clone(),
+                vec![layout.data.clone(), layout.raft.clone()],
+            ),
+            clients: Sampler::default(),
+            space: Sampler::default(),
+            stale_upload_age: expiry.map_err(crate::server::start)? / 4,
+        })
+    }
+
+    /// Admits administrators, and all callers on this host while security is off.
+    async fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        match self.guard.admit(request)? {
+            Some(caller) if !self.standing(&caller.id).await?.administrator => {
+                Err(Status::permission_denied(format!(
+                    "user '{}' is not an administrator: see ozone.administrators",
+                    caller.id
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn standing(&self, user: &str) -> Result<StandingResponse, Status> {
+        limits::check_label(user).map_err(|error| Status::invalid_argument(error.message()))?;
+        let (admins, known) = (
+            &self.replica.admins,
+            self.replica.users.find(user).await.map_err(unavailable)?,
+        );
+        let groups = known.as_ref().map_or(&[][..], |known| &known.groups);
+        let administrator = admins.is_admin_with(user, groups);
+        let reads_all = administrator || !admins.enforces_acls || admins.is_reader(user, groups);
+        Ok(StandingResponse {
+            administrator,
+            reads_all,
+        })
+    }
+
+    async fn report(&self) -> OmReport {
+        let leading = self
+            .serving
+            .runner()
+            .map(|runner| self.leader_report(runner.leader.clone()));
+        let (member, leader) = tokio::join!(
+            self.replica.group.report(&self.directories),
+            OptionFuture::from(leading)
+        );
+        let replica = ReplicaReport {
+            server: Some(self.transport.report(self.replica.clock.wall_ms())),
+            cluster_id: self.cluster_id.clone(),
+            ..member
+        };
+        OmReport {
+            replica: Some(replica),
+            interfaces: self.replica.activity.interfaces(),
+            leader,
+        }
+    }
+
+    /// Leaves out a part that fails or hangs: the member must still show as the leader.
+    async fn leader_report(&self, leader: Arc<Leader>) -> LeaderReport {
+        let (stale_age, now_ms) = (self.stale_upload_age, leader.clock.wall_ms());
+        let default_replication = leader.default_replication.factor.cast_unsigned();
+        let clients = self.read(move |store| {
+            let (rows, now) = (&store.view(), leader.now());
+            Ok(LeaderReport {
+                mounts: mounts::report(&leader, rows)?,
+                waits: leader.waits.report(now, rows),
+                slowest: leader.activity.slowest(now, rows),
+                ..LeaderReport::default()
+            })
+        });
+        let space = self.read(move |store| {
+            let rows = &store.view();
+            Ok(LeaderReport {
+                quotas: space::quotas(rows)?,
+                snapshots: space::snapshots(rows, default_replication)?,
+                uploads: space::stale_uploads(rows, now_ms, stale_age)?,
+                ..LeaderReport::default()
+            })
+        });
+        let (clients, space) = tokio::join!(self.clients.get(clients), self.space.get(space));
+        let LeaderReport {
+            quotas,
+            snapshots,
+            uploads,
+            ..
+        } = space.unwrap_or_default();
+        LeaderReport {
+            quotas,
+            snapshots,
+            uploads,
+            default_replication,
+            ..clients.unwrap_or_default()
+        }
+    }
+
+    fn read<F>(&self, query: F) -> impl Future<Output = Option<LeaderReport>> + use<F>
+    where
+        F: FnOnce(&Store) -> Result<LeaderReport> + Send + 'static,
+    {
+        let replica = self.replica.clone();
+        async move {
+            let read = replica.read(query).await;
+            read.inspect_err(|error| tracing::debug!(%error, "a part of the report is left out"))
+                .ok()
+        }
+    }
+}
+
+pub(crate) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

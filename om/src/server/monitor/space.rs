@@ -1,0 +1,158 @@
+//! Quotas that are nearly used up, and space that only snapshots or old uploads hold. Each scan has a bound.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ozone_proto::monitor::{QuotaReport, SnapshotSpace, StaleUploads};
+use ozone_proto::namespace::{BlockRefRow, BucketRow, MultipartRow, SnapshotRow};
+
+use super::millis;
+use crate::error::Result;
+use crate::state::namespace;
+use crate::store::rows::{Rows, decode};
+use crate::tables;
+
+/// Rows that one scan reads at most.
+const MAX_ROWS: usize = 100_000;
+/// Entries of one kind in a report.
+const MAX_REPORTED: usize = 100;
+const REPORTED_QUOTA_PERCENT: u128 = 90;
+
+pub(super) fn quotas(rows: &impl Rows) -> Result<Vec<QuotaReport>> {
+    let mut reports = Vec::new();
+    for (key, value) in rows.scan(tables::BUCKET, &[], None, MAX_ROWS)? {
+        let bucket: BucketRow = decode(tables::BUCKET, &value)?;
+        let quota = bucket.quota();
+        for (of_names, used, limit) in [
+            (false, bucket.used_bytes, quota.space),
+            (true, bucket.used_namespace, quota.names),
+        ] {
+            let limit = limit.filter(|limit| {
+                u128::from(used) * 100 >= u128::from(*limit) * REPORTED_QUOTA_PERCENT
+            });
+            let bucket = || String::from_utf8_lossy(&key).into_owned();
+            reports.extend(limit.map(|limit| QuotaReport {
+                bucket: bucket(),
+                of_names,
+                used,
+                limit,
+            }));
+        }
+    }
+    reports.truncate(MAX_REPORTED);
+    Ok(reports)
+}
+
+/// A reference that only snapshots hold: the index of the newest of them, its birth, and its bytes.
+type Held = (u64, u64, u64);
+
+/// Counts each byte with the replication of its bucket.
+pub(super) fn snapshots(rows: &impl Rows, default_replication: u32) -> Result<Vec<SnapshotSpace>> {
+    let mut by_bucket = BTreeMap::<u64, Vec<Held>>::new();
+    for (key, value) in rows.scan(tables::SNAPSHOT_BLOCK, &[], None, MAX_ROWS)? {
+        if let Some([bucket, newest, birth, ..]) = tables::parse_number_key::<6>(&key) {
+            let row: BlockRefRow = decode(tables::SNAPSHOT_BLOCK, &value)?;
+            by_bucket
+                .entry(bucket)
+                .or_default()
+                .push((newest, birth, row.bytes));
+        }
+    }
+    if by_bucket.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut live = BTreeMap::<u64, BTreeMap<u64, SnapshotRow>>::new();
+    for (_, value) in rows.scan(tables::SNAPSHOT_INFO, &[], None, MAX_ROWS)? {
+        let row: SnapshotRow = decode(tables::SNAPSHOT_INFO, &value)?;
+        live.entry(row.bucket_id)
+            .or_default()
+            .insert(row.index, row);
+    }
+    let mut reports = Vec::new();
+    for (id, mut held) in by_bucket {
+        let all = live.remove(&id).unwrap_or_default();
+        // The references of a deleted snapshot stay until it is reclaimed.
+        held.retain(|held| holders(&all, held).next().is_some());
+        let Some((largest, exclusive)) = largest(&all, &held) else {
+            continue;
+        };
+        let bucket = namespace::bucket_entry(rows, &largest.volume, &largest.bucket)?;
+        debug_assert_eq!(bucket.id(), id);
+        let copies = u64::from(
+            bucket
+                .replication
+                .map_or(default_replication, |it| it.factor.cast_unsigned()),
+        );
+        let bytes = held
+            .iter()
+            .fold(0, |sum: u64, (.., bytes)| sum.saturating_add(*bytes));
+        reports.push(SnapshotSpace {
+            bucket: format!("/{}/{}", largest.volume, largest.bucket),
+            bytes: bytes.saturating_mul(copies),
+            largest: largest.name.clone(),
+            largest_bytes: exclusive.saturating_mul(copies),
+        });
+    }
+    reports.sort_by_key(|report| std::cmp::Reverse(report.bytes));
+    reports.truncate(MAX_REPORTED);
+    Ok(reports)
+}
+
+/// Returns the indexes of the snapshots that hold a reference, the oldest first.
+fn holders(
+    all: &BTreeMap<u64, SnapshotRow>,
+    (newest, birth, _): &Held,
+) -> impl Iterator<Item = u64> {
+    let later = all
+        .range(birth.saturating_add(1)..)
+        .map(|(index, _)| *index);
+    later.take_while(move |index| index <= newest)
+}
+
+/// Returns the snapshot that alone holds the most bytes, and these. If all bytes are shared, it is the oldest holder.
+fn largest<'a>(
+    all: &'a BTreeMap<u64, SnapshotRow>,
+    held: &[Held],
+) -> Option<(&'a SnapshotRow, u64)> {
+    let mut exclusive = BTreeMap::<u64, u64>::new();
+    for reference @ (.., bytes) in held {
+        let mut holders = holders(all, reference);
+        let sum = exclusive.entry(holders.next()?).or_default();
+        if holders.next().is_none() {
+            *sum = sum.saturating_add(*bytes);
+        }
+    }
+    let (index, bytes) = exclusive
+        .into_iter()
+        .rev()
+        .max_by_key(|(_, bytes)| *bytes)?;
+    Some((all.get(&index)?, bytes))
+}
+
+pub(super) fn stale_uploads(
+    rows: &impl Rows,
+    now_ms: u64,
+    stale_age: Duration,
+) -> Result<Vec<StaleUploads>> {
+    let mut by_bucket = BTreeMap::<String, (u64, u64)>::new();
+    for (_, value) in rows.scan(tables::MULTIPART_INFO, &[], None, MAX_ROWS)? {
+        let upload: MultipartRow = decode(tables::MULTIPART_INFO, &value)?;
+        let age_ms = now_ms.saturating_sub(upload.created_ms.unsigned_abs());
+        if age_ms >= millis(stale_age) {
+            let (count, oldest) = by_bucket
+                .entry(format!("/{}/{}", upload.volume, upload.bucket))
+                .or_default();
+            (*count, *oldest) = (*count + 1, age_ms.max(*oldest));
+        }
+    }
+    let report = |(bucket, (count, oldest_age_ms))| StaleUploads {
+        bucket,
+        count,
+        oldest_age_ms,
+    };
+    Ok(by_bucket
+        .into_iter()
+        .take(MAX_REPORTED)
+        .map(report)
+        .collect())
+}

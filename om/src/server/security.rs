@@ -1,0 +1,48 @@
+//! Certificate enrolment of the OM.
+
+use ozone_common::version_file::VersionFile;
+use ozone_security::enrol::Enrolment;
+use ozone_security::identity::Role;
+use ozone_security::settings::{SecuritySettings, host_names};
+use ozone_security::signer::{CertificateSpec, Signer};
+use uuid::Uuid;
+
+use crate::error::{OmError, Result};
+use crate::server::OmOptions;
+use crate::server::group::split_nodes;
+use crate::store::storage_dirs::Layout;
+
+/// The property of the VERSION file that holds the serial number of the OM's certificate.
+const SERIAL_PROPERTY: &str = "omCertSerialId";
+
+fn start(error: impl std::fmt::Display) -> OmError {
+    OmError::Start(error.to_string())
+}
+
+/// Builds the enrolment for the OM with this id. Blocks on name resolution.
+pub fn enrolment(options: &OmOptions, layout: &Layout, id: Uuid) -> Result<Enrolment> {
+    let settings = SecuritySettings::from_config(&options.config).map_err(start)?;
+    let (own, _) = split_nodes(&options.config)?;
+    let listeners = [own.address, own.ratis];
+    let (disk, version) = (options.disk.clone(), layout.current());
+    Ok(Enrolment {
+        wanted: CertificateSpec {
+            role: Role::Om,
+            id: id.to_string(),
+            hosts: host_names(&listeners),
+            valid: None,
+        },
+        dir: layout.security(),
+        signer: Signer {
+            scm: settings.scm.clone(),
+            net: options.net.clone(),
+            clock: options.clock.clone(),
+            rng: options.rng.clone(),
+        },
+        record: Box::new(move |serial| {
+            VersionFile::set_extra(&*disk, &version, SERIAL_PROPERTY, serial)
+                .map_err(|e| e.to_string())
+        }),
+        settings,
+    })
+}

@@ -1,0 +1,99 @@
+//! Settings that the OM validates or derives from its configuration.
+
+use ozone_common::config::Config;
+use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
+use ozone_proto::namespace::Replication;
+
+use crate::error::{OmError, Result};
+use crate::server::start;
+use crate::state::snapshots;
+
+/// The default cache size is the host's memory divided by this number.
+const CACHE_SHARE: u64 = 8;
+/// Lower limit of the default cache size, in bytes.
+const MIN_CACHE_BYTES: u64 = 64 << 20;
+
+/// Returns the replication to use if neither the bucket nor the key sets one.
+pub(crate) fn default_replication(config: &Config) -> Result<Replication> {
+    let text = config
+        .get_str("ozone.server.default.replication")
+        .map_err(start)?;
+    let factor = match text {
+        "1" | "ONE" => ReplicationFactor::One,
+        "3" | "THREE" => ReplicationFactor::Three,
+        other => {
+            let message =
+                format!("ozone.server.default.replication is {other:?}: expected ONE or THREE");
+            return Err(OmError::Start(message));
+        }
+    };
+    Ok(Replication {
+        r#type: ReplicationType::Ratis.into(),
+        factor: factor.into(),
+    })
+}
+
+/// Reads an integer setting, and fails if it does not fit into `T`.
+pub(crate) fn number<T: TryFrom<u64>>(config: &Config, key: &str) -> Result<T> {
+    let value = config.get_int(key).map_err(start)?;
+    T::try_from(value).map_err(|_| {
+        let source = config.source(key);
+        OmError::Start(format!(
+            "{source}: {key} is {value}: the value is too large"
+        ))
+    })
+}
+
+/// Returns the size of the database's block cache in bytes.
+pub(crate) fn namespace_cache(config: &Config) -> Result<usize> {
+    let key = "ozone.om.db.cache.size";
+    let bytes = match config.get(key).filter(|value| !value.is_empty()) {
+        Some(_) => config.get_size(key).map_err(start)?,
+        None => (memory() / CACHE_SHARE).max(MIN_CACHE_BYTES),
+    };
+    Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+/// Returns the host's memory in bytes, capped by the cgroup limit; 0 if unknown.
+fn memory() -> u64 {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let limit = read("/sys/fs/cgroup/memory.max").trim().parse();
+    total_memory(&read("/proc/meminfo")).min(limit.unwrap_or(u64::MAX))
+}
+
+/// Parses `MemTotal` of `/proc/meminfo`, in bytes.
+fn total_memory(info: &str) -> u64 {
+    let line = info.lines().find_map(|line| line.strip_prefix("MemTotal:"));
+    let kib = line.and_then(|line| line.trim().strip_suffix("kB")?.trim().parse().ok());
+    kib.map_or(0, |kib: u64| kib * 1024)
+}
+
+pub(crate) fn snapshot_settings(config: &Config) -> Result<snapshots::Settings> {
+    let switch = |key| config.get_bool(key).map_err(start);
+    let diff_wait = config.get_duration("ozone.om.snapshot.diff.job.default.wait.time");
+    Ok(snapshots::Settings {
+        enabled: switch("ozone.filesystem.snapshot.enabled")?,
+        limit: number(config, "ozone.om.fs.snapshot.max.limit")?,
+        rename_allowed: switch("ozone.om.snapshot.rename.allowed")?,
+        diff_page: number(config, "ozone.om.snapshot.diff.max.page.size")?,
+        diff_wait_ms: i64::try_from(diff_wait.map_err(start)?.as_millis()).unwrap_or(i64::MAX),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cache_grows_with_the_machine_unless_its_size_is_set() {
+        let cache = |pairs: &[(&str, &str)]| {
+            namespace_cache(&Config::from_pairs(pairs.iter().copied()).unwrap()).unwrap()
+        };
+        assert_eq!(cache(&[("ozone.om.db.cache.size", "1GB")]), 1 << 30);
+        assert!(cache(&[]) >= MIN_CACHE_BYTES as usize);
+        assert!(memory() > 0);
+        let info = "MemTotal:       16384 kB\nMemFree:  1 kB\n";
+        assert_eq!(total_memory(info), 16 << 20);
+        assert_eq!(total_memory("nothing"), 0);
+    }
+}

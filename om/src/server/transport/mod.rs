@@ -1,0 +1,3 @@
+//! The wire protocols. A transport decodes a request, and reports how its peer was authenticated.
+
+pub mod grpc;

@@ -1,0 +1,374 @@
+//! The context in which an operation is applied.
+//!
+//! Apply is deterministic. Its only inputs are the rows, the log index and the values that the leader stored in the
+//! command. It has no access to a clock, random numbers or the network.
+
+use std::cell::Cell;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use ozone_kv::{Db, Overlay, WriteTarget};
+use ozone_proto::bucket::ID_LIMIT;
+use ozone_proto::namespace::{
+    BucketRow, Change, DirRef, Inode, InodeRow, OrphanRow, Replication, VolumeRow,
+};
+use ozone_proto::om::Status;
+use prost::Message;
+
+use crate::access::Principal;
+use crate::error::{OmError, Result, refuse};
+use crate::state::limits::MAX_DEPTH;
+use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout};
+use crate::state::retry_cache::ClientId;
+use crate::state::snapshots::change_log::{self, ChangeLogEntry};
+use crate::state::usage::{self, PendingUsage};
+use crate::store::rows::{Row, Rows};
+use crate::tables::{self, Table};
+
+/// The index of a trial apply, above that of every real command.
+pub(crate) const TRIAL_INDEX: u64 = 1 << 62;
+
+/// The identity of the caller, as recorded in the command.
+#[derive(Debug, Clone, Default)]
+pub struct Caller {
+    pub user: String,
+    pub uid: u32,
+    pub gid: u32,
+    pub gids: Vec<u32>,
+    /// Whether the caller is unprivileged and may not act for other users; see [`crate::access::privileged_attributes`].
+    pub ordinary: bool,
+}
+
+/// The rows that a batch of commands has changed so far.
+pub type BatchOverlay = Overlay<ozone_kv::ReadCache<Arc<Db>>>;
+
+/// The inputs that all operations of one log command share.
+#[derive(Debug, Clone, Default)]
+pub struct CommandContext {
+    /// Log index.
+    pub index: u64,
+    /// The layout whose rules apply the command.
+    pub layout: u32,
+    /// The leader's clock when it accepted the command, ns since the epoch.
+    pub time_ns: u64,
+    /// The leader's default, used if neither the request nor the bucket sets a replication.
+    pub default_replication: Option<Replication>,
+    /// Rows of file maps that the operations of the command have scanned so far.
+    pub scanned_rows: Cell<usize>,
+    /// Extents and ancestor directories that the operations have read so far. A batch ends when they are many.
+    pub items_read: Cell<usize>,
+    /// Inline bytes that the command has copied from other files so far.
+    pub copied_bytes: Cell<usize>,
+    pub caller: Caller,
+    /// Set if the caller's rights are checked.
+    pub principal: Option<Principal>,
+    /// Whether ACLs are enforced.
+    pub private: bool,
+    /// The uid of the owner that the request assigns, if the leader knows one.
+    pub owner_uid: Option<u32>,
+    /// The calling client; `None` for the OM's own commands.
+    pub client: Option<ClientId>,
+    /// The caller's session, or 0.
+    pub session: u64,
+    /// Skips hole punching, so that the cost of a trial apply does not depend on the size of the holes.
+    pub skip_holes: bool,
+}
+
+impl CommandContext {
+    /// Log time, milliseconds since the epoch.
+    pub fn time_ms(&self) -> i64 {
+        i64::try_from(self.time_ns / 1_000_000).unwrap_or(i64::MAX)
+    }
+
+    pub(crate) fn count_items_read(&self, items: usize) {
+        self.items_read.update(|read| read + items);
+    }
+
+    /// Applies one operation atomically: `rows` is unchanged if it fails. Returns the reply and the cache
+    /// invalidations.
+    pub fn apply<T>(
+        &self,
+        rows: &mut BatchOverlay,
+        operation: impl FnOnce(&mut Apply<'_>) -> Result<T>,
+    ) -> Result<(T, Vec<Change>)> {
+        let mut apply = Apply {
+            rows: Overlay::new(&*rows),
+            index: self.index,
+            time_ns: self.time_ns,
+            command: self,
+            inline_values: 0,
+            reachable_dirs: HashSet::new(),
+            removal_index: self.index,
+            changes: Vec::new(),
+            changed: Vec::new(),
+            usage: PendingUsage::default(),
+        };
+        let response = operation(&mut apply)?;
+        usage::settle(&mut apply)?;
+        usage::owners::settle(&mut apply)?;
+        change_log::write(&mut apply)?;
+        let changes = apply.changes;
+        rows.apply(apply.rows.into_batch());
+        Ok((response, changes))
+    }
+}
+
+/// The state of one operation during apply.
+pub struct Apply<'a> {
+    /// The operation's writes, layered over those of earlier operations. Discarded on failure.
+    pub rows: Overlay<&'a BatchOverlay>,
+    /// Log index: the update id of every row that the operation writes.
+    pub index: u64,
+    /// Timestamp for inodes, in ns since the epoch. A part of a batch carries its own.
+    pub time_ns: u64,
+    /// The enclosing command, which holds the log time.
+    pub command: &'a CommandContext,
+    /// Number of inline values that the command has stored so far, and thus the number of the next value.
+    pub inline_values: u64,
+    /// Directories that the command has verified to be reachable from the bucket's root.
+    pub reachable_dirs: HashSet<u64>,
+    /// Log index at which removed inodes left the tree; later snapshots do not contain them. This is the command's own
+    /// index, except while it purges a directory that was deleted earlier.
+    pub removal_index: u64,
+    /// Invalidations for the caches of sessions.
+    pub changes: Vec<Change>,
+    /// Entries for the snapshot change log, each with its bucket id.
+    pub changed: Vec<(u64, ChangeLogEntry)>,
+    pub usage: PendingUsage,
+}
+
+impl Rows for Apply<'_> {
+    fn get_raw(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        crate::store::get(&self.rows, table, key)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        crate::store::scan(&self.rows, table, prefix, after, limit)
+    }
+
+    fn scan_back(&self, table: Table, prefix: &[u8], at: &[u8], limit: usize) -> Result<Vec<Row>> {
+        crate::store::scan_back(&self.rows, table, prefix, at, limit)
+    }
+}
+
+impl Apply<'_> {
+    /// Returns the log time in ms since the epoch. The OM's own deadlines count from it.
+    pub fn time_ms(&self) -> i64 {
+        self.command.time_ms()
+    }
+
+    /// Returns whether this is a trial apply. A trial reads the database while commands change it, so invariants
+    /// that span several rows need not hold in its view.
+    pub fn is_trial(&self) -> bool {
+        self.index == TRIAL_INDEX
+    }
+
+    /// Returns `count + delta` for the counter `name`, and asserts that it does not go below zero.
+    pub fn adjust(&self, name: &str, count: u64, delta: i64) -> u64 {
+        debug_assert!(
+            self.is_trial() || delta >= 0 || count >= delta.unsigned_abs(),
+            "{name} underflows: {count} {delta:+}"
+        );
+        count.saturating_add_signed(delta)
+    }
+
+    /// Adds `delta` to the link count of an inode; see [`adjust`](Self::adjust).
+    pub fn adjust_nlink(&self, row: &mut InodeRow, delta: i32) {
+        let nlink = self.adjust("nlink", row.nlink.into(), delta.into());
+        row.nlink = u32::try_from(nlink).unwrap_or(u32::MAX);
+    }
+
+    /// Refuses a directory [below a deleted directory](namespace::check_reachable).
+    pub fn check_reachable(&mut self, dir: &DirRef) -> Result<()> {
+        let mut reachable_dirs = std::mem::take(&mut self.reachable_dirs);
+        let known = reachable_dirs.len();
+        let checked = namespace::check_reachable(self, dir, &mut reachable_dirs);
+        self.command.count_items_read(match checked {
+            Ok(()) => reachable_dirs.len() - known,
+            // A failed walk is not cached, and may have had any length.
+            Err(_) => MAX_DEPTH,
+        });
+        self.reachable_dirs = reachable_dirs;
+        checked
+    }
+
+    pub fn put(&mut self, table: Table, key: &[u8], row: &impl Message) {
+        self.put_raw(table, key, row.encode_to_vec());
+    }
+
+    pub fn put_raw(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
+        self.rows.put(table.0, key.to_vec(), value);
+    }
+
+    pub fn delete(&mut self, table: Table, key: &[u8]) {
+        self.rows.delete(table.0, key.to_vec());
+    }
+
+    /// Allocates an object id. Ids start at 2, are never reused, and stay below the flag bits of bucket ids.
+    pub fn next_id(&mut self) -> Result<u64> {
+        self.next_ids(1)
+    }
+
+    /// Allocates `count` consecutive object ids and returns the first. Fails with `NO_SPACE` if the ids are exhausted.
+    pub fn next_ids(&mut self, count: u64) -> Result<u64> {
+        let next = first_unused_id(self)?;
+        if next.saturating_add(count) > ID_LIMIT {
+            let message = format!(
+                "cannot allocate {count} object ids from {next}: the id space is exhausted"
+            );
+            return Err(OmError::refused(Status::NoSpace, message));
+        }
+        self.put_raw(
+            tables::META,
+            tables::NEXT_ID_KEY,
+            (next + count).to_be_bytes().to_vec(),
+        );
+        Ok(next)
+    }
+
+    /// Records that an inode's attributes or content have changed.
+    pub fn inode_changed(&mut self, object_id: u64) {
+        self.changes.push(Change {
+            object_id,
+            ..Default::default()
+        });
+    }
+
+    /// Records that an inode has lost its last name and become an orphan.
+    pub fn inode_gone(&mut self, object_id: u64) {
+        self.changes.push(Change {
+            object_id,
+            unlinked: true,
+            ..Default::default()
+        });
+    }
+
+    /// Records that an entry of `dir` was added, replaced or removed.
+    pub fn name_changed(&mut self, dir: &DirRef, name: &[u8]) {
+        if let Level::Bucket { bucket, parent, .. } = namespace::level(dir) {
+            self.log_entry_change(bucket, parent, name);
+        }
+        self.changes.push(Change {
+            object_id: namespace::id_of(dir),
+            name: name.to_vec().into(),
+            ..Default::default()
+        });
+    }
+
+    /// Records a changed entry for snapshot diffs. Ignores the entries of a directory that was deleted earlier.
+    pub fn log_entry_change(&mut self, bucket: u64, directory: u64, name: &[u8]) {
+        if self.removal_index == self.index {
+            let name = name.to_vec();
+            self.changed
+                .push((bucket, ChangeLogEntry::Name { directory, name }));
+        }
+    }
+
+    /// Writes an inode's row to its slot, and records the change for leases and snapshot diffs.
+    pub fn store(&mut self, slot: &Slot, row: &InodeRow) -> Result<()> {
+        self.inode_changed(row.object_id);
+        if let Slot::Key { dir, name } = slot {
+            self.log_entry_change(dir.bucket_id, dir.parent_id, name);
+        }
+        if let Slot::Row { table, key } = slot {
+            match *table {
+                tables::INODE => {
+                    if let Some(bucket) = tables::bucket_of_id_key(key) {
+                        self.changed
+                            .push((bucket, ChangeLogEntry::Inode(row.object_id)));
+                    }
+                }
+                _ => {
+                    if let Some(location) = tables::parse_child_key(key) {
+                        self.log_entry_change(location.bucket, location.parent, location.name);
+                    }
+                }
+            }
+        }
+        let row = InodeRow {
+            version: ROW_VERSION,
+            update_id: row.update_id.max(self.removal_index),
+            ..row.clone()
+        };
+        self.store_unchanged(slot, row)
+    }
+
+    /// Like [`store`](Self::store), but records no change.
+    pub fn store_unchanged(&mut self, slot: &Slot, row: InodeRow) -> Result<()> {
+        match slot {
+            Slot::Root => self.put(tables::META, tables::ROOT_KEY, &row),
+            Slot::Volume(name) => {
+                let mut volume = namespace::volume(self, name)?;
+                volume.inode = Some(row);
+                self.put_volume(&volume);
+            }
+            Slot::Bucket { volume, bucket } => {
+                let mut bucket = namespace::bucket_entry(self, volume, bucket)?;
+                bucket.inode = Some(row);
+                self.put_bucket(&bucket);
+            }
+            Slot::Row { table, key } => self.put(*table, key, &row),
+            Slot::Key { dir, name } => {
+                let (table, key) = bucket_layout::of(dir).row_key(self, dir, name)?;
+                self.put(table, &key, &row);
+            }
+            Slot::Orphan(key) => {
+                let mut orphan: OrphanRow = self
+                    .get(tables::ORPHAN, key)?
+                    .ok_or_else(|| refuse::stale(row.object_id))?;
+                orphan.inode = Some(row);
+                self.put(tables::ORPHAN, key, &orphan);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn put_volume(&mut self, volume: &VolumeRow) {
+        self.put(tables::VOLUME, &tables::volume_key(&volume.name), volume);
+    }
+
+    pub fn put_bucket(&mut self, bucket: &BucketRow) {
+        self.put(
+            tables::BUCKET,
+            &tables::bucket_key(&bucket.volume, &bucket.name),
+            bucket,
+        );
+    }
+
+    /// Updates the times of `dir` after a change of its entries, and adds `subdirectories` to its link count. Returns
+    /// the new row.
+    pub fn touch_directory(&mut self, dir: &DirRef, subdirectories: i32) -> Result<InodeRow> {
+        let StoredInode { slot, mut row } = namespace::directory(self, dir)?;
+        row.version = ROW_VERSION;
+        row.update_id = self.index;
+        row.mtime_ns = self.time_ns;
+        row.ctime_ns = self.time_ns;
+        self.adjust_nlink(&mut row, subdirectories);
+        self.inode_changed(row.object_id);
+        self.store_unchanged(&slot, row.clone())?;
+        Ok(row)
+    }
+}
+
+/// Returns the object id that is allocated next.
+pub fn first_unused_id(rows: &impl Rows) -> Result<u64> {
+    let Some(bytes) = rows.get_raw(tables::META, tables::NEXT_ID_KEY)? else {
+        return Ok(2);
+    };
+    let id = bytes.try_into().map(u64::from_be_bytes);
+    id.map_err(|_| OmError::Storage("metaTable: bad id counter".into()))
+}
+
+/// Wraps the row of a parent directory for a reply. The location is omitted.
+pub fn without_location(row: InodeRow) -> Option<Inode> {
+    Some(Inode {
+        row: Some(row),
+        ..Default::default()
+    })
+}

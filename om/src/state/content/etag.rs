@@ -1,0 +1,115 @@
+//! ETags of files.
+//!
+//! An interface that writes a whole key stores the content's digest in the key's metadata. The row records the version
+//! and size of that content, so the digest is hidden once another interface modifies the file. A file without a valid
+//! digest gets an ETag derived from its object id and data version.
+
+use ozone_proto::hdds::KeyValue;
+use ozone_proto::namespace::{InodeRow, UploadedParts};
+use ozone_proto::om::{KeyArgs, Status};
+
+use crate::error::{OmError, Result};
+use crate::state::namespace::key_path;
+
+/// Metadata key of the digest, as in Apache Ozone.
+pub const KEY: &str = "ETag";
+/// `expectedDataGeneration` of a key that must not exist: Ozone's -1.
+pub const MUST_NOT_EXIST: u64 = u64::MAX;
+
+/// Marks the digest in the row's metadata, if any, as valid for the current content.
+pub fn bind(row: &mut InodeRow) {
+    row.etag_data_version = row.data_version;
+    row.etag_size = row.size;
+}
+
+fn is_bound(row: &InodeRow) -> bool {
+    (row.etag_data_version, row.etag_size) == (row.data_version, row.size)
+}
+
+/// The ETag, without quotes.
+pub fn of(row: &InodeRow) -> String {
+    let stored = row.metadata.iter().find(|pair| pair.key == KEY);
+    match stored.and_then(|pair| pair.value.clone()) {
+        Some(digest) if is_bound(row) => digest,
+        // The dash signals to clients that this is not an MD5 of the content.
+        _ => format!("{:016x}{:016x}-0", row.object_id, row.data_version),
+    }
+}
+
+/// Returns the row's metadata, without a stale digest.
+pub fn metadata(row: &InodeRow) -> Vec<KeyValue> {
+    let mut metadata = row.metadata.clone();
+    if !is_bound(row) {
+        metadata.retain(|pair| pair.key != KEY);
+    }
+    metadata
+}
+
+/// Returns the part sizes for a copy of the file. The upload id is cleared, because no upload created the copy.
+pub fn parts(row: &InodeRow) -> Option<UploadedParts> {
+    let uploaded = row.uploaded.clone().filter(|_| is_bound(row))?;
+    Some(UploadedParts {
+        upload_id: String::new(),
+        ..uploaded
+    })
+}
+
+/// Returns the generation that the key must have, which is the log index of its last change.
+pub fn expected_generation(args: &KeyArgs) -> Option<u64> {
+    args.expected_data_generation
+        .filter(|generation| *generation != MUST_NOT_EXIST)
+}
+
+/// Refuses a conditional request if `existing` does not meet its preconditions.
+pub fn check_conditions(args: &KeyArgs, existing: Option<&InodeRow>) -> Result<()> {
+    if args.expected_data_generation == Some(MUST_NOT_EXIST) && existing.is_some() {
+        let message = format!("Key {} exists", args.key_name);
+        return Err(OmError::refused(Status::KeyAlreadyExists, message));
+    }
+    let Some(expected) = &args.expected_e_tag else {
+        return Ok(());
+    };
+    let Some(row) = existing else {
+        return Err(key_path::not_found(&args.key_name));
+    };
+    if expected == "*" || of(row) == *expected {
+        return Ok(());
+    }
+    let message = format!("Key {} has a different ETag", args.key_name);
+    Err(OmError::refused(Status::EtagMismatch, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_is_hidden_after_the_content_changes() {
+        let mut row = InodeRow {
+            object_id: 7,
+            data_version: 3,
+            size: 5,
+            metadata: vec![KeyValue {
+                key: KEY.to_owned(),
+                value: Some("abc".to_owned()),
+            }],
+            ..Default::default()
+        };
+        bind(&mut row);
+        assert_eq!(of(&row), "abc");
+        assert_eq!(metadata(&row).len(), 1);
+        for changed in [
+            InodeRow {
+                size: 6,
+                ..row.clone()
+            },
+            InodeRow {
+                data_version: 4,
+                ..row.clone()
+            },
+        ] {
+            assert!(of(&changed).ends_with("-0"));
+            assert!(metadata(&changed).is_empty());
+        }
+    }
+}

@@ -1,0 +1,345 @@
+//! Storage of a file's extent map. A small map lives in the inode's row. A larger map moves to `extentTable`, with one
+//! row for the extents that begin in each [`SEGMENT`] of the file ([`segments`]). A commit rewrites only the rows that
+//! it touches, so its cost does not depend on the file's size.
+//!
+//! Invariant: an inline value never crosses a segment boundary, so one row determines whether the value is still in
+//! use. [`crate::state::content::block_refs`] updates the reference counts in the same atomic write.
+
+mod segments;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use bytes::Bytes;
+use ozone_proto::namespace::{
+    BlockSource, Extent, ExtentSegment, InlineSource, InodeRow, PackedRange, extent::Source,
+};
+
+use self::segments::{SegmentEditor, row_before};
+use crate::error::{OmError, Result};
+use crate::state::apply::Apply;
+use crate::state::content::block_refs::{RefChange, Referrer};
+use crate::state::content::extents;
+use crate::state::namespace::ROW_VERSION;
+use crate::state::namespace::file_id::FileId;
+use crate::store::rows::{Row, Rows, decode};
+use crate::tables;
+
+/// Maximum number of extents in the inode's row.
+const MAX_ROW_EXTENTS: usize = 16;
+/// Bytes of the file whose extents share a row of the table.
+const SEGMENT: u64 = 4 << 20;
+/// Segments read at a time.
+const PAGE: usize = 64;
+
+/// Returns up to `limit` extents of `row` in `[from, to)`, in order, and whether more follow.
+pub fn read(
+    rows: &impl Rows,
+    file: FileId,
+    row: &InodeRow,
+    from: u64,
+    to: u64,
+    limit: usize,
+) -> Result<(Vec<Extent>, bool)> {
+    if !row.extents_in_table {
+        let mut found = extents::slice(&row.extents, from, to);
+        let more = found.len() > limit;
+        found.truncate(limit);
+        return Ok((found, more));
+    }
+    let prefix = file.prefix();
+    let first = from / SEGMENT;
+    // The scan excludes its start key, so start at the preceding segment.
+    let mut after = first.checked_sub(1).map(|segment| file.key(segment));
+    let mut found: Vec<Extent> = Vec::new();
+    let mut is_first = true;
+    loop {
+        let page = rows.scan(tables::EXTENT, &prefix, after.as_deref(), PAGE)?;
+        if std::mem::take(&mut is_first) && !begins_by(&page, from)? {
+            let reaching = row_before(rows, file, first)?;
+            found = reaching.map_or_else(Vec::new, |(_, map)| extents::slice(&map, from, to));
+        }
+        if found.len() > limit {
+            found.truncate(limit);
+            return Ok((found, true));
+        }
+        let Some((last, _)) = page.last() else {
+            return Ok((found, false));
+        };
+        after = Some(last.clone());
+        for (key, value) in &page {
+            if segment_of(key)? * SEGMENT >= to {
+                return Ok((found, false));
+            }
+            let segment: ExtentSegment = decode(tables::EXTENT, value)?;
+            found.extend(extents::slice(&segment.extents, from, to));
+            if found.len() > limit {
+                found.truncate(limit);
+                return Ok((found, true));
+            }
+        }
+    }
+}
+
+/// Returns whether the page's first extent begins at or before `at`. If so, no earlier row covers `at`.
+fn begins_by(page: &[Row], at: u64) -> Result<bool> {
+    let Some((_, value)) = page.first() else {
+        return Ok(false);
+    };
+    let segment: ExtentSegment = decode(tables::EXTENT, value)?;
+    let first = segment.extents.first();
+    Ok(first.is_some_and(|extent| extent.file_offset <= at))
+}
+
+fn segment_of(key: &[u8]) -> Result<u64> {
+    tables::parse_number_key::<3>(key)
+        .map(|[_, _, segment]| segment)
+        .ok_or_else(|| OmError::Storage("extentTable: bad key".into()))
+}
+
+/// The bytes of an inline extent of `length` bytes.
+pub fn inline_bytes(
+    rows: &impl Rows,
+    file: FileId,
+    inline: &InlineSource,
+    length: usize,
+) -> Result<Bytes> {
+    let fault = |what| {
+        OmError::Storage(format!(
+            "inlineTable {what} {} of inode {} in bucket {}",
+            inline.id, file.object, file.bucket
+        ))
+    };
+    let value = rows
+        .get_raw(tables::INLINE, &file.key(inline.id))?
+        .ok_or_else(|| fault("lacks"))?;
+    let value = Bytes::from(value);
+    let from = inline.offset as usize;
+    if value.len() < from + length {
+        return Err(fault("has too few bytes in"));
+    }
+    Ok(value.slice(from..from + length))
+}
+
+/// One change of a file's map.
+#[derive(Debug, Default)]
+pub struct Change {
+    /// Ranges `[from, to)` to punch before the extents are inserted.
+    pub holes: Vec<(u64, u64)>,
+    /// Extents to insert. They replace the ranges that they overlap.
+    pub extents: Vec<Extent>,
+}
+
+/// Changes the file's map and its `allocated` bytes. The caller must store `row`.
+pub fn change(
+    apply: &mut Apply<'_>,
+    referrer: Referrer,
+    row: &mut InodeRow,
+    mut change: Change,
+) -> Result<()> {
+    if apply.command.skip_holes {
+        change.holes.clear();
+    }
+    debug_assert!(
+        !row.extents_in_table || row.extents.is_empty(),
+        "{:?} has extents both in its row and in extentTable",
+        referrer.file
+    );
+    let mut refs = RefChange::default();
+    if row.extents_in_table {
+        let mut editor = SegmentEditor::load(&change, referrer.file, apply)?;
+        for (from, to) in change.holes {
+            editor.punch(from, to);
+        }
+        for extent in change.extents {
+            editor.overlay(extent);
+        }
+        editor.write(apply, row, &mut refs);
+    } else {
+        refs.remove(&row.extents);
+        edit_map(&mut row.extents, change);
+        refs.add(&row.extents);
+        row.allocated = row.extents.iter().map(|e| e.length).sum();
+        if row.extents.len() > MAX_ROW_EXTENTS {
+            spill(apply, referrer.file, row);
+        }
+    }
+    row.data_version = apply.index;
+    refs.write(apply, referrer)
+}
+
+fn edit_map(map: &mut Vec<Extent>, change: Change) {
+    for (from, to) in change.holes {
+        extents::punch(map, from, to);
+    }
+    for extent in change.extents {
+        extents::overlay(map, extent);
+    }
+    debug_assert!(
+        extents::is_sorted_and_disjoint(&*map),
+        "extents overlap or are out of order: {map:?}"
+    );
+}
+
+/// Moves a row's extents into the table.
+fn spill(apply: &mut Apply<'_>, file: FileId, row: &mut InodeRow) {
+    let mut segments: BTreeMap<u64, Vec<Extent>> = BTreeMap::new();
+    for extent in std::mem::take(&mut row.extents) {
+        let segment = extent.file_offset / SEGMENT;
+        segments.entry(segment).or_default().push(extent);
+    }
+    row.extents_in_table = true;
+    for (segment, extents) in segments {
+        put_segment(apply, file, segment, extents);
+    }
+}
+
+/// Splits an inline extent at segment boundaries. Yields each piece with its segment number.
+pub fn by_segment(extent: &Extent) -> impl Iterator<Item = (u64, Extent)> {
+    let first = extent.file_offset / SEGMENT;
+    let last = extents::end(extent).saturating_sub(1) / SEGMENT;
+    let extent = extent.clone();
+    (first..=last).filter_map(move |s| {
+        extents::clip(&extent, s * SEGMENT, (s + 1) * SEGMENT).map(|piece| (s, piece))
+    })
+}
+
+fn put_segment(apply: &mut Apply<'_>, file: FileId, segment: u64, extents: Vec<Extent>) {
+    debug_assert!(
+        apply.is_trial() || extents.iter().all(|e| e.file_offset / SEGMENT == segment),
+        "an extent of {file:?} begins outside of its segment {segment}"
+    );
+    let key = file.key(segment);
+    if extents.is_empty() {
+        apply.delete(tables::EXTENT, &key);
+    } else {
+        apply.put(
+            tables::EXTENT,
+            &key,
+            &ExtentSegment {
+                version: ROW_VERSION,
+                extents,
+            },
+        );
+    }
+}
+
+/// Returns the next intermediate size of a truncation to `size`, so that one command removes at most `max_rows` rows of the
+/// map. `None` if one command can finish.
+pub fn next_truncate_step(
+    rows: &impl Rows,
+    file: FileId,
+    row: &InodeRow,
+    size: u64,
+    max_rows: usize,
+) -> Result<Option<u64>> {
+    if !row.extents_in_table {
+        return Ok(None);
+    }
+    let prefix = file.prefix();
+    let end = file.key(u64::MAX);
+    let page = rows.scan_back(tables::EXTENT, &prefix, &end, max_rows + 1)?;
+    if page.len() <= max_rows {
+        return Ok(None);
+    }
+    let step_size = segment_of(&page[max_rows - 1].0)? * SEGMENT;
+    Ok(Some(step_size).filter(|step_size| *step_size > size))
+}
+
+/// Returns the end of the next step in punching `[from, to)`, so that one command removes at most `max_rows` rows of the
+/// map. `None` if one command can finish.
+pub fn next_punch_step(
+    rows: &impl Rows,
+    file: FileId,
+    row: &InodeRow,
+    (from, to): (u64, u64),
+    max_rows: usize,
+) -> Result<Option<u64>> {
+    if !row.extents_in_table {
+        return Ok(None);
+    }
+    let prefix = file.prefix();
+    let after = file.key(from / SEGMENT);
+    let page = rows.scan(tables::EXTENT, &prefix, Some(&after), max_rows + 1)?;
+    if page.len() <= max_rows {
+        return Ok(None);
+    }
+    let end = segment_of(&page[max_rows].0)? * SEGMENT;
+    Ok(Some(end).filter(|end| *end < to))
+}
+
+/// Redirects the remaining inline extents that `pieces` cover to `block`. The file's content does not change. Returns
+/// the number of redirected extents.
+pub fn pack_inline(
+    apply: &mut Apply<'_>,
+    referrer: Referrer,
+    row: &mut InodeRow,
+    block: &BlockSource,
+    pieces: &[PackedRange],
+) -> Result<usize> {
+    let mut by_id: HashMap<u64, Vec<&PackedRange>> = HashMap::new();
+    for piece in pieces {
+        by_id.entry(piece.id).or_default().push(piece);
+    }
+    let moved = |extent: &Extent| {
+        let Some(Source::Inline(inline)) = &extent.source else {
+            return None;
+        };
+        // Inline extents only shrink, so a piece that was read earlier contains the whole remainder.
+        let from = u64::from(inline.offset);
+        let piece = by_id.get(&inline.id)?.iter().find(|p| {
+            let start = u64::from(p.offset);
+            start <= from && from + extent.length <= start.saturating_add(p.length)
+        })?;
+        let skipped = from - u64::from(piece.offset);
+        let offset = piece.block_offset.saturating_add(skipped);
+        Some(Source::Block(BlockSource { offset, ..*block }))
+    };
+    let mut refs = RefChange::default();
+    let mut changed = 0;
+    if row.extents_in_table {
+        for segment in segments_of(pieces) {
+            let key = referrer.file.key(segment);
+            let old: ExtentSegment = apply.get(tables::EXTENT, &key)?.unwrap_or_default();
+            let mut map = old.extents;
+            refs.remove(&map);
+            changed += extents::replace_sources(&mut map, moved);
+            refs.add(&map);
+            put_segment(apply, referrer.file, segment, map);
+        }
+    } else {
+        refs.remove(&row.extents);
+        changed = extents::replace_sources(&mut row.extents, moved);
+        refs.add(&row.extents);
+    }
+    refs.write(apply, referrer)?;
+    Ok(changed)
+}
+
+fn segments_of(pieces: &[PackedRange]) -> BTreeSet<u64> {
+    pieces.iter().map(|p| p.file_offset / SEGMENT).collect()
+}
+
+/// Releases up to `limit` rows of a deleted file's map. Returns true once the map is empty.
+pub fn release(
+    apply: &mut Apply<'_>,
+    referrer: Referrer,
+    row: &mut InodeRow,
+    limit: usize,
+) -> Result<bool> {
+    let mut refs = RefChange::default();
+    refs.remove(&row.extents);
+    row.extents.clear();
+    let mut done = true;
+    if row.extents_in_table {
+        let prefix = referrer.file.prefix();
+        let page = apply.scan(tables::EXTENT, &prefix, None, limit)?;
+        done = page.len() < limit;
+        for (key, value) in page {
+            let segment: ExtentSegment = decode(tables::EXTENT, &value)?;
+            refs.remove(&segment.extents);
+            apply.delete(tables::EXTENT, &key);
+        }
+    }
+    refs.write(apply, referrer)?;
+    Ok(done)
+}

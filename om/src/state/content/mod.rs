@@ -1,0 +1,8 @@
+//! The content of files: extent maps, block references, ETags and fencing.
+
+pub mod block_refs;
+pub mod etag;
+pub mod extents;
+pub(crate) mod fencing;
+pub mod file_map;
+pub mod packing_queue;

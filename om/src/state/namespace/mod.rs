@@ -1,0 +1,531 @@
+//! Lookup of inodes by location and by id.
+//!
+//! A request names an inode by its location (directory id and name) and its object id. The location finds the row with
+//! one read, and the id proves that it is still the same inode. An inode that has moved is found by its id
+//! ([`locations`]), unless it is a key of an object store.
+
+pub mod bucket_layout;
+pub mod file_id;
+pub mod flat;
+pub(crate) mod implied;
+pub mod key_path;
+pub mod links;
+pub mod locations;
+pub mod tree;
+pub mod unlink;
+
+use std::collections::HashSet;
+
+use ozone_common::names;
+use ozone_proto::namespace::{
+    BucketRow, DirRef, Inode, InodeKind, InodeRef, InodeRow, LocationRow, OrphanRow, VolumeRow,
+};
+use ozone_proto::om::Status;
+
+use crate::error::{OmError, Result, refuse};
+use crate::state::{gdpr, limits};
+use crate::store::rows::Rows;
+use crate::tables::{self, Table};
+
+/// Object id of `/`.
+pub const ROOT_ID: u64 = 1;
+/// Maximum length of a chain of bucket links, as for symbolic links on Linux.
+const MAX_LINKS: usize = 40;
+/// Version of the rows that this code writes.
+pub const ROW_VERSION: u32 = 1;
+
+/// Where the row of an inode is stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Slot {
+    /// `/`.
+    Root,
+    /// Inside the volume's row.
+    Volume(String),
+    /// Inside the bucket's row.
+    Bucket { volume: String, bucket: String },
+    /// A separate row, keyed by name, or by id for a hard-linked inode.
+    Row { table: Table, key: Vec<u8> },
+    /// The row of a key of an object-store bucket.
+    Key { dir: DirRef, name: Vec<u8> },
+    /// Unlinked, kept for the sessions that have it open.
+    Orphan(Vec<u8>),
+}
+
+/// An inode's row and its slot.
+#[derive(Debug, Clone)]
+pub struct StoredInode {
+    pub slot: Slot,
+    pub row: InodeRow,
+}
+
+/// The level of the tree at which a directory's children live.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Level {
+    /// Children of `/` are volumes.
+    Root,
+    /// Children of a volume are buckets.
+    Volume(u64),
+    /// Children inside a bucket are directories and files.
+    Bucket {
+        volume: u64,
+        bucket: u64,
+        parent: u64,
+    },
+}
+
+/// Object id of the directory itself.
+pub fn id_of(dir: &DirRef) -> u64 {
+    match level(dir) {
+        Level::Root => ROOT_ID,
+        Level::Volume(id) => id,
+        Level::Bucket { parent, .. } => parent,
+    }
+}
+
+/// Returns the level of the children of `dir`.
+pub fn level(dir: &DirRef) -> Level {
+    match (dir.volume_id, dir.bucket_id) {
+        (0, _) => Level::Root,
+        (volume, 0) => Level::Volume(volume),
+        (volume, bucket) => Level::Bucket {
+            volume,
+            bucket,
+            parent: dir.parent_id,
+        },
+    }
+}
+
+/// The `DirRef` of a request, or a refusal.
+pub fn dir_of(dir: Option<&DirRef>) -> Result<&DirRef> {
+    dir.ok_or_else(|| refuse::invalid("the request names no directory"))
+}
+
+/// The `InodeRef` of a request with its directory, or a refusal.
+pub fn ref_of(inode: Option<&InodeRef>) -> Result<(&InodeRef, &DirRef)> {
+    let inode = inode.ok_or_else(|| refuse::invalid("the request names no inode"))?;
+    Ok((inode, dir_of(inode.dir.as_ref())?))
+}
+
+/// Returns the inode's kind; `Unknown` for a kind from a newer version.
+pub fn kind(row: &InodeRow) -> InodeKind {
+    InodeKind::try_from(row.kind).unwrap_or(InodeKind::Unknown)
+}
+
+/// Whether the row is a directory's.
+pub fn is_dir(row: &InodeRow) -> bool {
+    kind(row) == InodeKind::Directory
+}
+
+/// Returns the id that stays the same when a key is overwritten.
+pub fn first_id(row: &InodeRow) -> u64 {
+    match row.first_object_id {
+        0 => row.object_id,
+        first => first,
+    }
+}
+
+/// Returns the initial row of `/`.
+fn fresh_root() -> InodeRow {
+    InodeRow {
+        version: ROW_VERSION,
+        object_id: ROOT_ID,
+        kind: InodeKind::Directory.into(),
+        mode: 0o755,
+        nlink: 2,
+        ..Default::default()
+    }
+}
+
+/// The row of `/`.
+pub fn root(rows: &impl Rows) -> Result<InodeRow> {
+    Ok(rows
+        .get(tables::META, tables::ROOT_KEY)?
+        .unwrap_or_else(fresh_root))
+}
+
+/// The row of a volume, by name.
+pub fn volume(rows: &impl Rows, name: &str) -> Result<VolumeRow> {
+    rows.get(tables::VOLUME, &tables::volume_key(name))?
+        .ok_or_else(|| {
+            OmError::refused(
+                Status::VolumeNotFound,
+                format!("Volume {name} is not found"),
+            )
+        })
+}
+
+/// Returns the row of a bucket, following bucket links. Refuses a missing bucket and a loop of links.
+pub fn bucket(rows: &impl Rows, volume_name: &str, name: &str) -> Result<BucketRow> {
+    let mut row = bucket_entry(rows, volume_name, name)?;
+    let mut visited = HashSet::new();
+    while is_link(&row) {
+        if visited.len() == MAX_LINKS || !visited.insert((row.volume.clone(), row.name.clone())) {
+            let message = format!(
+                "Detected loop in bucket links. Bucket name: {name}, Volume name: {volume_name}"
+            );
+            return Err(OmError::refused(Status::DetectedLoopInBucketLinks, message));
+        }
+        row = bucket_entry(rows, &row.source_volume, &row.source_bucket)?;
+    }
+    Ok(row)
+}
+
+/// The fields of an encoded [`BucketRow`] that locate its content.
+#[derive(prost::Message)]
+struct BucketIds {
+    #[prost(message, optional, tag = "2")]
+    inode: Option<ObjectId>,
+    #[prost(uint64, tag = "5")]
+    volume_id: u64,
+    #[prost(string, tag = "14")]
+    source_bucket: String,
+}
+
+#[derive(prost::Message)]
+struct ObjectId {
+    #[prost(uint64, tag = "2")]
+    id: u64,
+}
+
+/// Returns the [`bucket_root`] of a [`bucket`], without decoding its ACLs.
+pub fn root_of(rows: &impl Rows, volume: &str, name: &str) -> Result<DirRef> {
+    match rows.get(tables::BUCKET, &tables::bucket_key(volume, name))? {
+        Some(BucketIds {
+            inode: Some(ObjectId { id }),
+            volume_id,
+            source_bucket,
+        }) if source_bucket.is_empty() => Ok(DirRef {
+            volume_id,
+            bucket_id: id,
+            parent_id: id,
+            snapshot: 0,
+        }),
+        _ => Ok(bucket_root(&bucket(rows, volume, name)?)),
+    }
+}
+
+/// Returns whether the row is a link to another bucket.
+pub fn is_link(row: &BucketRow) -> bool {
+    !row.source_bucket.is_empty()
+}
+
+/// Returns the row of a bucket without following links.
+pub fn bucket_entry(rows: &impl Rows, volume_name: &str, name: &str) -> Result<BucketRow> {
+    let found = rows.get(tables::BUCKET, &tables::bucket_key(volume_name, name))?;
+    if let Some(row) = found {
+        return Ok(row);
+    }
+    volume(rows, volume_name)?;
+    Err(OmError::refused(
+        Status::BucketNotFound,
+        format!("Bucket not found: {volume_name}/{name}"),
+    ))
+}
+
+/// The row of a volume, by id.
+pub fn volume_by_id(rows: &impl Rows, id: u64) -> Result<Option<VolumeRow>> {
+    let Some(name) = rows.get_raw(tables::VOLUME_ID, &tables::volume_id_key(id))? else {
+        return Ok(None);
+    };
+    rows.get(
+        tables::VOLUME,
+        &tables::volume_key(&String::from_utf8_lossy(&name)),
+    )
+}
+
+/// The row of a bucket, by ids.
+pub fn bucket_by_id(rows: &impl Rows, volume: u64, id: u64) -> Result<Option<BucketRow>> {
+    let Some(key) = rows.get_raw(tables::BUCKET_ID, &tables::bucket_id_key(volume, id))? else {
+        return Ok(None);
+    };
+    rows.get(tables::BUCKET, &key)
+}
+
+/// A volume as an inode.
+pub fn volume_inode(row: VolumeRow) -> StoredInode {
+    StoredInode {
+        slot: Slot::Volume(row.name),
+        row: row.inode.unwrap_or_default(),
+    }
+}
+
+/// A bucket as an inode.
+pub fn bucket_inode(row: BucketRow) -> StoredInode {
+    let slot = Slot::Bucket {
+        volume: row.volume,
+        bucket: row.name,
+    };
+    StoredInode {
+        slot,
+        row: row.inode.unwrap_or_default(),
+    }
+}
+
+/// Returns the `DirRef` of a volume's directory.
+pub fn inside_volume(volume_id: u64) -> DirRef {
+    DirRef {
+        volume_id,
+        bucket_id: 0,
+        parent_id: volume_id,
+        snapshot: 0,
+    }
+}
+
+/// Returns the `DirRef` of a bucket's root.
+pub fn bucket_root(row: &BucketRow) -> DirRef {
+    let id = row.inode.as_ref().map_or(0, |i| i.object_id);
+    DirRef {
+        volume_id: row.volume_id,
+        bucket_id: id,
+        parent_id: id,
+        snapshot: 0,
+    }
+}
+
+/// Returns the inode of `dir`. Fails with `DIRECTORY_NOT_FOUND`.
+pub fn directory(rows: &impl Rows, dir: &DirRef) -> Result<StoredInode> {
+    match level(dir) {
+        Level::Root => Ok(StoredInode {
+            slot: Slot::Root,
+            row: root(rows)?,
+        }),
+        Level::Volume(id) => volume_by_id(rows, id)?
+            .map(volume_inode)
+            .ok_or_else(|| refuse::no_directory(id)),
+        Level::Bucket {
+            volume,
+            bucket,
+            parent,
+        } if parent == bucket => bucket_by_id(rows, volume, bucket)?
+            .filter(|row| !is_link(row))
+            .map(bucket_inode)
+            .ok_or_else(|| refuse::no_directory(parent)),
+        Level::Bucket {
+            volume,
+            bucket,
+            parent,
+        } => directory_by_id(rows, volume, bucket, parent)?
+            .ok_or_else(|| refuse::no_directory(parent)),
+    }
+}
+
+/// Refuses a directory below a recursively deleted directory. That subtree awaits purging, and a new entry would be
+/// purged with it.
+///
+/// `reachable_dirs` caches the verified directories. It stays valid while the command removes no directory.
+pub fn check_reachable(
+    rows: &impl Rows,
+    dir: &DirRef,
+    reachable_dirs: &mut HashSet<u64>,
+) -> Result<()> {
+    let mut id = dir.parent_id;
+    let mut visited = Vec::new();
+    while id != dir.bucket_id && !reachable_dirs.contains(&id) {
+        if visited.len() == limits::MAX_DEPTH {
+            return Err(too_deep());
+        }
+        visited.push(id);
+        let location = directory_location(rows, dir.volume_id, dir.bucket_id, id)?;
+        id = location.ok_or_else(|| refuse::no_directory(id))?.parent_id;
+    }
+    reachable_dirs.extend(visited);
+    Ok(())
+}
+
+/// Returns the refusal of a path that exceeds [`limits::MAX_DEPTH`].
+pub fn too_deep() -> OmError {
+    let message = format!("more than {} directories deep", limits::MAX_DEPTH);
+    OmError::refused(Status::NameTooLong, message)
+}
+
+/// Returns the parent and the name of a directory inside a bucket.
+pub fn directory_location(
+    rows: &impl Rows,
+    volume: u64,
+    bucket: u64,
+    id: u64,
+) -> Result<Option<LocationRow>> {
+    rows.get(tables::DIRECTORY_ID, &tables::id_key(volume, bucket, id))
+}
+
+fn directory_by_id(
+    rows: &impl Rows,
+    volume: u64,
+    bucket: u64,
+    id: u64,
+) -> Result<Option<StoredInode>> {
+    let Some(location) = directory_location(rows, volume, bucket, id)? else {
+        return Ok(None);
+    };
+    let key = tables::child_key(volume, bucket, location.parent_id, &location.name);
+    let row = rows.get(tables::DIRECTORY, &key)?;
+    Ok(row.map(|row| StoredInode {
+        slot: Slot::Row {
+            table: tables::DIRECTORY,
+            key,
+        },
+        row,
+    }))
+}
+
+/// Looks up `name` in `dir`, following a hard link to its inode.
+pub fn child(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<StoredInode>> {
+    let text = || std::str::from_utf8(name).ok();
+    match level(dir) {
+        Level::Root => {
+            let Some(name) = text() else { return Ok(None) };
+            Ok(rows
+                .get(tables::VOLUME, &tables::volume_key(name))?
+                .map(volume_inode))
+        }
+        Level::Volume(id) => {
+            let (Some(name), Some(volume)) = (text(), volume_by_id(rows, id)?) else {
+                return Ok(None);
+            };
+            Ok(rows
+                .get(tables::BUCKET, &tables::bucket_key(&volume.name, name))?
+                .map(bucket_inode))
+        }
+        Level::Bucket { .. } => bucket_layout::of(dir).child(rows, dir, name),
+    }
+}
+
+/// Looks up the directory `name` in `dir`, which is in a bucket. Unlike [`child`], it reads only one table.
+pub fn subdirectory(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<InodeRow>> {
+    subdirectory_as(rows, dir, name)
+}
+
+/// Returns the object id of a [`subdirectory`], without decoding the rest of its row.
+pub fn subdirectory_id(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<u64>> {
+    Ok(subdirectory_as(rows, dir, name)?.map(|ObjectId { id }| id))
+}
+
+fn subdirectory_as<M: prost::Message + Default>(
+    rows: &impl Rows,
+    dir: &DirRef,
+    name: &[u8],
+) -> Result<Option<M>> {
+    if dir.is_object_store() {
+        return Ok(None);
+    }
+    let key = tables::child_key(dir.volume_id, dir.bucket_id, dir.parent_id, name);
+    rows.get(tables::DIRECTORY, &key)
+}
+
+/// Follows a name row to the inode that it names.
+pub fn follow(
+    rows: &impl Rows,
+    volume: u64,
+    bucket: u64,
+    table: Table,
+    key: Vec<u8>,
+    row: InodeRow,
+) -> Result<StoredInode> {
+    if kind(&row) != InodeKind::HardLink {
+        return Ok(StoredInode {
+            slot: Slot::Row { table, key },
+            row,
+        });
+    }
+    let key = tables::id_key(volume, bucket, row.object_id);
+    let inode = rows.get(tables::INODE, &key)?.ok_or_else(|| {
+        OmError::Storage(format!(
+            "fileTable names inode {} which inodeTable lacks",
+            row.object_id
+        ))
+    })?;
+    Ok(StoredInode {
+        slot: Slot::Row {
+            table: tables::INODE,
+            key,
+        },
+        row: inode,
+    })
+}
+
+/// Resolves a reference, even if the inode was renamed or is an orphan. Fails with `STALE`.
+pub fn find(rows: &impl Rows, inode: &InodeRef) -> Result<StoredInode> {
+    let dir = dir_of(inode.dir.as_ref())?;
+    let id = inode.object_id;
+    let found = match level(dir) {
+        _ if id == ROOT_ID => Some(StoredInode {
+            slot: Slot::Root,
+            row: root(rows)?,
+        }),
+        Level::Root => volume_by_id(rows, id)?.map(volume_inode),
+        Level::Volume(volume) => bucket_by_id(rows, volume, id)?.map(bucket_inode),
+        Level::Bucket { volume, bucket, .. } => match child(rows, dir, &inode.name)? {
+            Some(found) if found.row.object_id == id => Some(found),
+            _ => find_by_id(rows, volume, bucket, id)?,
+        },
+    };
+    found.ok_or_else(|| refuse::stale(id))
+}
+
+fn find_by_id(rows: &impl Rows, volume: u64, bucket: u64, id: u64) -> Result<Option<StoredInode>> {
+    let key = tables::id_key(volume, bucket, id);
+    if let Some(row) = rows.get(tables::INODE, &key)? {
+        return Ok(Some(StoredInode {
+            slot: Slot::Row {
+                table: tables::INODE,
+                key,
+            },
+            row,
+        }));
+    }
+    if let Some(orphan) = rows.get::<OrphanRow>(tables::ORPHAN, &key)? {
+        let row = orphan.inode.unwrap_or_default();
+        return Ok(Some(StoredInode {
+            slot: Slot::Orphan(key),
+            row,
+        }));
+    }
+    match directory_by_id(rows, volume, bucket, id)? {
+        None => locations::find(rows, volume, bucket, id),
+        found => Ok(found),
+    }
+}
+
+/// Returns whether the directory has no entries.
+pub fn is_empty(rows: &impl Rows, dir: &DirRef) -> Result<bool> {
+    match level(dir) {
+        Level::Root => Ok(!rows.any(tables::VOLUME, b"/")?),
+        Level::Volume(id) => Ok(!rows.any(tables::BUCKET_ID, format!("/{id}/").as_bytes())?),
+        Level::Bucket { .. } => bucket_layout::of(dir).is_empty(rows, dir),
+    }
+}
+
+/// Builds the `Inode` message of a reply. It has no secrets: its receiver may lack READ, and the retry cache stores it.
+pub fn inode(dir: &DirRef, name: &[u8], mut row: InodeRow) -> Inode {
+    gdpr::drop_secrets(&mut row);
+    let location = InodeRef {
+        dir: Some(*dir),
+        name: name.to_vec().into(),
+        object_id: row.object_id,
+    };
+    Inode {
+        r#ref: Some(location),
+        row: Some(row),
+        ..Default::default()
+    }
+}
+
+/// Returns the refusal of the reserved name `.snapshot`.
+fn reserved() -> OmError {
+    OmError::refused(
+        Status::InvalidKeyName,
+        "Cannot use the reserved name .snapshot at the root of a bucket",
+    )
+}
+
+/// Refuses names that a directory entry cannot have.
+pub fn check_name(name: &[u8]) -> Result<()> {
+    names::validate_key_component(name).map_err(|e| {
+        let status = if name.len() > 255 {
+            Status::NameTooLong
+        } else {
+            Status::InvalidKeyName
+        };
+        OmError::refused(status, e.to_string())
+    })
+}

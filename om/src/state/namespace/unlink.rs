@@ -1,0 +1,208 @@
+//! Removal of a name from an inode. Shared by unlink, rename over a file, and the overwriting and deletion of keys.
+
+use ozone_proto::namespace::{DeletedRow, DirRef, InodeKind, InodeRow, OpenHolders, OrphanRow};
+
+use crate::error::Result;
+use crate::state::apply::Apply;
+use crate::state::content::block_refs::Referrer;
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, links};
+use crate::state::{gdpr, retained_sessions, usage};
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::ACL_LAYOUT;
+use crate::tables;
+
+/// Removes the entry `name` of `dir`, whose inode `found` is not a directory. Returns the updated row.
+///
+/// After its last name, the inode is queued for reclamation, or becomes an orphan of the sessions in `keep`. If `keep`
+/// does not refer to this inode, the name changed after the leader prepared the command. The inode then becomes an
+/// orphan of all sessions.
+pub fn drop_name(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    found: StoredInode,
+    keep: Option<&OpenHolders>,
+) -> Result<InodeRow> {
+    let Level::Bucket { volume, bucket, .. } = namespace::level(dir) else {
+        return Ok(found.row);
+    };
+    let (table, row_key) = bucket_layout::of(dir).row_key(apply, dir, name)?;
+    apply.delete(table, &row_key);
+    apply.name_changed(dir, name);
+    let mut row = found.row;
+    let file = FileId::of(dir, &row);
+    if is_shared(&found.slot) {
+        links::remove(apply, file, dir, name)?;
+        links::account_nlink(apply, file, dir, -1)?;
+    } else {
+        apply.account(dir, -row.content_usage());
+    }
+    apply.account(dir, -usage::of_name(false));
+    apply.inode_changed(row.object_id);
+    apply.adjust_nlink(&mut row, -1);
+    debug_assert!(
+        row.nlink == 0 || is_shared(&found.slot),
+        "{file:?} has several names but is not in inodeTable"
+    );
+    row.ctime_ns = apply.time_ns;
+    if row.nlink > 0 {
+        apply.store(&found.slot, &row)?;
+        return Ok(row);
+    }
+    namespace::locations::remove(apply, row.object_id, dir);
+    let mut death = apply.removal_index;
+    if let Slot::Row {
+        table: tables::INODE,
+        key,
+    } = &found.slot
+    {
+        apply.delete(tables::INODE, key);
+        // Another hard link may have been removed after this entry's directory was deleted.
+        death = death.max(row.update_id);
+    }
+    let keep_for = match keep.filter(|keep| keep.object_id == row.object_id) {
+        Some(keep) => existing_sessions(apply, &keep.sessions)?,
+        None => all_sessions(apply)?,
+    };
+    if keep_for.is_empty() {
+        reclaim(apply, volume, bucket, row.clone(), death);
+        return Ok(row);
+    }
+    apply.inode_gone(row.object_id);
+    let (last_parent, last_name) = match apply.command.layout >= ACL_LAYOUT {
+        true => (dir.parent_id, name.to_vec().into()),
+        false => Default::default(),
+    };
+    let orphan = OrphanRow {
+        last_parent,
+        last_name,
+        version: ROW_VERSION,
+        volume_id: volume,
+        bucket_id: bucket,
+        inode: Some(row.clone()),
+        sessions: keep_for.clone(),
+        linkable: false,
+        death,
+    };
+    let key = tables::id_key(volume, bucket, row.object_id);
+    apply.put(tables::ORPHAN, &key, &orphan);
+    for session in keep_for {
+        apply.put_raw(
+            tables::SESSION_ORPHAN,
+            &session_orphan_key(session, file),
+            key.clone(),
+        );
+    }
+    Ok(row)
+}
+
+/// Filters out the sessions that ended after the command was prepared: they would never release the orphan.
+fn existing_sessions(apply: &Apply<'_>, sessions: &[u64]) -> Result<Vec<u64>> {
+    let mut left = Vec::with_capacity(sessions.len());
+    for session in sessions {
+        if retained_sessions::exists(apply, *session)? {
+            left.push(*session);
+        }
+    }
+    Ok(left)
+}
+
+fn all_sessions(apply: &Apply<'_>) -> Result<Vec<u64>> {
+    let rows = apply.scan(tables::SESSION, &[], None, usize::MAX)?;
+    let ids = rows
+        .iter()
+        .filter_map(|(key, _)| tables::parse_number_key::<1>(key));
+    Ok(ids.map(|[id]| id).collect())
+}
+
+/// Key by which a session's orphans are found. The bucket comes last, because sessions release files by object id.
+pub fn session_orphan_key(session: u64, file: FileId) -> Vec<u8> {
+    tables::number_key(&[session, file.object, file.bucket])
+}
+
+/// Returns the file of a [`session_orphan_key`].
+pub fn parse_session_orphan_key(key: &[u8]) -> Option<FileId> {
+    tables::parse_number_key(key).map(|[_, object, bucket]| FileId { bucket, object })
+}
+
+/// Returns the session's orphans with this object id, at most one for each bucket.
+pub fn session_orphans(rows: &impl Rows, session: u64, object: u64) -> Result<Vec<FileId>> {
+    let prefix = tables::number_key(&[session, object]);
+    let found = rows.scan(tables::SESSION_ORPHAN, &prefix, None, usize::MAX)?;
+    Ok(found
+        .iter()
+        .filter_map(|(key, _)| parse_session_orphan_key(key))
+        .collect())
+}
+
+/// Returns whether the inode is stored in `inodeTable`, apart from its names.
+pub(crate) fn is_shared(slot: &Slot) -> bool {
+    matches!(
+        slot,
+        Slot::Row {
+            table: tables::INODE,
+            ..
+        }
+    )
+}
+
+/// Returns the file with the log index up to which snapshots contain it. For an orphan, that is its unlink.
+pub fn referrer(apply: &Apply<'_>, file: FileId, slot: &Slot) -> Result<Referrer> {
+    let until = match slot {
+        Slot::Orphan(key) => {
+            let orphan: Option<OrphanRow> = apply.get(tables::ORPHAN, key)?;
+            orphan.map_or(apply.index, |orphan| orphan.death)
+        }
+        _ => apply.index,
+    };
+    Ok(Referrer { file, until })
+}
+
+/// The death index of an inode that was never in the tree. It precedes every snapshot.
+pub const NEVER_LINKED: u64 = 1;
+
+/// Queues an unlinked inode for the background purge. Snapshots created after the log index `death` do not contain it.
+pub fn reclaim(apply: &mut Apply<'_>, volume: u64, bucket: u64, mut row: InodeRow, death: u64) {
+    gdpr::drop_secrets(&mut row);
+    let key = tables::id_key(volume, bucket, row.object_id);
+    let table = match namespace::kind(&row) {
+        InodeKind::Directory => tables::DELETED_DIRECTORY,
+        _ => tables::DELETED,
+    };
+    let deleted = DeletedRow {
+        version: ROW_VERSION,
+        volume_id: volume,
+        bucket_id: bucket,
+        inode: Some(row),
+        deleted_ms: apply.time_ms(),
+        death,
+    };
+    apply.put(table, &key, &deleted);
+}
+
+/// Releases the session's hold on an orphan, if any. The last release queues the inode for reclamation.
+pub fn release_orphan(apply: &mut Apply<'_>, session: u64, file: FileId) -> Result<()> {
+    let held = session_orphan_key(session, file);
+    let Some(key) = apply.get_raw(tables::SESSION_ORPHAN, &held)? else {
+        return Ok(());
+    };
+    apply.delete(tables::SESSION_ORPHAN, &held);
+    let Some(mut orphan) = apply.get::<OrphanRow>(tables::ORPHAN, &key)? else {
+        return Ok(());
+    };
+    debug_assert!(
+        apply.is_trial() || orphan.sessions.contains(&session),
+        "orphan {file:?} does not list its session {session}"
+    );
+    orphan.sessions.retain(|s| *s != session);
+    if !orphan.sessions.is_empty() {
+        apply.put(tables::ORPHAN, &key, &orphan);
+        return Ok(());
+    }
+    apply.delete(tables::ORPHAN, &key);
+    if let Some(row) = orphan.inode {
+        reclaim(apply, orphan.volume_id, orphan.bucket_id, row, orphan.death);
+    }
+    Ok(())
+}

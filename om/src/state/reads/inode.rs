@@ -1,0 +1,160 @@
+//! Reads by inode: Lookup, GetAttr, Open, GetExtents.
+
+use ozone_common::checksum::crc32c;
+use ozone_proto::namespace::{
+    Extent, GetAttrRequest, GetAttrResponse, GetExtentsRequest, GetExtentsResponse, InodeRow,
+    LookupRequest, LookupResponse, OpenRequest, OpenResponse, extent::Source,
+};
+
+use super::snapshots;
+use crate::error::{Result, refuse};
+use crate::state::content::file_map;
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{self, Slot, unlink};
+use crate::store::rows::Rows;
+
+/// Maximum number of extents in one reply.
+const MAX_EXTENTS: u32 = 10_000;
+/// Inline bytes after which a reply is truncated.
+const MAX_INLINE_BYTES: usize = 4 << 20;
+
+/// Lookup: a name in a directory.
+pub fn lookup(request: &LookupRequest, rows: &impl Rows) -> Result<LookupResponse> {
+    let dir = namespace::dir_of(request.dir.as_ref())?;
+    if request.name.len() > 255 && !dir.is_object_store() {
+        namespace::check_name(&request.name)?;
+    }
+    let found = namespace::child(rows, dir, &request.name)?;
+    if let (true, Some(Slot::Bucket { volume, bucket })) =
+        (request.follow, found.as_ref().map(|found| &found.slot))
+    {
+        return lookup_followed(volume, bucket, rows);
+    }
+    let Some(found) = found else {
+        // A missing directory gives a different error than a missing name.
+        namespace::directory(rows, dir)?;
+        if request.absent_ok {
+            return Ok(LookupResponse::default());
+        }
+        return Err(refuse::not_found(&request.name));
+    };
+    Ok(LookupResponse {
+        inode: Some(namespace::inode(dir, &request.name, without_map(found.row))),
+        absence_leased: false,
+    })
+}
+
+/// Follows bucket links, and returns the final bucket with its own location.
+fn lookup_followed(volume: &str, bucket: &str, rows: &impl Rows) -> Result<LookupResponse> {
+    let row = namespace::bucket(rows, volume, bucket)?;
+    let dir = namespace::inside_volume(row.volume_id);
+    let inode = row.inode.unwrap_or_default();
+    Ok(LookupResponse {
+        inode: Some(namespace::inode(&dir, row.name.as_bytes(), inode)),
+        absence_leased: false,
+    })
+}
+
+/// Lookup in the directory of snapshots.
+pub fn lookup_snapshot(request: &LookupRequest, rows: &impl Rows) -> Result<LookupResponse> {
+    let dir = namespace::dir_of(request.dir.as_ref())?;
+    let inode = snapshots::child(dir, &request.name, rows)?;
+    if inode.is_none() && !request.absent_ok {
+        return Err(refuse::not_found(&request.name));
+    }
+    Ok(LookupResponse {
+        inode,
+        absence_leased: false,
+    })
+}
+
+/// GetAttr of a snapshot's root, or (without a name) of the directory of snapshots.
+pub fn snapshots_attr(request: &GetAttrRequest, rows: &impl Rows) -> Result<GetAttrResponse> {
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let inode = match location.name.is_empty() {
+        true => namespace::inode(dir, &location.name, snapshots::directory(dir, rows)?),
+        false => snapshots::child(dir, &location.name, rows)?
+            .ok_or_else(|| refuse::stale(location.object_id))?,
+    };
+    Ok(GetAttrResponse { inode: Some(inode) })
+}
+
+/// Strips the extent map from a row. Readers fetch it with GetExtents.
+pub fn without_map(mut row: InodeRow) -> InodeRow {
+    row.extents_in_table |= !row.extents.is_empty();
+    row.extents.clear();
+    row
+}
+
+/// GetAttr: the attributes of an inode.
+pub fn get_attr(request: &GetAttrRequest, rows: &impl Rows) -> Result<GetAttrResponse> {
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let row = without_map(namespace::find(rows, location)?.row);
+    let inode = Some(namespace::inode(dir, &location.name, row));
+    Ok(GetAttrResponse { inode })
+}
+
+/// Open: the current attributes. The leader records the open separately.
+///
+/// An orphan that is kept only for other sessions is stale, because they may release it at any time.
+pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let found = namespace::find(rows, location)?;
+    if matches!(found.slot, Slot::Orphan(_))
+        && request.session != 0
+        && unlink::session_orphans(rows, request.session, location.object_id)?.is_empty()
+    {
+        return Err(refuse::stale(location.object_id));
+    }
+    let inode = Some(namespace::inode(
+        dir,
+        &location.name,
+        without_map(found.row),
+    ));
+    Ok(OpenResponse { inode })
+}
+
+/// GetExtents: a piece of a file's map, with the bytes of inline extents.
+pub fn get_extents(request: &GetExtentsRequest, rows: &impl Rows) -> Result<GetExtentsResponse> {
+    let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    let row = namespace::find(rows, location)?.row;
+    let to = match request.length {
+        0 => u64::MAX,
+        length => request.offset.saturating_add(length),
+    };
+    let limit = match request.limit {
+        0 => MAX_EXTENTS,
+        limit => limit.min(MAX_EXTENTS),
+    };
+    let file = FileId::of(dir, &row);
+    let (mut extents, mut more) =
+        file_map::read(rows, file, &row, request.offset, to, limit as usize)?;
+    if let Some(count) = fill_inline(&mut extents, file, rows)? {
+        extents.truncate(count);
+        more = true;
+    }
+    Ok(GetExtentsResponse {
+        inode: Some(namespace::inode(dir, &location.name, without_map(row))),
+        extents,
+        more,
+        locations: Vec::new(),
+    })
+}
+
+/// Loads the data of inline extents. Returns `Some(n)` if only the first `n` extents fit into a reply.
+fn fill_inline(extents: &mut [Extent], file: FileId, rows: &impl Rows) -> Result<Option<usize>> {
+    let mut bytes = 0;
+    for (n, extent) in extents.iter_mut().enumerate() {
+        let length = extent.length as usize;
+        let Some(Source::Inline(inline)) = &mut extent.source else {
+            continue;
+        };
+        if n > 0 && bytes + length > MAX_INLINE_BYTES {
+            return Ok(Some(n));
+        }
+        inline.data = file_map::inline_bytes(rows, file, inline, length)?;
+        inline.crc32c = Some(crc32c(&inline.data));
+        bytes += length;
+    }
+    Ok(None)
+}

@@ -1,0 +1,289 @@
+//! Reads of the object interface: GetKeyInfo, ReadKey and ListKeys.
+//!
+//! A filesystem-optimized bucket is listed depth first from the start key, so keys are ordered component by component.
+//! An object-store bucket is listed in byte order.
+
+use ozone_proto::namespace::GetExtentsRequest;
+use ozone_proto::namespace::{BucketRow, DirRef, Inode};
+use ozone_proto::om::{
+    KeyArgs, KeyInfo, ListKeysRequest, ListKeysResponse, ReadKeyRequest, ReadKeyResponse,
+};
+
+use super::{PAGE_BYTES, listing, reply_size};
+use crate::error::Result;
+use crate::state::content::file_map;
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{self, bucket_layout, flat, key_path};
+use crate::state::reads::key_info::{self, Names};
+use crate::store::rows::{Rows, decode};
+use crate::tables;
+
+/// Maximum number of keys in one reply.
+const MAX_PAGE: usize = 1000;
+/// Maximum number of extents in the reply to ReadKey.
+const READ_EXTENTS: u32 = 2048;
+/// Directory entries per scan.
+const SCAN: usize = 256;
+/// Number of directory levels that keep their prefetched entries during a descent. Deeper levels read them again.
+const PREFETCH_LEVELS: usize = 32;
+
+/// GetKeyInfo and LookupKey. As in Apache Ozone, a trailing slash is optional for a directory and never matches a file.
+pub fn info(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
+    let root = root_of(&args.volume_name, &args.bucket_name, rows)?;
+    let (dir, name, found) = key_path::resolve(rows, &root, &args.key_name)?
+        .filter(|(.., found)| {
+            namespace::is_dir(&found.row)
+                || !bucket_layout::of(&root).is_directory_name(&args.key_name)
+        })
+        .ok_or_else(|| key_path::not_found(&args.key_name))?;
+    let mut row = found.row;
+    let inode_ref = namespace::inode(&dir, name, super::inode::without_map(row.clone()));
+    let names = Names {
+        volume: &args.volume_name,
+        bucket: &args.bucket_name,
+        key: &args.key_name,
+    };
+    if row.extents_in_table {
+        let file = FileId::of(&dir, &row);
+        row.extents = file_map::read(rows, file, &row, 0, u64::MAX, MAX_PAGE)?.0;
+    }
+    Ok(key_info::of(names, row, Some(inode_ref)))
+}
+
+/// Returns the bucket's root, tagged with the snapshot that `rows` belongs to.
+fn root_of(volume: &str, bucket: &str, rows: &impl Rows) -> Result<DirRef> {
+    Ok(DirRef {
+        snapshot: rows.snapshot(),
+        ..namespace::root_of(rows, volume, bucket)?
+    })
+}
+
+/// The root of the bucket as a key.
+pub fn root(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
+    let dir = root_of(&args.volume_name, &args.bucket_name, rows)?;
+    let row = namespace::directory(rows, &dir)?.row;
+    let names = Names {
+        volume: &args.volume_name,
+        bucket: &args.bucket_name,
+        key: &args.key_name,
+    };
+    let inode_ref = namespace::inode(&dir, b"", row.clone());
+    Ok(key_info::of(names, row, Some(inode_ref)))
+}
+
+/// ReadKey: the key, and as much of its extent map as fits into one reply.
+pub fn read(request: &ReadKeyRequest, rows: &impl Rows) -> Result<ReadKeyResponse> {
+    let mut key = info(&request.key_args, rows)?;
+    key.key_location_list.clear();
+    let inode_ref = key.inode.as_ref().and_then(|inode| inode.r#ref.clone());
+    let map = match key.is_file() {
+        true => Some(super::inode::get_extents(
+            &GetExtentsRequest {
+                r#ref: inode_ref,
+                limit: READ_EXTENTS,
+                ..Default::default()
+            },
+            rows,
+        )?),
+        false => None,
+    };
+    Ok(ReadKeyResponse {
+        key_info: Some(key),
+        map,
+    })
+}
+
+/// ListKeys: directories (with a trailing `/`) and files, in the order of the walk. The keys of a link name its source.
+pub fn list(request: &ListKeysRequest, rows: &impl Rows) -> Result<ListKeysResponse> {
+    let bucket = namespace::bucket(rows, &request.volume_name, &request.bucket_name)?;
+    let root = root_of(&bucket.volume, &bucket.name, rows)?;
+    let limit = match usize::try_from(request.count()).unwrap_or(0) {
+        0 => MAX_PAGE,
+        count => count.min(MAX_PAGE),
+    };
+    let mut walk = PageBuilder {
+        rows,
+        bucket: &bucket,
+        start: request.start_key().as_bytes(),
+        prefix: request.prefix().as_bytes(),
+        limit,
+        found: Vec::new(),
+        bytes: 0,
+        truncated: false,
+    };
+    bucket_layout::of(&root).list_keys(&root, &mut walk)?;
+    Ok(ListKeysResponse {
+        key_info: walk.found,
+        is_truncated: Some(walk.truncated),
+    })
+}
+
+/// Builds one page of ListKeys.
+pub struct PageBuilder<'a> {
+    rows: &'a dyn Rows,
+    bucket: &'a BucketRow,
+    start: &'a [u8],
+    prefix: &'a [u8],
+    limit: usize,
+    found: Vec<KeyInfo>,
+    /// Approximate encoded size of `found`.
+    bytes: usize,
+    truncated: bool,
+}
+
+/// A directory that is being walked.
+struct Level {
+    dir: DirRef,
+    /// Length of the directory's key, including the trailing `/`; 0 for the root.
+    length: usize,
+    /// The last name that was returned.
+    after: Vec<u8>,
+    page: std::vec::IntoIter<Inode>,
+}
+
+impl Level {
+    fn new(dir: DirRef, length: usize, after: Vec<u8>) -> Self {
+        Self {
+            dir,
+            length,
+            after,
+            page: Vec::new().into_iter(),
+        }
+    }
+
+    fn next(&mut self, rows: &impl Rows) -> Result<Option<Inode>> {
+        if self.page.len() == 0 {
+            self.page = listing::children(rows, &self.dir, &self.after, SCAN)?.into_iter();
+        }
+        let next = self.page.next();
+        if let Some(inode) = &next {
+            self.after = name_of(inode).to_vec();
+        }
+        Ok(next)
+    }
+}
+
+impl PageBuilder<'_> {
+    /// Lists an object-store bucket.
+    pub fn keys(&mut self, root: &DirRef) -> Result<()> {
+        let bucket = flat::prefix(self.rows, root)?;
+        let prefix = [bucket.as_slice(), self.prefix].concat();
+        let after = [bucket.as_slice(), self.start].concat();
+        let page = self
+            .rows
+            .scan(tables::KEY, &prefix, Some(&after), self.limit + 1)?;
+        for (key, value) in page {
+            let name = &key[bucket.len()..];
+            let row = decode(tables::KEY, &value)?;
+            let inode = namespace::inode(root, name, super::inode::without_map(row));
+            self.offer(name, inode);
+            if self.truncated {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists a filesystem bucket. Uses an explicit stack, so a deep tree cannot overflow the call stack.
+    pub fn tree(&mut self, root: &DirRef) -> Result<()> {
+        let mut path = Vec::new();
+        let mut levels = vec![Level::new(*root, 0, self.skip_to(&path))];
+        while let Some(level) = levels.last_mut() {
+            path.truncate(level.length);
+            let Some(inode) = level.next(&self.rows)? else {
+                levels.pop();
+                continue;
+            };
+            let below = self.entry(&mut path, inode);
+            if self.truncated {
+                return Ok(());
+            }
+            if let Some(parent_id) = below {
+                let dir = DirRef {
+                    parent_id,
+                    ..level.dir
+                };
+                if levels.len() > PREFETCH_LEVELS
+                    && let Some(level) = levels.last_mut()
+                {
+                    level.page = Vec::new().into_iter();
+                }
+                levels.push(Level::new(dir, path.len(), self.skip_to(&path)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a name after which the scan of the directory `path` can start. The bound is conservative.
+    fn skip_to(&self, path: &[u8]) -> Vec<u8> {
+        let Some(rest) = self.start.strip_prefix(path) else {
+            return Vec::new();
+        };
+        let name = rest.split(|b| *b == b'/').next().unwrap_or_default();
+        // That entry may be a directory with unlisted children, so start just before it.
+        match name.split_last() {
+            Some((last, head)) if *last > 0 => [head, &[last - 1], &[0xff; 8]].concat(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Adds the entry's name to the path, and lists it. Returns the directory that is to be walked next.
+    fn entry(&mut self, path: &mut Vec<u8>, inode: Inode) -> Option<u64> {
+        path.extend_from_slice(name_of(&inode));
+        let row = inode.row.as_ref();
+        let directory = row.filter(|row| namespace::is_dir(row));
+        let directory = directory.map(|row| row.object_id);
+        if directory.is_some() {
+            path.push(b'/');
+        }
+        let leads_to_prefix = self.prefix.starts_with(path);
+        let inside = path.starts_with(self.prefix);
+        let ahead = self.is_after_start(path);
+        if inside && ahead {
+            self.offer(path, inode);
+        }
+        let wanted = (inside || leads_to_prefix) && (ahead || self.start.starts_with(path));
+        directory.filter(|_| wanted)
+    }
+
+    /// Compares component by component, which is the order of the walk. `a/` sorts directly after `a`.
+    fn is_after_start(&self, path: &[u8]) -> bool {
+        let order = components(path).cmp(components(self.start));
+        order.then(path.len().cmp(&self.start.len())).is_gt() || self.start.is_empty()
+    }
+
+    /// Adds a key, or marks the page as truncated if it is full.
+    fn offer(&mut self, path: &[u8], inode: Inode) {
+        // The reply contains the attributes twice: in the key and in its inode.
+        let reply_size = 2 * (path.len() + inode.row.as_ref().map_or(0, reply_size));
+        let full = self.found.len() == self.limit || self.bytes + reply_size > PAGE_BYTES;
+        if full && !self.found.is_empty() {
+            self.truncated = true;
+            return;
+        }
+        self.bytes += reply_size;
+        self.push(path, inode);
+    }
+
+    fn push(&mut self, path: &[u8], inode: Inode) {
+        let names = Names {
+            volume: &self.bucket.volume,
+            bucket: &self.bucket.name,
+            key: &String::from_utf8_lossy(path),
+        };
+        let row = inode.row.clone().unwrap_or_default();
+        self.found.push(key_info::of(names, row, Some(inode)));
+    }
+}
+
+fn name_of(inode: &Inode) -> &[u8] {
+    inode
+        .r#ref
+        .as_ref()
+        .map(|r| r.name.as_ref())
+        .unwrap_or_default()
+}
+
+fn components(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    key.strip_suffix(b"/").unwrap_or(key).split(|b| *b == b'/')
+}

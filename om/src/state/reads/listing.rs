@@ -1,0 +1,218 @@
+//! Listings of directories, volumes and buckets. All are paged, so memory use is bounded.
+
+use ozone_proto::namespace::{
+    BucketRow, DirRef, Inode, ReadDirRequest, ReadDirResponse, VolumeRow,
+};
+use ozone_proto::om::{
+    InfoBucketRequest, InfoBucketResponse, InfoVolumeRequest, InfoVolumeResponse,
+    ListBucketsRequest, ListBucketsResponse, ListVolumeRequest, ListVolumeResponse,
+    list_volume_request::Scope,
+};
+
+use super::inode::without_map;
+use super::{PAGE_BYTES, reply_size, snapshots};
+use crate::error::{OmError, Result, refuse};
+use crate::state::namespace::{self, Level, StoredInode, bucket_layout};
+use crate::state::reads::key_info;
+use crate::store::rows::{Rows, decode};
+use crate::tables;
+
+/// Maximum number of entries in one reply.
+const MAX_PAGE: usize = 1000;
+/// Entries read at a time.
+const SCAN: usize = 256;
+
+fn page_size(requested: usize) -> usize {
+    if requested == 0 {
+        MAX_PAGE
+    } else {
+        requested.min(MAX_PAGE)
+    }
+}
+
+/// ReadDir: the entries after a name, in byte order.
+pub fn read_dir(request: &ReadDirRequest, rows: &impl Rows) -> Result<ReadDirResponse> {
+    let dir = namespace::dir_of(request.dir.as_ref())?;
+    namespace::directory(rows, dir)?;
+    let limit = page_size(request.limit as usize);
+    let mut page = ReadDirResponse::default();
+    let (mut after, mut bytes) = (request.after.to_vec(), 0);
+    loop {
+        let wanted = SCAN.min(limit + 1 - page.entries.len());
+        let found = match namespace::level(dir) {
+            Level::Root => volumes(rows, dir, &after, wanted)?,
+            Level::Volume(id) => buckets(rows, dir, id, &after, wanted)?,
+            Level::Bucket { .. } => children(rows, dir, &after, wanted)?,
+        };
+        let ended = found.len() < wanted;
+        for entry in found {
+            let reply_size = entry.row.as_ref().map_or(0, reply_size);
+            let full = page.entries.len() == limit || bytes + reply_size > PAGE_BYTES;
+            if full && !page.entries.is_empty() {
+                page.more = true;
+                return Ok(page);
+            }
+            bytes += reply_size;
+            page.entries.push(entry);
+        }
+        let last = page.entries.last().and_then(|entry| entry.r#ref.as_ref());
+        match last.filter(|_| !ended) {
+            Some(last) => after = last.name.to_vec(),
+            None => return Ok(page),
+        }
+    }
+}
+
+/// ReadDir of the directory of snapshots.
+pub fn read_snapshots(request: &ReadDirRequest, rows: &impl Rows) -> Result<ReadDirResponse> {
+    let dir = namespace::dir_of(request.dir.as_ref())?;
+    let limit = page_size(request.limit as usize);
+    let mut entries = snapshots::children(dir, &request.after, limit + 1, rows)?;
+    let more = entries.len() > limit;
+    entries.truncate(limit);
+    Ok(ReadDirResponse {
+        entries,
+        more,
+        leased: false,
+    })
+}
+
+fn volumes(rows: &impl Rows, dir: &DirRef, after: &[u8], limit: usize) -> Result<Vec<Inode>> {
+    let after = [b"/", after].concat();
+    rows.scan(tables::VOLUME, b"/", Some(&after), limit)?
+        .into_iter()
+        .map(|(key, value)| {
+            let row: VolumeRow = decode(tables::VOLUME, &value)?;
+            Ok(namespace::inode(
+                dir,
+                &key[1..],
+                row.inode.unwrap_or_default(),
+            ))
+        })
+        .collect()
+}
+
+fn buckets(
+    rows: &impl Rows,
+    dir: &DirRef,
+    volume: u64,
+    after: &[u8],
+    limit: usize,
+) -> Result<Vec<Inode>> {
+    let volume =
+        namespace::volume_by_id(rows, volume)?.ok_or_else(|| refuse::no_directory(volume))?;
+    let prefix = tables::bucket_key(&volume.name, "");
+    let after = [prefix.as_slice(), after].concat();
+    rows.scan(tables::BUCKET, &prefix, Some(&after), limit)?
+        .into_iter()
+        .map(|(key, value)| {
+            let row: BucketRow = decode(tables::BUCKET, &value)?;
+            Ok(namespace::inode(
+                dir,
+                &key[prefix.len()..],
+                row.inode.unwrap_or_default(),
+            ))
+        })
+        .collect()
+}
+
+/// Returns up to `limit` entries of a directory inside a bucket, without their extent maps.
+pub fn children(rows: &impl Rows, dir: &DirRef, after: &[u8], limit: usize) -> Result<Vec<Inode>> {
+    let found = bucket_layout::of(dir).children(rows, dir, after, limit)?;
+    let inode = |(name, found): (Vec<u8>, StoredInode)| {
+        namespace::inode(dir, &name, without_map(found.row))
+    };
+    Ok(found.into_iter().map(inode).collect())
+}
+
+/// InfoVolume.
+pub fn info_volume(request: &InfoVolumeRequest, rows: &impl Rows) -> Result<InfoVolumeResponse> {
+    let row = namespace::volume(rows, &request.volume_name)?;
+    Ok(InfoVolumeResponse {
+        volume_info: Some(key_info::volume(row)),
+    })
+}
+
+/// ListVolume.
+pub fn list_volumes(request: &ListVolumeRequest, rows: &impl Rows) -> Result<ListVolumeResponse> {
+    let prefix = tables::volume_key(request.prefix());
+    let mut after = request
+        .prev_key
+        .as_deref()
+        .filter(|k| !k.is_empty())
+        .map(tables::volume_key);
+    let owner = match request.scope() {
+        Scope::VolumesByCluster => None,
+        _ => request.user_name.clone().filter(|u| !u.is_empty()),
+    };
+    let limit = page_size(request.max_keys() as usize);
+    let mut volume_info = Vec::new();
+    loop {
+        let page = rows.scan(tables::VOLUME, &prefix, after.as_deref(), MAX_PAGE)?;
+        let Some((last, _)) = page.last() else {
+            return Ok(ListVolumeResponse { volume_info });
+        };
+        after = Some(last.clone());
+        for (_, value) in &page {
+            let row: VolumeRow = decode(tables::VOLUME, value)?;
+            if owner.as_ref().is_some_and(|o| *o != row.owner) {
+                continue;
+            }
+            volume_info.push(key_info::volume(row));
+            if volume_info.len() == limit {
+                return Ok(ListVolumeResponse { volume_info });
+            }
+        }
+    }
+}
+
+/// InfoBucket. A link is reported as a link, with the layout, replication, quotas and usage of its source, if that
+/// exists.
+pub fn info_bucket(request: &InfoBucketRequest, rows: &impl Rows) -> Result<InfoBucketResponse> {
+    let (volume, name) = (&request.volume_name, &request.bucket_name);
+    let mut row = namespace::bucket_entry(rows, volume, name)?;
+    let mut root = Some(namespace::bucket_root(&row));
+    if namespace::is_link(&row) {
+        match namespace::bucket(rows, volume, name) {
+            Ok(source) => {
+                root = Some(namespace::bucket_root(&source));
+                row.layout = source.layout;
+                row.replication = source.replication;
+                row.quota_bytes = source.quota_bytes;
+                row.quota_namespace = source.quota_namespace;
+                row.used_bytes = source.used_bytes;
+                row.used_namespace = source.used_namespace;
+            }
+            // A dangling link.
+            Err(refusal) if refusal.is_refusal() => root = None,
+            Err(fault) => return Err(fault),
+        }
+    }
+    Ok(InfoBucketResponse {
+        bucket_info: Some(key_info::bucket(row)),
+        root,
+    })
+}
+
+/// ListBuckets.
+pub fn list_buckets(request: &ListBucketsRequest, rows: &impl Rows) -> Result<ListBucketsResponse> {
+    let volume = namespace::volume(rows, &request.volume_name)?;
+    let prefix = tables::bucket_key(&volume.name, request.prefix());
+    let after = request
+        .start_key
+        .as_deref()
+        .filter(|k| !k.is_empty())
+        .map(|k| tables::bucket_key(&volume.name, k));
+    let limit = usize::try_from(request.count()).map_err(|_| {
+        OmError::refused(
+            ozone_proto::om::Status::InvalidRequest,
+            "the number of buckets to list is negative",
+        )
+    })?;
+    let bucket_info = rows
+        .scan(tables::BUCKET, &prefix, after.as_deref(), page_size(limit))?
+        .into_iter()
+        .map(|(_, value)| Ok(key_info::bucket(decode(tables::BUCKET, &value)?)))
+        .collect::<Result<_>>()?;
+    Ok(ListBucketsResponse { bucket_info })
+}

@@ -1,0 +1,346 @@
+//! ListObjects: the keys of a bucket in S3's byte order.
+//!
+//! A filesystem-optimized bucket sorts each directory by name, but S3 sorts whole keys. There the directory `a` is
+//! `a/`, which follows `a-b/` and `a.b`. [`Entries`] reorders the directories and merges them with the files, starting
+//! where the page begins. The cost of a page therefore does not depend on the size of the bucket.
+//!
+//! A directory is listed as a key with a trailing slash only if it is empty, or would stay without its keys.
+//!
+//! An object-store bucket already stores its keys in listing order.
+
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
+use ozone_proto::om::{ListObjectsRequest, ListObjectsResponse, ListedObject};
+
+use super::inode::without_map;
+use super::order::{Entries, before};
+use super::{PAGE_BYTES, reply_size};
+use crate::error::Result;
+use crate::state::content::etag;
+use crate::state::namespace::{self, bucket_layout, flat, implied};
+use crate::store::rows::{Rows, decode};
+use crate::tables;
+
+/// Maximum number of entries in one reply.
+const MAX_PAGE: usize = 1000;
+/// Keys per scan if the request has a delimiter.
+const DELIMITER_SCAN: usize = 128;
+/// Approximate size of an entry in bytes, excluding its key.
+const ENTRY_OVERHEAD: usize = 256;
+/// Number of directory levels that keep their prefetched entries during a descent. Deeper levels read them again.
+const PREFETCH_LEVELS: usize = 32;
+
+/// Returns one page.
+pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObjectsResponse> {
+    let bucket = namespace::bucket(rows, &request.volume_name, &request.bucket_name)?;
+    let limit = match request.limit() as usize {
+        0 => MAX_PAGE,
+        limit => limit.min(MAX_PAGE),
+    };
+    let prefix = request.prefix().as_bytes();
+    let mut walk = PageBuilder {
+        rows,
+        prefix,
+        delimiter: request.delimiter().as_bytes(),
+        from: successor(request.after()).max(prefix.to_vec()),
+        limit,
+        inodes: request.inodes(),
+        page: ListObjectsResponse::default(),
+        count: 0,
+        bytes: 0,
+    };
+    if walk.common_prefix(request.after()).as_deref() == Some(request.after()) {
+        // The previous page ended with this common prefix, so skip all its keys.
+        walk.from = prefix_end(request.after());
+    }
+    let root = DirRef {
+        snapshot: rows.snapshot(),
+        ..namespace::bucket_root(&bucket)
+    };
+    bucket_layout::of(&root).list_objects(&root, &mut walk)?;
+    Ok(walk.page)
+}
+
+/// The least key greater than `key`.
+fn successor(key: &[u8]) -> Vec<u8> {
+    match key.is_empty() {
+        true => Vec::new(),
+        false => [key, &[0]].concat(),
+    }
+}
+
+/// The least key greater than everything that begins with `prefix`; empty when there is none.
+fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < u8::MAX {
+            end.push(last + 1);
+            return end;
+        }
+    }
+    end
+}
+
+/// Builds one page of ListObjects.
+pub struct PageBuilder<'a> {
+    rows: &'a dyn Rows,
+    prefix: &'a [u8],
+    delimiter: &'a [u8],
+    /// The smallest key that may still be listed.
+    from: Vec<u8>,
+    limit: usize,
+    /// Whether the reply includes inodes.
+    inodes: bool,
+    page: ListObjectsResponse,
+    count: usize,
+    /// Approximate encoded size of the page.
+    bytes: usize,
+}
+
+/// Whether the walk continues.
+#[derive(PartialEq)]
+enum Flow {
+    Continue,
+    /// The page is full, or no later key can match.
+    Stop,
+}
+
+/// The result of visiting a directory entry.
+enum Entry {
+    /// The entry was listed or skipped.
+    Done,
+    /// See [`Flow::Stop`].
+    Stop,
+    /// Descend into this directory. `if_empty` holds its row if it must be listed should it prove empty.
+    Open { if_empty: Option<Box<InodeRow>> },
+}
+
+impl From<Flow> for Entry {
+    fn from(walked: Flow) -> Self {
+        match walked {
+            Flow::Continue => Self::Done,
+            Flow::Stop => Self::Stop,
+        }
+    }
+}
+
+/// A directory that is being walked.
+struct Level<'r, R: Rows> {
+    dir: DirRef,
+    /// Length of the directory's key, including the trailing `/`; 0 for the root.
+    length: usize,
+    if_empty: Option<Box<InodeRow>>,
+    /// The relative key at which `entries` starts.
+    from: Vec<u8>,
+    entries: Option<Entries<'r, R>>,
+}
+
+impl<'r, R: Rows> Level<'r, R> {
+    fn next(&mut self, rows: &'r R, size: usize) -> Result<Option<(Vec<u8>, InodeRow)>> {
+        if self.entries.is_none() {
+            self.entries = Some(Entries::from(rows, &self.dir, &self.from, size)?);
+        }
+        match &mut self.entries {
+            Some(entries) => entries.take(),
+            None => Ok(None),
+        }
+    }
+
+    /// Drops the prefetched entries. The walk reads them again when it returns to this level.
+    fn resume_after(&mut self, name: &[u8]) {
+        self.from = prefix_end(name);
+        self.entries = None;
+    }
+}
+
+impl PageBuilder<'_> {
+    /// Lists an object-store bucket.
+    pub fn keys(&mut self, root: &DirRef) -> Result<()> {
+        let bucket = flat::prefix(self.rows, root)?;
+        let prefix = [bucket.as_slice(), self.prefix].concat();
+        // With a delimiter, most scanned keys may share a common prefix that is already listed.
+        let size = match self.delimiter.is_empty() {
+            true => self.limit + 1,
+            false => DELIMITER_SCAN.min(self.limit + 1),
+        };
+        loop {
+            let begin = before(&self.from).map(|name| [bucket.as_slice(), &name].concat());
+            let page = self
+                .rows
+                .scan(tables::KEY, &prefix, begin.as_deref(), size)?;
+            for (key, value) in &page {
+                let name = &key[bucket.len()..];
+                if name < self.from.as_slice() {
+                    continue;
+                }
+                let row: InodeRow = decode(tables::KEY, value)?;
+                if self.offer(name, &row)? == Flow::Stop {
+                    return Ok(());
+                }
+                self.attach_inode(root, name, row);
+                self.from = self.from.clone().max(successor(name));
+            }
+            if page.len() < size {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Attaches the inode, if requested and if the key was just listed as an object.
+    fn attach_inode(&mut self, root: &DirRef, name: &[u8], row: InodeRow) {
+        let last = self.page.objects.last_mut().filter(|_| self.inodes);
+        if let Some(last) = last.filter(|last| last.key().as_bytes() == name) {
+            last.inode = Some(namespace::inode(root, name, without_map(row)));
+        }
+    }
+
+    /// Lists a filesystem bucket. Uses an explicit stack, so a deep tree cannot overflow the call stack.
+    pub fn tree(&mut self, root: &DirRef) -> Result<()> {
+        let rows = self.rows;
+        let mut path = Vec::new();
+        let mut levels = vec![self.level(*root, &path, None)];
+        while let Some(level) = levels.last_mut() {
+            path.truncate(level.length);
+            let Some((name, row)) = level.next(&rows, self.limit + 1)? else {
+                let if_empty = levels.pop().and_then(|ended| ended.if_empty);
+                if let Some(row) = if_empty
+                    && self.offer(&path, &row)? == Flow::Stop
+                {
+                    return Ok(());
+                }
+                continue;
+            };
+            level.if_empty = None;
+            path.extend_from_slice(&name);
+            let below = DirRef {
+                parent_id: row.object_id,
+                ..level.dir
+            };
+            match self.entry(&path, row)? {
+                Entry::Stop => return Ok(()),
+                Entry::Done => {}
+                Entry::Open { if_empty } => {
+                    if levels.len() > PREFETCH_LEVELS
+                        && let Some(level) = levels.last_mut()
+                    {
+                        level.resume_after(&name);
+                    }
+                    levels.push(self.level(below, &path, if_empty));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn level<'r>(
+        &self,
+        dir: DirRef,
+        path: &[u8],
+        if_empty: Option<Box<InodeRow>>,
+    ) -> Level<'r, &'r dyn Rows> {
+        let from = self.from.strip_prefix(path).unwrap_or(&[]).to_vec();
+        Level {
+            dir,
+            length: path.len(),
+            // A scan that starts inside the directory cannot prove that it is empty.
+            if_empty: if_empty.filter(|_| from.is_empty()),
+            from,
+            entries: None,
+        }
+    }
+
+    /// Visits an entry. `path` is its whole key, with a trailing slash for a directory.
+    fn entry(&mut self, path: &[u8], row: InodeRow) -> Result<Entry> {
+        let directory = path.ends_with(b"/");
+        let end = prefix_end(path);
+        if directory && !end.is_empty() && end <= self.from {
+            return Ok(Entry::Done);
+        }
+        let inside = path.starts_with(self.prefix);
+        let leads_inside = directory && self.prefix.starts_with(path);
+        if !inside && !leads_inside {
+            // Keys are sorted, so once the walk has passed the prefix, no further key matches.
+            return Ok(match path > self.prefix {
+                true => Entry::Stop,
+                false => Entry::Done,
+            });
+        }
+        if !directory {
+            return self.offer(path, &row).map(Entry::from);
+        }
+        if inside && let Some(group) = self.common_prefix(path) {
+            return self.offer_prefix(group).map(Entry::from);
+        }
+        let explicit = !implied::is_transient(&row) && inside;
+        if explicit && self.offer(path, &row)? == Flow::Stop {
+            return Ok(Entry::Stop);
+        }
+        let if_empty = Some(Box::new(row)).filter(|_| inside && !explicit);
+        Ok(Entry::Open { if_empty })
+    }
+
+    /// Returns the common prefix under which the delimiter groups the key.
+    fn common_prefix(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let rest = key.strip_prefix(self.prefix)?;
+        if self.delimiter.is_empty() {
+            return None;
+        }
+        let length = self.delimiter.len();
+        let at = rest.windows(length).position(|w| w == self.delimiter)?;
+        Some(key[..self.prefix.len() + at + length].to_vec())
+    }
+
+    fn offer(&mut self, key: &[u8], row: &InodeRow) -> Result<Flow> {
+        let on = Ok(Flow::Continue);
+        let listed = matches!(namespace::kind(row), InodeKind::File | InodeKind::Directory);
+        // S3 cannot represent names that are not UTF-8.
+        let Some(text) = std::str::from_utf8(key).ok().filter(|_| listed) else {
+            return on;
+        };
+        if key < self.from.as_slice() {
+            return on;
+        }
+        if let Some(group) = self.common_prefix(key) {
+            return self.offer_prefix(group);
+        }
+        let inode = if self.inodes { reply_size(row) } else { 0 };
+        if !self.reserve(key, key.len() + inode) {
+            return Ok(Flow::Stop);
+        }
+        self.page.objects.push(ListedObject {
+            key: Some(text.to_owned()),
+            size: Some(row.size),
+            modification_time: Some(row.mtime_ns / 1_000_000),
+            etag: (!namespace::is_dir(row)).then(|| etag::of(row)),
+            owner: Some(row.owner.clone()),
+            inode: None,
+        });
+        on
+    }
+
+    fn offer_prefix(&mut self, group: Vec<u8>) -> Result<Flow> {
+        let Ok(text) = String::from_utf8(group.clone()) else {
+            return Ok(Flow::Continue);
+        };
+        if !self.reserve(&group, group.len()) {
+            return Ok(Flow::Stop);
+        }
+        self.page.common_prefixes.push(text);
+        self.from = prefix_end(&group);
+        Ok(match self.from.is_empty() {
+            true => Flow::Stop,
+            false => Flow::Continue,
+        })
+    }
+
+    /// Reserves space for one more entry, and makes it the continuation marker. Returns false if the page is full.
+    fn reserve(&mut self, entry: &[u8], reply_size: usize) -> bool {
+        self.bytes += reply_size + ENTRY_OVERHEAD;
+        if self.count == self.limit || (self.count > 0 && self.bytes > PAGE_BYTES) {
+            self.page.more = Some(true);
+            return false;
+        }
+        self.count += 1;
+        self.page.last = Some(entry.to_vec().into());
+        true
+    }
+}

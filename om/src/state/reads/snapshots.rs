@@ -1,0 +1,132 @@
+//! Snapshot metadata: GetSnapshotInfo, ListSnapshot, and the `.snapshot` directory of a bucket.
+
+use ozone_proto::namespace::{DirRef, Inode, InodeKind, InodeRow, SnapshotRow};
+use ozone_proto::om::{
+    ListSnapshotRequest, ListSnapshotResponse, SnapshotInfo, SnapshotInfoRequest,
+    SnapshotInfoResponse,
+};
+
+use crate::error::{Result, refuse};
+use crate::ops::snapshot::reclaim::SnapshotSpan;
+use crate::state::content::block_refs;
+use crate::state::namespace::{self, Level, ROW_VERSION};
+use crate::state::snapshots;
+use crate::store::rows::{Rows, decode};
+use crate::tables;
+
+/// Maximum number of snapshots in one reply.
+const MAX_PAGE: usize = 1000;
+/// Maximum number of references that count towards a snapshot's exclusive size.
+const MAX_COUNTED_REFS: usize = 100_000;
+
+/// GetSnapshotInfo.
+pub fn info(request: &SnapshotInfoRequest, rows: &impl Rows) -> Result<SnapshotInfoResponse> {
+    let row = snapshots::find(
+        rows,
+        request.volume_name(),
+        request.bucket_name(),
+        request.snapshot_name(),
+    )?;
+    Ok(SnapshotInfoResponse {
+        snapshot_info: Some(with_sizes(&row, rows)?),
+    })
+}
+
+/// Computes the snapshot's exclusive size on demand.
+fn with_sizes(row: &SnapshotRow, rows: &impl Rows) -> Result<SnapshotInfo> {
+    let mut info = snapshots::info(row);
+    let span = SnapshotSpan::around(rows, row.bucket_id, row.index)?;
+    let references = block_refs::exclusive_references(rows, &span, MAX_COUNTED_REFS)?;
+    let bytes = references.iter().map(|(_, reference)| reference.bytes);
+    let exclusive = bytes.fold(0, u64::saturating_add);
+    info.exclusive_size = Some(exclusive);
+    info.exclusive_replicated_size = Some(exclusive);
+    Ok(info)
+}
+
+/// ListSnapshot: the snapshots of a bucket, sorted by name.
+pub fn list(request: &ListSnapshotRequest, rows: &impl Rows) -> Result<ListSnapshotResponse> {
+    let (volume, bucket) = (request.volume_name(), request.bucket_name());
+    let real = namespace::bucket(rows, volume, bucket)?;
+    let (volume, bucket) = (real.volume.as_str(), real.name.as_str());
+    let limit = match request.max_list_result() as usize {
+        0 => MAX_PAGE,
+        requested => requested.min(MAX_PAGE),
+    };
+    let prefix = snapshots::info_key(volume, bucket, request.prefix());
+    let after = Some(request.prev_snapshot()).filter(|name| !name.is_empty());
+    let after = after.map(|name| snapshots::info_key(volume, bucket, name));
+    let mut page = rows.scan(tables::SNAPSHOT_INFO, &prefix, after.as_deref(), limit + 1)?;
+    let more = page.len() > limit;
+    page.truncate(limit);
+    let snapshot_info = page
+        .iter()
+        .map(|(_, value)| with_sizes(&decode(tables::SNAPSHOT_INFO, value)?, rows))
+        .collect::<Result<Vec<_>>>()?;
+    let last_snapshot = match more {
+        true => snapshot_info.last().and_then(|last| last.name.clone()),
+        false => None,
+    };
+    Ok(ListSnapshotResponse {
+        snapshot_info,
+        last_snapshot,
+    })
+}
+
+/// Returns the volume and bucket name of a `.snapshot` directory.
+fn names_of(dir: &DirRef, rows: &impl Rows) -> Result<(String, String)> {
+    let Level::Bucket { volume, bucket, .. } = namespace::level(dir) else {
+        return Err(refuse::invalid("only buckets have snapshots"));
+    };
+    let row = namespace::bucket_by_id(rows, volume, bucket)?
+        .ok_or_else(|| refuse::no_directory(bucket))?;
+    Ok((row.volume, row.name))
+}
+
+/// Looks up a name in `.snapshot`.
+pub fn child(dir: &DirRef, name: &[u8], rows: &impl Rows) -> Result<Option<Inode>> {
+    let (volume, bucket) = names_of(dir, rows)?;
+    let Ok(name) = std::str::from_utf8(name) else {
+        return Ok(None);
+    };
+    let key = snapshots::info_key(&volume, &bucket, name);
+    let row = rows.get(tables::SNAPSHOT_INFO, &key)?;
+    Ok(row.map(|row| root(dir, row)))
+}
+
+/// Returns up to `limit` entries of `.snapshot` after the name `after`, sorted by name.
+pub fn children(dir: &DirRef, after: &[u8], limit: usize, rows: &impl Rows) -> Result<Vec<Inode>> {
+    let (volume, bucket) = names_of(dir, rows)?;
+    let prefix = snapshots::info_key(&volume, &bucket, "");
+    let after = [prefix.as_slice(), after].concat();
+    let page = rows.scan(tables::SNAPSHOT_INFO, &prefix, Some(&after), limit)?;
+    page.iter()
+        .map(|(_, value)| Ok(root(dir, decode(tables::SNAPSHOT_INFO, value)?)))
+        .collect()
+}
+
+/// Returns the inode of `.snapshot` itself. It has the bucket's read and search permissions.
+pub fn directory(dir: &DirRef, rows: &impl Rows) -> Result<InodeRow> {
+    let Level::Bucket { volume, bucket, .. } = namespace::level(dir) else {
+        return Err(refuse::invalid("only buckets have snapshots"));
+    };
+    let bucket = namespace::bucket_by_id(rows, volume, bucket)?
+        .ok_or_else(|| refuse::no_directory(bucket))?;
+    let inode = bucket.inode.unwrap_or_default();
+    Ok(InodeRow {
+        version: ROW_VERSION,
+        kind: InodeKind::Directory.into(),
+        mode: inode.mode & 0o555,
+        nlink: 2,
+        ..inode
+    })
+}
+
+/// Returns the root of a snapshot: the bucket's inode at the time of the snapshot.
+fn root(dir: &DirRef, snapshot: SnapshotRow) -> Inode {
+    let row = snapshot.inode.unwrap_or_default();
+    Inode {
+        snapshot: snapshot.index,
+        ..namespace::inode(dir, snapshot.name.as_bytes(), row)
+    }
+}

@@ -1,0 +1,129 @@
+//! Keeps all names of a file below the same space quotas, because its content counts for only one (docs/adr/0022).
+
+use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, InodeRow, LocationRow, QuotaMode};
+use ozone_proto::om::Status;
+
+use super::limits::invalid;
+use crate::error::{OmError, Result};
+use crate::state::apply::Apply;
+use crate::state::limits::MAX_DEPTH;
+use crate::state::namespace::{self, StoredInode, links};
+use crate::store::storage_dirs::ACCESS_LAYOUT;
+
+/// Refuses with `CROSS_DEVICE` a new name in `to` that would lie below other quotas than the name `source` of `file`.
+pub(crate) fn check_link(
+    apply: &Apply<'_>,
+    source: &InodeRef,
+    file: &StoredInode,
+    to: &DirRef,
+) -> Result<()> {
+    if bucket_with_boundaries(apply, to)?.is_none() {
+        return Ok(());
+    }
+    match links::current_name(apply, source, file)? {
+        Some((parent_id, _)) => check_same_quota(apply, &DirRef { parent_id, ..*to }, to),
+        None => Ok(()),
+    }
+}
+
+/// Refuses with `CROSS_DEVICE` a move that takes only some names of a file to other quotas.
+pub(crate) fn check_move(
+    apply: &Apply<'_>,
+    moved: &InodeRow,
+    from: &DirRef,
+    to: &DirRef,
+) -> Result<()> {
+    let is_directory = namespace::is_dir(moved);
+    if from == to || !(is_directory || moved.nlink > 1) {
+        return Ok(());
+    }
+    let Some(bucket) = bucket_with_boundaries(apply, to)? else {
+        return Ok(());
+    };
+    if is_directory
+        && has_balances(&bucket)
+        && super::below(apply, from, moved.object_id)?.link_balance == 0
+    {
+        return Ok(());
+    }
+    check_same_quota(apply, from, to)
+}
+
+/// Refuses the first limit of `space` for a directory whose files have names outside of it.
+pub(crate) fn check_new_quota(
+    layout: u32,
+    bucket: &BucketRow,
+    directory: &LocationRow,
+    space: Option<i64>,
+) -> Result<()> {
+    if layout < ACCESS_LAYOUT || space.is_none_or(|limit| limit <= 0) || is_boundary(directory) {
+        return Ok(());
+    }
+    let name = String::from_utf8_lossy(&directory.name);
+    if !has_balances(bucket) {
+        return Err(invalid(format!(
+            "Cannot set a space quota on directory {name} while bucket {} is recounted: \
+             set it again when `ozone repair om quota status` shows the end.",
+            bucket.name
+        )));
+    }
+    if directory.usage.is_some_and(|usage| usage.link_balance != 0) {
+        return Err(invalid(format!(
+            "Cannot set a space quota on directory {name}, whose files have hard links outside of it: \
+             replace those by copies (see `find -type f -links +1`), or set it on a common parent."
+        )));
+    }
+    Ok(())
+}
+
+fn has_balances(bucket: &BucketRow) -> bool {
+    bucket
+        .accounting
+        .as_ref()
+        .is_some_and(|it| it.links_counted)
+}
+
+fn is_boundary(directory: &LocationRow) -> bool {
+    directory.quota.is_some_and(|quota| quota.space.is_some())
+}
+
+/// Returns the bucket of `dir` if one of its directories may have a quota.
+fn bucket_with_boundaries(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<BucketRow>> {
+    if apply.command.layout < ACCESS_LAYOUT {
+        return Ok(None);
+    }
+    let bucket = namespace::bucket_by_id(apply, dir.volume_id, dir.bucket_id)?;
+    Ok(bucket.filter(|bucket| bucket.quota_mode() == QuotaMode::Directories))
+}
+
+fn check_same_quota(apply: &Apply<'_>, from: &DirRef, to: &DirRef) -> Result<()> {
+    let (old, new) = (nearest_boundary(apply, from)?, nearest_boundary(apply, to)?);
+    if old.0 == new.0 {
+        return Ok(());
+    }
+    let message = format!(
+        "hard links cannot lie under both the space quota of {} and that of {}: copy the files",
+        old.1, new.1
+    );
+    Err(OmError::refused(Status::CrossDevice, message))
+}
+
+/// Returns the id and a description of the nearest directory from `dir` upwards that has a space quota, or of the top.
+fn nearest_boundary(apply: &Apply<'_>, dir: &DirRef) -> Result<(u64, String)> {
+    let mut id = dir.parent_id;
+    for _ in 0..=MAX_DEPTH {
+        apply.command.count_items_read(1);
+        match namespace::directory_location(apply, dir.volume_id, dir.bucket_id, id)? {
+            // The top of a deleted tree differs from every live directory, so no link leads out of that tree.
+            None => return Ok((id, "the bucket".to_owned())),
+            Some(row) if is_boundary(&row) => {
+                return Ok((
+                    id,
+                    format!("directory {}", String::from_utf8_lossy(&row.name)),
+                ));
+            }
+            Some(row) => id = row.parent_id,
+        }
+    }
+    Err(namespace::too_deep())
+}

@@ -1,0 +1,260 @@
+//! Enforces the quotas of volumes, buckets and directories. The messages begin as Apache Ozone's do.
+
+use ozone_proto::namespace::{
+    Amount, BucketRow, DirRef, LocationRow, Quota, QuotaMode, Reservation, Usage, VolumeRow,
+};
+use ozone_proto::om::Status;
+
+use crate::error::{OmError, Result, refuse};
+use crate::state::apply::Apply;
+use crate::state::limits::MAX_DEPTH;
+use crate::state::namespace;
+use crate::store::rows::{Rows, decode};
+use crate::store::storage_dirs::QUOTA_LAYOUT;
+use crate::tables;
+
+/// Maximum number of buckets in a volume with a space quota. Each change of their quotas reads them all.
+const MAX_BUCKETS: usize = 10_000;
+
+pub(crate) fn exceeded(message: impl Into<String>) -> OmError {
+    OmError::refused(Status::QuotaExceeded, message)
+}
+
+pub(crate) fn invalid(message: impl Into<String>) -> OmError {
+    OmError::refused(Status::QuotaError, message)
+}
+
+/// Refuses `growth` if it takes `used` beyond `quota`. `kind` is `bucket` or `directory`.
+fn check(kind: &str, name: &str, quota: Quota, used: Usage, growth: Amount) -> Result<()> {
+    let after = used.amount() + growth;
+    if let Some(limit) = quota
+        .space
+        .filter(|limit| growth.space > 0 && after.space > *limit)
+    {
+        return Err(exceeded(format!(
+            "The DiskSpace quota of {kind}:{name} exceeded quotaInBytes: {limit} Bytes but diskspace consumed: {} Bytes.",
+            after.space
+        )));
+    }
+    match quota
+        .names
+        .filter(|limit| growth.names > 0 && after.names > *limit)
+    {
+        None => Ok(()),
+        Some(limit) => Err(exceeded(format!(
+            "The namespace quota of {}{}:{name} exceeded: quotaInNamespace: {limit} but namespace consumed: {}.",
+            kind[..1].to_uppercase(),
+            &kind[1..],
+            after.names
+        ))),
+    }
+}
+
+fn is_enforced(apply: &Apply<'_>, bucket: &BucketRow) -> bool {
+    bucket.is_counted() && !apply.usage.is_exempt
+}
+
+pub(super) fn check_directory(
+    apply: &Apply<'_>,
+    bucket: &BucketRow,
+    row: &LocationRow,
+    change: Usage,
+) -> Result<()> {
+    match row.quota.filter(|_| is_enforced(apply, bucket)) {
+        None => Ok(()),
+        Some(quota) => {
+            let (name, used) = (
+                String::from_utf8_lossy(&row.name),
+                row.usage.unwrap_or_default(),
+            );
+            check("directory", &name, quota, used, change.amount())
+        }
+    }
+}
+
+/// Pays for an upload or a buffered change from its reservation, and checks the rest against the free quota. Fails with
+/// `QUOTA_RESERVED` if the change would fit after mounts have returned their reservations for buffered changes.
+pub(crate) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Usage) -> Result<()> {
+    let (quota, used) = (bucket.quota(), bucket.usage());
+    if quota == Quota::default() || !is_enforced(apply, bucket) {
+        return Ok(());
+    }
+    let mut unpaid = change.amount() - apply.usage.prepaid;
+    let state = bucket.accounting.get_or_insert_default();
+    let is_own = |it: &&mut Reservation| (it.session, it.upload) == (apply.command.session, 0);
+    let own = state.reservations.iter_mut().find(is_own);
+    if let Some(own) = own.filter(|_| apply.usage.is_buffered) {
+        let reserved = own.amount.unwrap_or_default();
+        own.amount = Some(reserved - unpaid);
+        unpaid = unpaid - reserved;
+    }
+    // A dimension that is paid for cannot fail, even if the quota was lowered since.
+    let quota = Quota {
+        space: quota.space.filter(|_| unpaid.space > 0),
+        names: quota.names.filter(|_| unpaid.names > 0),
+    };
+    check("bucket", &bucket.name, quota, used, change.amount())?;
+    let fits = |bucket: &BucketRow| {
+        quota
+            .free(used.amount() + bucket.reserved())
+            .covers(change.amount())
+    };
+    if !fits(bucket) {
+        drop_ended_reservations(apply, bucket)?;
+        let taken = bucket.usage_with_uploads();
+        check("bucket", &bucket.name, quota, taken, change.amount())?;
+    }
+    match fits(bucket) {
+        true => Ok(()),
+        false => Err(OmError::refused(
+            Status::QuotaReserved,
+            format!(
+                "The quota of bucket:{} is reserved for the writes of other mounts: try again, or raise it.",
+                bucket.name
+            ),
+        )),
+    }
+}
+
+/// Removes the reservations of sessions that have ended.
+pub(crate) fn drop_ended_reservations(rows: &impl Rows, bucket: &mut BucketRow) -> Result<()> {
+    let state = bucket.accounting.get_or_insert_default();
+    for reservation in std::mem::take(&mut state.reservations) {
+        let key = tables::number_key(&[reservation.session]);
+        if rows.get_raw(tables::SESSION, &key)?.is_some() {
+            state.reservations.push(reservation);
+        }
+    }
+    Ok(())
+}
+
+/// Adds `directories` to the bucket's number of directories with a quota, and derives its mode.
+pub(crate) fn update_mode(bucket: &mut BucketRow, directories: i64) {
+    let is_limited = bucket.quota() != Quota::default();
+    let state = bucket.accounting.get_or_insert_default();
+    state.directory_quotas = state.directory_quotas.saturating_add_signed(directories);
+    state.set_mode(match (state.directory_quotas, is_limited) {
+        (1.., _) => QuotaMode::Directories,
+        (0, true) => QuotaMode::Bucket,
+        (0, false) => QuotaMode::Unlimited,
+    });
+}
+
+/// Removes the row of the directory `id` in the bucket of `dir`, and with it its usage and quota. Returns the usage.
+pub(crate) fn remove_directory(apply: &mut Apply<'_>, dir: &DirRef, id: u64) -> Result<Usage> {
+    let (volume, bucket) = (dir.volume_id, dir.bucket_id);
+    let row = namespace::directory_location(apply, volume, bucket, id)?.unwrap_or_default();
+    apply.delete(tables::DIRECTORY_ID, &tables::id_key(volume, bucket, id));
+    if row.quota.is_some()
+        && let Some(mut bucket) = namespace::bucket_by_id(apply, volume, bucket)?
+    {
+        update_mode(&mut bucket, -1);
+        apply.put_bucket(&bucket);
+    }
+    Ok(row.usage.unwrap_or_default())
+}
+
+/// Returns the quota and the usage of `dir` and of each ancestor that has a quota, up to the bucket.
+pub(crate) fn above(rows: &impl Rows, dir: &DirRef) -> Result<Vec<(Quota, Usage)>> {
+    let Some(bucket) = namespace::bucket_by_id(rows, dir.volume_id, dir.bucket_id)? else {
+        return Ok(Vec::new());
+    };
+    let (mut found, mut id) = (Vec::new(), dir.parent_id);
+    for _ in (0..MAX_DEPTH).take_while(|_| bucket.quota_mode() == QuotaMode::Directories) {
+        let Some(row) = namespace::directory_location(rows, dir.volume_id, dir.bucket_id, id)?
+        else {
+            break;
+        };
+        found.extend(
+            row.quota
+                .map(|quota| (quota, row.usage.unwrap_or_default())),
+        );
+        id = row.parent_id;
+    }
+    found.push((bucket.quota(), bucket.usage()));
+    Ok(found)
+}
+
+/// Returns the buckets of a volume, without links.
+fn buckets(rows: &impl Rows, volume: &str) -> Result<Vec<BucketRow>> {
+    let found = rows.scan(
+        tables::BUCKET,
+        &tables::bucket_key(volume, ""),
+        None,
+        MAX_BUCKETS + 1,
+    )?;
+    if found.len() > MAX_BUCKETS {
+        return Err(refuse::invalid(format!(
+            "a volume with a space quota can have at most {MAX_BUCKETS} buckets: use the quotas of buckets alone"
+        )));
+    }
+    let rows = found.iter().map(|(_, value)| decode(tables::BUCKET, value));
+    let mut buckets: Vec<BucketRow> = rows.collect::<Result<_>>()?;
+    buckets.retain(|bucket| !namespace::is_link(bucket));
+    Ok(buckets)
+}
+
+/// Refuses the state unless the space quotas of the volume's buckets fit into its own. `unlimited` is the message for a
+/// bucket without a space quota.
+pub(crate) fn check_volume_space(
+    apply: &Apply<'_>,
+    volume: &VolumeRow,
+    unlimited: &str,
+) -> Result<()> {
+    let limit = u64::try_from(volume.quota_bytes)
+        .ok()
+        .filter(|limit| *limit > 0);
+    let Some(limit) = limit.filter(|_| apply.command.layout >= QUOTA_LAYOUT) else {
+        return Ok(());
+    };
+    let mut total: u64 = 0;
+    for bucket in buckets(apply, &volume.name)? {
+        total = total.saturating_add(bucket.quota().space.ok_or_else(|| invalid(unlimited))?);
+    }
+    match total <= limit {
+        true => Ok(()),
+        false => Err(exceeded(format!(
+            "Total buckets quota in this volume should not be greater than volume quota : the total space quota is set to:{total}. But the volume space quota is:{limit}"
+        ))),
+    }
+}
+
+/// Refuses one more bucket or link in a volume whose namespace quota is used up.
+pub(crate) fn check_volume_names(apply: &Apply<'_>, volume: &VolumeRow) -> Result<()> {
+    let limit = u64::try_from(volume.quota_namespace).unwrap_or(0);
+    if apply.command.layout < QUOTA_LAYOUT || limit == 0 || volume.used_namespace < limit {
+        return Ok(());
+    }
+    Err(exceeded(format!(
+        "The namespace quota of Volume:{} exceeded: quotaInNamespace: {limit} but namespace consumed: {}.",
+        volume.name,
+        volume.used_namespace + 1
+    )))
+}
+
+/// Returns `quota` with the requested changes: `None` keeps a limit, and -1 clears it. Refuses a limit below `used`.
+/// `kind` names the object in messages.
+pub(crate) fn changed(
+    kind: &str,
+    quota: Quota,
+    used: Usage,
+    [space, names]: [Option<i64>; 2],
+) -> Result<Quota> {
+    let limit = |what: &str, requested: Option<i64>, old: Option<u64>, used: u64| match requested {
+        None => Ok(old),
+        Some(-1) => Ok(None),
+        Some(value @ ..=0) => Err(refuse::invalid(format!(
+            "Invalid value for {what}Quota: {value}"
+        ))),
+        Some(value) if value.unsigned_abs() >= used => Ok(Some(value.unsigned_abs())),
+        Some(_) => Err(invalid(format!(
+            "Cannot update {kind} quota. {}{}Quota requested is less than used {what}Quota. Used: {used}.",
+            what[..1].to_uppercase(),
+            &what[1..]
+        ))),
+    };
+    Ok(Quota {
+        space: limit("space", space, quota.space, used.amount().space)?,
+        names: limit("namespace", names, quota.names, used.amount().names)?,
+    })
+}

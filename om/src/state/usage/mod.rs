@@ -1,0 +1,171 @@
+//! The usage of every directory and bucket, including all that lies below it (docs/quotas.md).
+//!
+//! An operation records its changes by directory. When it has succeeded, [`settle`] adds them to all ancestors and
+//! checks their quotas, so only the net effect counts: replacing a key in a full bucket is allowed.
+
+pub(crate) mod boundaries;
+pub(crate) mod limits;
+pub mod owners;
+pub mod recount;
+
+use std::collections::BTreeMap;
+
+use ozone_proto::namespace::{Amount, BucketRow, DirRef, InodeRow, LocationRow, Usage};
+
+use crate::error::Result;
+use crate::state::apply::Apply;
+use crate::state::limits::MAX_DEPTH;
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{self, Slot, links};
+use crate::store::rows::Rows;
+use crate::store::storage_dirs::QUOTA_LAYOUT;
+use crate::tables;
+
+/// The changes of one operation that are not in the counters yet.
+#[derive(Debug, Default)]
+pub struct PendingUsage {
+    /// By volume, bucket and directory id.
+    changes: BTreeMap<(u64, u64), BTreeMap<u64, Usage>>,
+    /// The operation may exceed quotas, because it removes a name or repairs counters.
+    pub(crate) is_exempt: bool,
+    /// A mount has acknowledged the change already, and has reserved quota for it.
+    pub(crate) is_buffered: bool,
+    /// The reservation of an upload, which this operation has ended.
+    pub(crate) prepaid: Amount,
+}
+
+/// Returns the usage of a name without its content.
+pub fn of_name(is_directory: bool) -> Usage {
+    Usage {
+        names: 1,
+        directories: is_directory.into(),
+        ..Usage::default()
+    }
+}
+
+/// Returns the usage of a part of a multipart upload. It counts for the bucket alone.
+pub fn of_part(row: &InodeRow) -> Usage {
+    Usage {
+        size: 0,
+        ..row.content_usage()
+    }
+}
+
+/// Returns the usage below the directory `id` in the bucket of `dir`.
+pub fn below(rows: &impl Rows, dir: &DirRef, id: u64) -> Result<Usage> {
+    let location = namespace::directory_location(rows, dir.volume_id, dir.bucket_id, id)?;
+    Ok(location.and_then(|row| row.usage).unwrap_or_default())
+}
+
+impl Apply<'_> {
+    /// Adds `change` to the usage of `dir`.
+    pub fn account(&mut self, dir: &DirRef, change: Usage) {
+        if dir.bucket_id != 0 && change != Usage::default() {
+            let bucket = self.usage.changes.entry((dir.volume_id, dir.bucket_id));
+            *bucket.or_default().entry(dir.parent_id).or_default() += change;
+        }
+    }
+
+    /// Accounts for a change of the content in `slot`, from the usage `before` to that of `row`. `dir` may be any
+    /// directory of the bucket.
+    pub fn account_content(
+        &mut self,
+        dir: &DirRef,
+        slot: &Slot,
+        before: Usage,
+        row: &InodeRow,
+    ) -> Result<()> {
+        let change = row.content_usage() - before;
+        let parent_id = match slot {
+            _ if change == Usage::default() => None,
+            Slot::Row {
+                table: tables::INODE,
+                ..
+            } => links::first(self, FileId::of(dir, row))?.map(|(directory, _)| directory),
+            Slot::Row { key, .. } => tables::parse_child_key(key).map(|key| key.parent),
+            Slot::Key { dir, .. } => Some(dir.parent_id),
+            _ => None,
+        };
+        if let Some(parent_id) = parent_id {
+            self.account(&DirRef { parent_id, ..*dir }, change);
+        }
+        Ok(())
+    }
+}
+
+/// Adds the operation's changes to the counters. Fails with `QUOTA_EXCEEDED` if one that grows passes its quota.
+pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
+    for ((volume, id), changes) in std::mem::take(&mut apply.usage.changes) {
+        let Some(mut bucket) = namespace::bucket_by_id(apply, volume, id)? else {
+            continue;
+        };
+        // While an OM of an older layout is a member, all count only whole buckets, as that one does.
+        let has_directories = apply.command.layout >= QUOTA_LAYOUT || bucket.accounting.is_some();
+        let total = match has_directories {
+            true => settle_directories(apply, &bucket, changes)?,
+            false => changes.into_values().sum(),
+        };
+        if total == Usage::default() {
+            continue;
+        }
+        limits::check_bucket(apply, &mut bucket, total)?;
+        debug_assert!(
+            apply.is_trial() || !bucket.is_counted() || bucket.usage().names + total.names >= 0,
+            "the names of bucket {id} underflow"
+        );
+        bucket.used_namespace = bucket.used_namespace.saturating_add_signed(total.names);
+        bucket.used_bytes = bucket.used_bytes.saturating_add_signed(total.space);
+        if has_directories {
+            let state = bucket.accounting.get_or_insert_default();
+            state.directories += total.directories;
+            state.size = state.size.wrapping_add(total.size);
+        }
+        apply.put_bucket(&bucket);
+    }
+    Ok(())
+}
+
+/// Adds the changes to their directories and to all ancestors. Returns the sum that reaches the bucket: a change below a
+/// deleted directory does not, because the deletion has freed the whole subtree.
+fn settle_directories(
+    apply: &mut Apply<'_>,
+    bucket: &BucketRow,
+    changes: BTreeMap<u64, Usage>,
+) -> Result<Usage> {
+    let root = namespace::bucket_root(bucket);
+    let mut total = Usage::default();
+    let mut ancestors: BTreeMap<u64, (LocationRow, Usage)> = BTreeMap::new();
+    for (mut id, change) in changes {
+        // A trial has no consistent view, so it may see a cycle.
+        let limit = if apply.is_trial() {
+            MAX_DEPTH
+        } else {
+            usize::MAX
+        };
+        for _ in 0..limit {
+            if id == root.bucket_id {
+                total += change.without_link_balance();
+                break;
+            }
+            if !ancestors.contains_key(&id) {
+                apply.command.count_items_read(1);
+                let row = namespace::directory_location(apply, root.volume_id, root.bucket_id, id)?;
+                ancestors.extend(row.map(|row| (id, (row, Usage::default()))));
+            }
+            let Some((row, sum)) = ancestors.get_mut(&id) else {
+                break;
+            };
+            *sum += change;
+            id = row.parent_id;
+        }
+    }
+    for (id, (mut row, change)) in ancestors {
+        if change != Usage::default() {
+            limits::check_directory(apply, bucket, &row, change)?;
+            *row.usage.get_or_insert_default() += change;
+            let key = tables::id_key(root.volume_id, root.bucket_id, id);
+            apply.put(tables::DIRECTORY_ID, &key, &row);
+        }
+    }
+    Ok(total)
+}

@@ -1,0 +1,222 @@
+//! Recounts a bucket while it is in use.
+//!
+//! The leader compares each directory's counters with its entries in one view of the database, and proposes the
+//! differences. A difference commutes with all later operations, so none has to wait.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::namespace::{
+    BucketRow, CorrectUsageRequest, Correction, DirRef, LocationRow, MultipartRow, OwnerUsage,
+    PartRow, Usage,
+};
+use ozone_proto::om::Type;
+use ozone_proto::om::om_request::Body;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::{OmError, Result};
+use crate::leader::Leader;
+use crate::request::runner::internal_request;
+use crate::state::namespace::file_id::FileId;
+use crate::state::namespace::{self, StoredInode, bucket_layout, links, unlink};
+use crate::state::usage;
+use crate::store::rows::{Rows, decode};
+use crate::store::storage_dirs::ACCESS_LAYOUT;
+use crate::tables::{self, Table};
+
+/// Rows read at a time, and corrections in one command.
+const PAGE: usize = 256;
+/// Interval between checks for the end of a rolling upgrade.
+const UPGRADE_POLL: Duration = Duration::from_secs(1);
+
+/// Recounts the buckets that `ozone repair om quota` has marked, and those of an older layout.
+pub(crate) struct Recount(pub(crate) Arc<Leader>);
+
+#[async_trait]
+impl Worker for Recount {
+    fn name(&self) -> String {
+        "recount".to_owned()
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let leader = &self.0;
+        if leader.common_layout() < ACCESS_LAYOUT {
+            return Ok(Next::After(UPGRADE_POLL));
+        }
+        // Commands that were stamped with the older layout come first.
+        leader.tenure.read_barrier().await.map_err(OmError::from)?;
+        let round = async {
+            for root in leader.read(due_buckets).await? {
+                recount(leader, root).await?;
+            }
+            leader.recount_due.notified().await;
+            Ok::<_, OmError>(())
+        };
+        gate.run_until_cancelled(round).await.transpose()?;
+        Ok(Next::Now)
+    }
+}
+
+fn due_buckets(rows: &impl Rows) -> Result<Vec<DirRef>> {
+    let mut due = Vec::new();
+    for_each(rows, tables::BUCKET, b"/", |_, bucket: BucketRow| {
+        if bucket.is_recount_due() && !namespace::is_link(&bucket) {
+            due.push(namespace::bucket_root(&bucket));
+        }
+        Ok(())
+    })?;
+    Ok(due)
+}
+
+async fn recount(leader: &Leader, root: DirRef) -> Result<()> {
+    let (sender, mut receiver) = mpsc::channel(PAGE);
+    let comparing = leader.read(move |store| {
+        let abandoned = || OmError::NotLeader { leader: None };
+        let go_on = || (!sender.is_closed()).then_some(()).ok_or_else(abandoned);
+        compare(&store.view(), &root, &mut |correction| match correction {
+            Some(correction) => sender.blocking_send(correction).map_err(|_| abandoned()),
+            None => go_on(),
+        })?;
+        usage::owners::compare(&store.view(), &root, &go_on)
+    });
+    let correct = async |corrections, owners: &[OwnerUsage], corrected| {
+        let request = CorrectUsageRequest {
+            root: Some(root),
+            corrections,
+            owners: owners.to_vec(),
+            corrected,
+        };
+        let request = internal_request(Type::CorrectUsage, Body::CorrectUsage(request));
+        leader.propose_checked(request).await.map(drop)
+    };
+    let correcting = async {
+        let (mut count, mut page) = (0, Vec::new());
+        while receiver.recv_many(&mut page, PAGE).await > 0 {
+            count += page.len() as u64;
+            correct(std::mem::take(&mut page), &[], None).await?;
+        }
+        Ok(count)
+    };
+    let (owners, corrected) = tokio::try_join!(comparing, correcting)?;
+    for page in owners.chunks(PAGE) {
+        correct(Vec::new(), page, None).await?;
+    }
+    tracing::info!(bucket = root.bucket_id, corrected, "recounted a bucket");
+    correct(Vec::new(), &[], Some(corrected)).await
+}
+
+/// Receives each correction, and `None` after each page of entries. An error ends the comparison.
+type Report<'a> = &'a mut dyn FnMut(Option<Correction>) -> Result<()>;
+
+/// Reports each directory of a bucket whose counters differ from the sum of its entries. Blocks.
+pub fn compare(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<()> {
+    let Some(bucket) = namespace::bucket_by_id(rows, root.volume_id, root.bucket_id)? else {
+        return Ok(());
+    };
+    let mut check = |directory, stored: Usage| {
+        let dir = DirRef {
+            parent_id: directory,
+            ..*root
+        };
+        let mut change = sum_of_entries(rows, &dir, report)? - stored;
+        if directory == root.bucket_id {
+            change = change.without_link_balance();
+        }
+        report((change != Usage::default()).then_some(Correction {
+            directory,
+            change: Some(change),
+        }))
+    };
+    let prefix = tables::inodes_prefix(root.volume_id, root.bucket_id);
+    for_each(
+        rows,
+        tables::DIRECTORY_ID,
+        &prefix,
+        |key, row: LocationRow| {
+            let id = std::str::from_utf8(&key[prefix.len()..])
+                .ok()
+                .and_then(|id| id.parse().ok());
+            let id = id.ok_or_else(|| OmError::Storage("directoryIdTable: bad key".into()))?;
+            check(id, row.usage.unwrap_or_default())
+        },
+    )?;
+    check(
+        root.bucket_id,
+        bucket.usage() - sum_of_parts(rows, &bucket)?,
+    )
+}
+
+/// Returns the usage of the entries of `dir`, with the counters of its subdirectories as they are stored.
+fn sum_of_entries(rows: &impl Rows, dir: &DirRef, report: Report<'_>) -> Result<Usage> {
+    let (mut sum, mut after) = (Usage::default(), Vec::new());
+    loop {
+        let page = bucket_layout::of(dir).children(rows, dir, &after, PAGE)?;
+        let is_last = page.len() < PAGE;
+        for (name, found) in page {
+            sum += of_entry(rows, dir, &name, &found)?;
+            after = name;
+        }
+        if is_last {
+            return Ok(sum);
+        }
+        report(None)?;
+    }
+}
+
+fn of_entry(rows: &impl Rows, dir: &DirRef, name: &[u8], found: &StoredInode) -> Result<Usage> {
+    let row = &found.row;
+    if namespace::is_dir(row) {
+        return Ok(usage::of_name(true) + usage::below(rows, dir, row.object_id)?);
+    }
+    if !unlink::is_shared(&found.slot) {
+        return Ok(usage::of_name(false) + row.content_usage());
+    }
+    let file = FileId::of(dir, row);
+    let mut sum = usage::of_name(false) + links::balance(file, 1);
+    if links::first(rows, file)?.is_some_and(|first| first.0 == dir.parent_id && first.1 == name) {
+        sum += row.content_usage() - links::balance(file, row.nlink.into());
+    }
+    Ok(sum)
+}
+
+fn sum_of_parts(rows: &impl Rows, bucket: &BucketRow) -> Result<Usage> {
+    let mut sum = Usage::default();
+    let uploads = tables::multipart_prefix(&bucket.volume, &bucket.name);
+    for_each(
+        rows,
+        tables::MULTIPART_INFO,
+        &uploads,
+        |_, upload: MultipartRow| {
+            let parts = tables::parts_prefix(&upload.upload_id);
+            for_each(rows, tables::MULTIPART_PARTS, &parts, |_, part: PartRow| {
+                sum += usage::of_part(&part.inode.unwrap_or_default());
+                Ok(())
+            })
+        },
+    )?;
+    Ok(sum)
+}
+
+/// Visits the rows under `prefix`, one page in memory at a time.
+pub(super) fn for_each<M: prost::Message + Default>(
+    rows: &impl Rows,
+    table: Table,
+    prefix: &[u8],
+    mut visit: impl FnMut(&[u8], M) -> Result<()>,
+) -> Result<()> {
+    let mut after = None;
+    loop {
+        let page = rows.scan(table, prefix, after.as_deref(), PAGE)?;
+        let is_last = page.len() < PAGE;
+        for (key, value) in page {
+            visit(&key, decode(table, &value)?)?;
+            after = Some(key);
+        }
+        if is_last {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Collects inline data from the files of [`crate::state::content::packing_queue`], in queue order, up to one block for each replication.
+//!
+//! Each scan resumes where the previous one ended, and skips files whose replication is unavailable. Any number of such
+//! files therefore cannot block the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::BytesMut;
+use ozone_common::rng::Rng;
+use ozone_proto::bucket::is_gdpr;
+use ozone_proto::namespace::{
+    Extent, InodeRow, PackQueueRow, PackedFile, PackedRange, Replication, Secret, extent::Source,
+};
+
+use crate::error::Result;
+use crate::state::content::{extents, file_map, packing_queue};
+use crate::state::namespace;
+use crate::state::namespace::file_id::FileId;
+use crate::store::rows::Rows;
+
+/// Target size of a block. Bounds the space that a single referenced byte can keep allocated.
+const BLOCK_BYTES: usize = 4 << 20;
+/// Maximum number of pieces in one command.
+const MAX_PIECES: usize = 4096;
+/// Extents read at a time.
+const PAGE: usize = 1024;
+
+/// Type and factor of a replication.
+pub type ReplicationKey = (i32, i32);
+
+/// The parameters of one scan of the queue.
+pub struct QueueScan<'a> {
+    /// Key of the last processed entry; `None` starts at the head of the queue.
+    pub after: Option<Vec<u8>>,
+    /// Current time in ms since the epoch. Entries that are due later are ignored.
+    pub now_ms: i64,
+    /// Maximum number of entries to scan.
+    pub limit: usize,
+    /// Replication of files that have none set.
+    pub default: Replication,
+    /// Replications that are currently unavailable.
+    pub blocked: &'a BTreeSet<ReplicationKey>,
+}
+
+/// The content of one block.
+#[derive(Default)]
+pub struct BlockContent {
+    pub data: BytesMut,
+    /// The source files of `data`.
+    pub files: Vec<PackedFile>,
+    pieces: usize,
+}
+
+/// The result of one scan.
+#[derive(Default)]
+pub struct Batch {
+    /// By replication.
+    pub groups: BTreeMap<ReplicationKey, BlockContent>,
+    /// Queued files that were deleted or have no inline data left.
+    pub gone: Vec<PackedFile>,
+    /// Number of files skipped because their replication is unavailable.
+    pub skipped: usize,
+    /// The `after` key of the next scan; `None` restarts at the head of the queue.
+    pub next: Option<Vec<u8>>,
+    /// Whether a file did not fit into its block. The next scan must start at that file.
+    overflowed: bool,
+}
+
+/// Collects the inline data of due files.
+pub fn collect_due(rows: &impl Rows, scan: &QueueScan<'_>) -> Result<Batch> {
+    let mut batch = Batch::default();
+    let due = packing_queue::due(rows, scan.now_ms, (scan.after.as_deref(), scan.limit))?;
+    let reached_end = due.len() < scan.limit;
+    for (key, id) in due {
+        batch.add(rows, scan, id)?;
+        if !batch.overflowed {
+            batch.next = Some(key);
+        }
+    }
+    if reached_end && !batch.overflowed {
+        batch.next = None;
+    }
+    batch.groups.retain(|_, group| !group.files.is_empty());
+    Ok(batch)
+}
+
+impl Batch {
+    fn add(&mut self, rows: &impl Rows, scan: &QueueScan<'_>, id: FileId) -> Result<()> {
+        let Some(queued) = packing_queue::find(rows, id)? else {
+            return Ok(());
+        };
+        let gone = PackedFile {
+            bucket_id: id.bucket,
+            object_id: id.object,
+            ..Default::default()
+        };
+        let location = queued.location.clone().unwrap_or_default();
+        let row = match namespace::find(rows, &location) {
+            Ok(found) => found.row,
+            Err(fault) if !fault.is_refusal() => return Err(fault),
+            Err(_) => {
+                self.gone.push(gone);
+                return Ok(());
+            }
+        };
+        let replication = row.replication.unwrap_or(scan.default);
+        let kind = (replication.r#type, replication.factor);
+        if scan.blocked.contains(&kind) {
+            self.skipped += 1;
+            return Ok(());
+        }
+        let group = self.groups.entry(kind).or_default();
+        if group.is_full() {
+            self.overflowed = true;
+            return Ok(());
+        }
+        match group.append_file(rows, id, &row, &queued)? {
+            file if file.ranges.is_empty() => self.gone.push(gone),
+            file => group.files.push(file),
+        }
+        Ok(())
+    }
+}
+
+impl BlockContent {
+    /// Encrypts the data of each file in a GDPR bucket, with a new secret for each file.
+    pub(super) fn encrypt(&mut self, rng: &dyn Rng) {
+        for file in self.files.iter_mut().filter(|file| is_gdpr(file.bucket_id)) {
+            let secret = file.secret.insert(Secret::generate(|| rng.u64()));
+            for range in &file.ranges {
+                let data = &mut self.data[range.block_offset as usize..][..range.length as usize];
+                secret.apply(range.block_offset, data);
+            }
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.data.len() >= BLOCK_BYTES || self.pieces >= MAX_PIECES
+    }
+
+    /// Appends the inline data of a file, in file order, until the block is full.
+    fn append_file(
+        &mut self,
+        rows: &impl Rows,
+        id: FileId,
+        row: &InodeRow,
+        queued: &PackQueueRow,
+    ) -> Result<PackedFile> {
+        let mut file = PackedFile {
+            bucket_id: id.bucket,
+            object_id: id.object,
+            ..Default::default()
+        };
+        let mut from = queued.from;
+        loop {
+            let (page, more) = file_map::read(rows, id, row, from, queued.to, PAGE)?;
+            for extent in &page {
+                if self.is_full() {
+                    file.more = true;
+                    return Ok(file);
+                }
+                file.ranges.extend(self.append_extent(rows, id, extent)?);
+            }
+            match page.last() {
+                Some(last) if more => from = extents::end(last),
+                _ => return Ok(file),
+            }
+        }
+    }
+
+    /// Appends the data of one extent, if it is inline.
+    fn append_extent(
+        &mut self,
+        rows: &impl Rows,
+        id: FileId,
+        extent: &Extent,
+    ) -> Result<Option<PackedRange>> {
+        let Some(Source::Inline(inline)) = &extent.source else {
+            return Ok(None);
+        };
+        let append_extent = PackedRange {
+            id: inline.id,
+            offset: inline.offset,
+            length: extent.length,
+            file_offset: extent.file_offset,
+            block_offset: self.data.len() as u64,
+        };
+        self.data.extend_from_slice(&file_map::inline_bytes(
+            rows,
+            id,
+            inline,
+            extent.length as usize,
+        )?);
+        self.pieces += 1;
+        Ok(Some(append_extent))
+    }
+}

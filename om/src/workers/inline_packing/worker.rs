@@ -1,0 +1,288 @@
+//! The background worker that packs the files of [`crate::state::content::packing_queue`]. It writes the inline data of many files to one block
+//! for each replication, then proposes a command that redirects their extents to that block.
+//!
+//! Until then the block belongs to a dedicated session. A failed or interrupted attempt therefore leaks nothing: the
+//! block is freed when the session is closed or expires.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use ozone_common::metric;
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::namespace::{
+    AllocateBlocksRequest, BlockLocation, CloseSessionRequest, OpenSessionRequest,
+    PackInlineRequest, Replication,
+};
+use ozone_proto::om::Type;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
+
+use crate::error::{OmError, Result};
+use crate::ops;
+use crate::request::runner::{Runner, internal_request};
+use crate::workers::block_writer::BlockWriter;
+use crate::workers::inline_packing::batch::{
+    Batch, BlockContent, QueueScan, ReplicationKey, collect_due,
+};
+
+/// Maximum number of files in one round.
+const MAX_FILES: usize = 1024;
+/// Interval between scans for due files.
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// Initial backoff for a replication that is unavailable. It doubles with each failure.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+/// Upper limit of the backoff, and of the pause between passes.
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// A pass that skipped files is followed by a pause of this many times its scan time.
+const PAUSE_FACTOR: u32 = 10;
+
+/// Packs inline extents into blocks.
+pub struct InlinePacker {
+    runner: Arc<Runner>,
+    writer: BlockWriter,
+    pass: Pass,
+}
+
+/// The state of one pass over the queue.
+#[derive(Default)]
+struct Pass {
+    /// Key of the last queue entry that was processed.
+    after: Option<Vec<u8>>,
+    /// Whether the pass skipped files because their replication is unavailable.
+    skipped: bool,
+    /// Time spent scanning the queue.
+    scan_time: Duration,
+    /// Unavailable replications. Preserved across passes.
+    blocked: BTreeMap<ReplicationKey, Backoff>,
+}
+
+/// The backoff of an unavailable replication.
+#[derive(Clone, Copy)]
+struct Backoff {
+    until: Duration,
+    pause: Duration,
+}
+
+impl Pass {
+    fn blocked(&self, now: Duration) -> BTreeSet<ReplicationKey> {
+        let blocked = self.blocked.iter().filter(|(_, kind)| now < kind.until);
+        blocked.map(|(kind, _)| *kind).collect()
+    }
+
+    fn failed(&mut self, kind: ReplicationKey, now: Duration) {
+        let before = self.blocked.get(&kind).map(|before| before.pause * 2);
+        let pause = before.unwrap_or(INITIAL_BACKOFF).min(MAX_BACKOFF);
+        let until = now + pause;
+        self.blocked.insert(kind, Backoff { until, pause });
+    }
+
+    /// Records where a scan ended, and returns when the next scan is due.
+    fn advance(&mut self, next: Option<Vec<u8>>) -> Next {
+        self.after = next;
+        if self.after.is_some() {
+            return Next::Now;
+        }
+        let scan_time = std::mem::take(&mut self.scan_time);
+        match std::mem::take(&mut self.skipped) {
+            true => Next::After((scan_time * PAUSE_FACTOR).clamp(SCAN_INTERVAL, MAX_BACKOFF)),
+            false => Next::After(SCAN_INTERVAL),
+        }
+    }
+}
+
+#[async_trait]
+impl Worker for InlinePacker {
+    fn name(&self) -> String {
+        "inline-packing".to_owned()
+    }
+
+    async fn work(
+        &mut self,
+        _gate: &tokio_util::sync::CancellationToken,
+    ) -> Result<Next, WorkError> {
+        Ok(self.round().await?)
+    }
+}
+
+impl InlinePacker {
+    /// Creates a worker that proposes commands through `runner` and writes blocks with `writer`.
+    pub fn new(runner: Arc<Runner>, writer: BlockWriter) -> Self {
+        Self {
+            runner,
+            writer,
+            pass: Pass::default(),
+        }
+    }
+
+    /// Packs one batch of due files. An unavailable replication does not block the others.
+    async fn round(&mut self) -> Result<Next> {
+        let batch = self.scan_queue().await?;
+        if !batch.gone.is_empty() {
+            self.send(PackInlineRequest {
+                files: batch.gone,
+                ..Default::default()
+            })
+            .await?;
+        }
+        for (kind, group) in batch.groups {
+            let (r#type, factor) = kind;
+            match self.pack(Replication { r#type, factor }, group).await {
+                Ok(()) => drop(self.pass.blocked.remove(&kind)),
+                Err(error) => {
+                    metrics::counter!(metric::OM_INLINE_PACKING_FAILURES).increment(1);
+                    tracing::warn!(%error, r#type, factor, "cannot pack inline extents: will retry");
+                    self.pass.failed(kind, self.runner.leader.now());
+                    self.pass.skipped = true;
+                }
+            }
+        }
+        Ok(self.pass.advance(batch.next))
+    }
+
+    async fn scan_queue(&mut self) -> Result<Batch> {
+        let leader = &self.runner.leader;
+        let began = leader.now();
+        let blocked = self.pass.blocked(began);
+        let after = self.pass.after.clone();
+        let now_ms = i64::try_from(leader.clock.wall_ms()).unwrap_or(i64::MAX);
+        let default = leader.default_replication;
+        let batch = leader.read(move |store| {
+            let scan = QueueScan {
+                after,
+                now_ms,
+                limit: MAX_FILES,
+                default,
+                blocked: &blocked,
+            };
+            collect_due(&store.view(), &scan)
+        });
+        let batch = batch.await?;
+        self.pass.scan_time += leader.now().saturating_sub(began);
+        self.pass.skipped |= batch.skipped > 0;
+        Ok(batch)
+    }
+
+    async fn pack(&self, replication: Replication, group: BlockContent) -> Result<()> {
+        let session = self.open_session().await?;
+        let packed = self.pack_in_session(session, replication, group).await;
+        if packed.is_err() {
+            let request = CloseSessionRequest {
+                session,
+                expired: false,
+                resumable: None,
+            };
+            let close = internal_request(Type::CloseSession, Body::CloseSession(request));
+            self.runner.leader.propose_checked(close).await?;
+        }
+        packed
+    }
+
+    async fn pack_in_session(
+        &self,
+        session: u64,
+        replication: Replication,
+        mut group: BlockContent,
+    ) -> Result<()> {
+        group.encrypt(&*self.runner.leader.rng);
+        let data: Bytes = group.data.freeze();
+        let (bytes, files) = (data.len(), group.files.len());
+        let location = self.block(session, replication, bytes).await?;
+        let block = self.writer.write(&location, data).await?;
+        let extents = self
+            .send(PackInlineRequest {
+                session,
+                block: Some(block),
+                files: group.files,
+            })
+            .await?;
+        metrics::counter!(metric::OM_INLINE_PACKED_EXTENTS).increment(extents.into());
+        metrics::counter!(metric::OM_INLINE_PACKED_BYTES).increment(bytes as u64);
+        tracing::debug!(files, bytes, extents, "packed inline extents into a block");
+        Ok(())
+    }
+
+    async fn open_session(&self) -> Result<u64> {
+        let request = OpenSessionRequest {
+            without_leases: true,
+            resume: 0,
+            description: "om: inline packing".to_owned(),
+        };
+        let open = internal_request(Type::OpenSession, Body::OpenSession(request));
+        match self.runner.leader.propose_checked(open).await?.body {
+            Some(Reply::OpenSession(opened)) => Ok(opened.session),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn block(
+        &self,
+        session: u64,
+        replication: Replication,
+        bytes: usize,
+    ) -> Result<BlockLocation> {
+        let mut request = AllocateBlocksRequest {
+            session,
+            count: 1,
+            size: bytes as u64,
+            replication: Some(replication),
+            ..Default::default()
+        };
+        ops::session::allocate_blocks::prepare(&mut request, &self.runner.leader).await?;
+        let allocate = internal_request(Type::AllocateBlocks, Body::AllocateBlocks(request));
+        match self.runner.leader.propose_checked(allocate).await?.body {
+            Some(Reply::AllocateBlocks(mut response)) => {
+                response.blocks.pop().ok_or_else(unexpected)
+            }
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn send(&self, request: PackInlineRequest) -> Result<u32> {
+        let pack = internal_request(Type::PackInline, Body::PackInline(request));
+        match self.runner.leader.propose_checked(pack).await?.body {
+            Some(Reply::PackInline(response)) => Ok(response.extents),
+            _ => Err(unexpected()),
+        }
+    }
+}
+
+fn unexpected() -> OmError {
+    OmError::Storage("unexpected reply type".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const THREE: ReplicationKey = (1, 3);
+
+    #[test]
+    fn an_unavailable_replication_backs_off_up_to_the_limit() {
+        let (mut pass, mut now) = (Pass::default(), Duration::ZERO);
+        for _ in 0..20 {
+            pass.failed(THREE, now);
+            assert!(pass.blocked(now).contains(&THREE));
+            let until = pass.blocked[&THREE].until;
+            assert!(until - now <= MAX_BACKOFF);
+            assert!(pass.blocked(until).is_empty());
+            now = until;
+        }
+        assert_eq!(pass.blocked[&THREE].pause, MAX_BACKOFF);
+    }
+
+    #[test]
+    fn a_pass_scans_the_whole_queue_and_then_pauses() {
+        let mut pass = Pass::default();
+        assert_eq!(pass.advance(Some(vec![1])), Next::Now);
+        assert_eq!(pass.after, Some(vec![1]));
+        assert_eq!(pass.advance(None), Next::After(SCAN_INTERVAL));
+        assert_eq!(pass.after, None);
+        pass.scan_time = Duration::from_secs(2);
+        pass.skipped = true;
+        assert_eq!(pass.advance(None), Next::After(Duration::from_secs(20)));
+        assert_eq!(pass.advance(None), Next::After(SCAN_INTERVAL));
+    }
+}

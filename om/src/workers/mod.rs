@@ -1,0 +1,231 @@
+//! The leader's background workers. They expire sessions, purge deleted files and snapshots, and hand freed blocks to
+//! SCM. Each bounded unit of work goes through the Raft log like a client request.
+
+pub mod block_writer;
+pub(crate) mod bootstrap;
+mod expired_rows;
+pub mod inline_packing;
+mod open_keys;
+mod retained_sessions;
+pub mod saved_metrics;
+mod snapshots;
+mod steady_clock;
+mod trash;
+mod uploads;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::namespace::{
+    CloseSessionRequest, DeletedRow, FreedBlockRow, InodeRow, OpenHolders, PurgeRequest,
+};
+use ozone_proto::om::Type;
+use ozone_proto::om::om_request::Body;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::Result;
+use crate::ops::session;
+use crate::request::runner::{Runner, internal_request};
+use crate::store::rows::{Rows, decode};
+use crate::tables::{self, Table};
+
+pub use open_keys::OpenKeyCleanup;
+pub use retained_sessions::RetainedSessions;
+pub use snapshots::ReclaimSnapshots;
+pub use steady_clock::SteadyClock;
+pub use trash::EmptyTrash;
+pub use uploads::UploadCleanup;
+
+/// Maximum number of deleted files, and of deleted directories, in one command.
+const MAX_KEYS: usize = 200;
+/// Maximum number of rows that one command touches.
+const MAX_ROWS: u32 = 2000;
+/// Maximum number of blocks in one request to SCM.
+const MAX_BLOCKS: usize = 1000;
+/// Interval between checks for silent sessions.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A longer gap between two checks means that the OM itself was paused, so the silence of a session proves nothing.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(3);
+
+/// Expires silent sessions.
+pub struct SessionWatch {
+    pub runner: Arc<Runner>,
+    /// Monotonic time of the last check.
+    pub last_check: Option<Duration>,
+}
+
+#[async_trait]
+impl Worker for SessionWatch {
+    fn name(&self) -> String {
+        "session-watch".to_owned()
+    }
+
+    async fn work(&mut self, _gate: &CancellationToken) -> Result<Next, WorkError> {
+        let leader = &self.runner.leader;
+        let now = leader.now();
+        let before = self.last_check.replace(now);
+        if before.is_some_and(|before| now.saturating_sub(before) > PAUSE_THRESHOLD) {
+            leader.open_files.keep_all_alive(now);
+        }
+        self.runner.expire_sessions().await?;
+        Ok(Next::After(SESSION_CHECK_INTERVAL))
+    }
+}
+
+/// Reclaims the rows and blocks of deleted files and directories.
+pub struct Reclaim {
+    pub runner: Arc<Runner>,
+    /// Pause when there is nothing to do.
+    pub interval: Duration,
+    /// How long a freed block is kept for readers that may still hold its location.
+    pub grace: Duration,
+    pub steady_clock: SteadyClock,
+}
+
+#[async_trait]
+impl Worker for Reclaim {
+    fn name(&self) -> String {
+        "reclaim".to_owned()
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        self.end_sessions().await?;
+        while !gate.is_cancelled() {
+            let purged = self.purge().await?;
+            let sent = self.send_blocks().await?;
+            if !purged && !sent {
+                break;
+            }
+        }
+        Ok(Next::After(self.interval))
+    }
+}
+
+impl Reclaim {
+    /// Purges one page of deleted directories and files. Returns false if there are none.
+    async fn purge(&self) -> Result<bool> {
+        let deleted_dirs = self.keys(tables::DELETED_DIRECTORY).await?;
+        let deleted_rows = self.keys(tables::DELETED).await?;
+        if deleted_dirs.is_empty() && deleted_rows.is_empty() {
+            return Ok(false);
+        }
+        let all_holders = self.open_files(deleted_dirs.clone()).await?;
+        let request = PurgeRequest {
+            deleted_rows: deleted_rows.into_iter().map(Into::into).collect(),
+            deleted_dirs: deleted_dirs.into_iter().map(Into::into).collect(),
+            limit: MAX_ROWS,
+            holders: all_holders,
+            ..Default::default()
+        };
+        self.runner
+            .leader
+            .propose(internal_request(Type::Purge, Body::Purge(request)))
+            .await?;
+        Ok(true)
+    }
+
+    /// Returns the open files in deleted directories, with their sessions.
+    async fn open_files(&self, deleted_dirs: Vec<Vec<u8>>) -> Result<Vec<OpenHolders>> {
+        let files = self.runner.leader.read(move |rows| {
+            let mut files = Vec::new();
+            for key in deleted_dirs {
+                let Some(deleted) = rows.get::<DeletedRow>(tables::DELETED_DIRECTORY, &key)? else {
+                    continue;
+                };
+                let id = deleted.inode.map_or(0, |inode| inode.object_id);
+                let prefix = tables::children_prefix(deleted.volume_id, deleted.bucket_id, id);
+                for (_, value) in rows.scan(tables::FILE, &prefix, None, MAX_ROWS as usize)? {
+                    let row: InodeRow = decode(tables::FILE, &value)?;
+                    files.push(row.object_id);
+                }
+            }
+            Ok(files)
+        });
+        let opens = &self.runner.leader.open_files;
+        let keep = |object_id| OpenHolders {
+            object_id,
+            sessions: opens.holders(object_id),
+        };
+        let all_holders = files.await?.into_iter().map(keep);
+        Ok(all_holders
+            .filter(|keep| !keep.sessions.is_empty())
+            .collect())
+    }
+
+    async fn keys(&self, table: Table) -> Result<Vec<Vec<u8>>> {
+        let scan = move |rows: &crate::store::Store| {
+            Ok(rows
+                .scan(table, &[], None, MAX_KEYS)?
+                .into_iter()
+                .map(|(key, _)| key)
+                .collect())
+        };
+        self.runner.leader.read(scan).await
+    }
+
+    /// Hands the oldest blocks whose grace period has ended to SCM. Returns false if there are none.
+    async fn send_blocks(&mut self) -> Result<bool> {
+        // The rows carry the wall time of this leader or an earlier one.
+        if self.steady_clock.steady_for(&*self.runner.leader.clock) < self.grace {
+            return Ok(false);
+        }
+        let grace = i64::try_from(self.grace.as_millis()).unwrap_or(i64::MAX);
+        let now = i64::try_from(self.runner.leader.clock.wall_ms()).unwrap_or(i64::MAX);
+        let cutoff_ms = now.saturating_sub(grace);
+        let scan = move |rows: &crate::store::Store| deletable_blocks(rows, cutoff_ms, MAX_BLOCKS);
+        let keys = self.runner.leader.read(scan).await?;
+        let blocks: Vec<_> = keys
+            .iter()
+            .filter_map(|key| tables::block_of_freed_key(key))
+            .collect();
+        if blocks.is_empty() {
+            return Ok(false);
+        }
+        self.runner.leader.blocks.delete(&blocks).await?;
+        let request = PurgeRequest {
+            sent_blocks: keys.into_iter().map(Into::into).collect(),
+            limit: MAX_ROWS,
+            ..Default::default()
+        };
+        self.runner
+            .leader
+            .propose(internal_request(Type::Purge, Body::Purge(request)))
+            .await?;
+        Ok(true)
+    }
+
+    /// Finishes the cleanup of ended sessions that held more than one command can release.
+    async fn end_sessions(&self) -> Result<()> {
+        let leader = &self.runner.leader;
+        while let Some(session) = leader
+            .read(|rows| session::lifecycle::find_incomplete_cleanup(&rows.view()))
+            .await?
+        {
+            let body = Body::CloseSession(CloseSessionRequest {
+                session,
+                expired: true,
+                resumable: None,
+            });
+            leader
+                .propose_checked(internal_request(Type::CloseSession, body))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the keys of up to `limit` blocks that were freed no later than `cutoff_ms` (ms since the epoch), oldest first.
+pub fn deletable_blocks(rows: &impl Rows, cutoff_ms: i64, limit: usize) -> Result<Vec<Vec<u8>>> {
+    let mut found = Vec::new();
+    for (key, value) in rows.scan(tables::FREED_BLOCK, &[], None, limit)? {
+        let row: FreedBlockRow = decode(tables::FREED_BLOCK, &value)?;
+        if row.freed_ms > cutoff_ms {
+            break;
+        }
+        found.push(key);
+    }
+    Ok(found)
+}

@@ -1,0 +1,49 @@
+//! Cleanup of keys that were opened for writing and never committed. Their blocks were freed with the writer's session,
+//! so only the row remains.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::namespace::{OpenKeyRow, PurgeRequest};
+use ozone_proto::om::Type;
+use ozone_proto::om::om_request::Body;
+use tokio_util::sync::CancellationToken;
+
+use super::expired_rows::ExpiredRows;
+use crate::error::Result;
+use crate::request::runner::{Runner, internal_request};
+use crate::tables;
+
+/// Removes abandoned open keys.
+pub struct OpenKeyCleanup {
+    pub runner: Arc<Runner>,
+    /// Interval between scans.
+    pub interval: Duration,
+    /// Age at which a key counts as abandoned.
+    pub age: Duration,
+}
+
+#[async_trait]
+impl Worker for OpenKeyCleanup {
+    fn name(&self) -> String {
+        "open-keys".to_owned()
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let leader = &self.runner.leader;
+        let opened = |row: &OpenKeyRow| row.opened_ms;
+        let mut old = ExpiredRows::new(leader, tables::OPEN_KEY, self.age, opened);
+        while let Some(keys) = old.next(gate).await? {
+            tracing::info!(keys = keys.len(), "removing abandoned open keys");
+            let request = PurgeRequest {
+                open_keys: keys.into_iter().map(Into::into).collect(),
+                ..Default::default()
+            };
+            let request = internal_request(Type::Purge, Body::Purge(request));
+            leader.propose(request).await?;
+        }
+        Ok(Next::After(self.interval))
+    }
+}

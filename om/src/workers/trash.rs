@@ -1,0 +1,206 @@
+//! The trash emptier. For every bucket and user, it removes expired trash checkpoints and renames the current trash to
+//! a new checkpoint, named after the time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ozone_common::config::{Config, ConfigError};
+use ozone_common::trash::{self, CURRENT, TRASH, checkpoint_name, checkpoint_time};
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::namespace::{BucketRow, DirRef};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{DeleteKeyRequest, KeyArgs, RenameKeyRequest, Status, Type};
+use time::OffsetDateTime;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::{OmError, Result};
+use crate::request::runner::{Runner, internal_request};
+use crate::state::namespace;
+use crate::state::reads::listing::children;
+use crate::store::rows::{Rows, decode};
+use crate::tables;
+
+/// Buckets per scan.
+const BUCKET_PAGE: usize = 100;
+
+/// Empties the trash.
+pub struct EmptyTrash {
+    pub runner: Arc<Runner>,
+    /// How long a checkpoint is kept.
+    pub keep: Duration,
+    /// Pause between rounds.
+    pub interval: Duration,
+}
+
+/// An action on the trash of a bucket.
+enum Step {
+    /// Removes a checkpoint.
+    Remove(String),
+    /// Renames the current trash to a new checkpoint.
+    Rename(String, String),
+}
+
+type Steps = Vec<(KeyArgs, Step)>;
+
+impl EmptyTrash {
+    /// Returns `None` if the configuration disables the emptier.
+    pub fn from_config(config: &Config, runner: &Arc<Runner>) -> Result<Option<Self>> {
+        let start = |error: ConfigError| OmError::Start(error.to_string());
+        let Some(keep) = trash::retention(config).map_err(start)? else {
+            return Ok(None);
+        };
+        let interval = trash::checkpoint_interval(config, keep).map_err(start)?;
+        let runner = runner.clone();
+        Ok(Some(Self {
+            runner,
+            keep,
+            interval,
+        }))
+    }
+
+    /// Plans the actions for one page of buckets after the key `after`. Also returns the last key if more may follow.
+    async fn steps(&self, after: Vec<u8>) -> Result<(Steps, Option<Vec<u8>>)> {
+        let now_ns = i128::from(self.runner.leader.clock.wall_ns());
+        let now = OffsetDateTime::from_unix_timestamp_nanos(now_ns)
+            .map_err(|error| OmError::Storage(format!("the OM's clock is wrong: {error}")))?;
+        let oldest = now - self.keep;
+        let scan = move |rows: &crate::store::Store| {
+            let view = rows.view();
+            let start = (!after.is_empty()).then_some(after.as_slice());
+            let page = view.scan(tables::BUCKET, &[], start, BUCKET_PAGE)?;
+            let last = page.last().filter(|_| page.len() == BUCKET_PAGE);
+            let last = last.map(|(key, _)| key.clone());
+            let mut steps = Vec::new();
+            for (_, value) in page {
+                let bucket: BucketRow = decode(tables::BUCKET, &value)?;
+                let found = in_bucket(&bucket, &view, oldest, &checkpoint_name(now))?;
+                steps.extend(found.into_iter().map(|step| (args_of(&bucket), step)));
+            }
+            Ok((steps, last))
+        };
+        self.runner.leader.read(scan).await
+    }
+
+    /// Runs the action like a client request, so that a bucket delegation is recalled first.
+    async fn run(&self, (args, step): (KeyArgs, Step)) {
+        let bucket_path = format!("{}/{}", args.volume_name, args.bucket_name);
+        let (kind, body) = match step {
+            Step::Remove(key_name) => {
+                tracing::info!(
+                    bucket = bucket_path,
+                    key = key_name,
+                    "removing an expired trash checkpoint"
+                );
+                let key_args = KeyArgs {
+                    key_name,
+                    recursive: Some(true),
+                    ..args
+                };
+                let request = DeleteKeyRequest {
+                    key_args,
+                    ..Default::default()
+                };
+                (Type::DeleteKey, Body::DeleteKeyRequest(request))
+            }
+            Step::Rename(key_name, to_key_name) => {
+                let key_args = KeyArgs { key_name, ..args };
+                let request = RenameKeyRequest {
+                    key_args,
+                    to_key_name,
+                    ..Default::default()
+                };
+                (Type::RenameKey, Body::RenameKeyRequest(request))
+            }
+        };
+        let response = self.runner.run(internal_request(kind, body).into()).await;
+        // A client may have emptied the trash concurrently.
+        if response.status() != Status::Ok && response.status() != Status::KeyNotFound {
+            let message = response.message();
+            tracing::warn!(bucket = bucket_path, message, "cannot empty the trash");
+        }
+    }
+}
+
+fn args_of(bucket: &BucketRow) -> KeyArgs {
+    KeyArgs {
+        volume_name: bucket.volume.clone(),
+        bucket_name: bucket.name.clone(),
+        ..Default::default()
+    }
+}
+
+/// Plans the actions for one bucket. Checkpoints created after `oldest` are kept.
+fn in_bucket(
+    bucket: &BucketRow,
+    rows: &impl Rows,
+    oldest: OffsetDateTime,
+    now: &str,
+) -> Result<Vec<Step>> {
+    let mut steps = Vec::new();
+    let root = namespace::bucket_root(bucket);
+    for (user, dir) in directories(rows, directory(rows, &root, TRASH)?)? {
+        let path = |name: &str| format!("{TRASH}/{user}/{name}");
+        for (name, _) in directories(rows, Some(dir))? {
+            if checkpoint_time(&name).is_some_and(|created| created <= oldest) {
+                steps.push(Step::Remove(path(&name)));
+            }
+        }
+        if directory(rows, &dir, CURRENT)?.is_some() {
+            steps.push(Step::Rename(path(CURRENT), path(now)));
+        }
+    }
+    Ok(steps)
+}
+
+/// Returns the subdirectory `name` of `dir`.
+fn directory(rows: &impl Rows, dir: &DirRef, name: &str) -> Result<Option<DirRef>> {
+    let found = namespace::child(rows, dir, name.as_bytes())?;
+    let found = found.filter(|found| namespace::is_dir(&found.row));
+    Ok(found.map(|found| DirRef {
+        parent_id: found.row.object_id,
+        ..*dir
+    }))
+}
+
+/// Returns all subdirectories, sorted by name. Needs no paging: there is one for each user or checkpoint.
+fn directories(rows: &impl Rows, dir: Option<DirRef>) -> Result<Vec<(String, DirRef)>> {
+    let Some(dir) = dir else {
+        return Ok(Vec::new());
+    };
+    let mut found = Vec::new();
+    for inode in children(rows, &dir, b"", usize::MAX)? {
+        let (Some(bucket_path), Some(row)) = (inode.r#ref, inode.row) else {
+            continue;
+        };
+        let parent_id = row.object_id;
+        if let (true, Ok(name)) = (
+            namespace::is_dir(&row),
+            std::str::from_utf8(&bucket_path.name),
+        ) {
+            found.push((name.to_owned(), DirRef { parent_id, ..dir }));
+        }
+    }
+    Ok(found)
+}
+
+#[async_trait]
+impl Worker for EmptyTrash {
+    fn name(&self) -> String {
+        "empty-trash".to_owned()
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let mut after = Some(Vec::new());
+        while let Some(from) = after.take()
+            && !gate.is_cancelled()
+        {
+            let (steps, last) = self.steps(from).await?;
+            for step in steps {
+                self.run(step).await;
+            }
+            after = last;
+        }
+        Ok(Next::After(self.interval))
+    }
+}

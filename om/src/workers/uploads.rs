@@ -1,0 +1,51 @@
+//! Cleanup of multipart uploads that were never completed. Their parts would otherwise occupy space forever.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_proto::namespace::{MultipartRow, PurgeRequest};
+use ozone_proto::om::Type;
+use ozone_proto::om::om_request::Body;
+use tokio_util::sync::CancellationToken;
+
+use super::expired_rows::ExpiredRows;
+use crate::error::Result;
+use crate::request::runner::{Runner, internal_request};
+use crate::tables;
+
+/// Aborts abandoned uploads.
+pub struct UploadCleanup {
+    pub runner: Arc<Runner>,
+    /// Interval between scans.
+    pub interval: Duration,
+    /// Age at which an upload counts as abandoned.
+    pub age: Duration,
+}
+
+#[async_trait]
+impl Worker for UploadCleanup {
+    fn name(&self) -> String {
+        "multipart-uploads".to_owned()
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let leader = &self.runner.leader;
+        let created = |row: &MultipartRow| row.created_ms;
+        let mut old = ExpiredRows::new(leader, tables::MULTIPART_INFO, self.age, created);
+        while let Some(uploads) = old.next(gate).await? {
+            for upload in uploads {
+                tracing::info!("aborting an abandoned multipart upload");
+                // An upload can have thousands of parts, so each upload gets its own command.
+                let request = PurgeRequest {
+                    uploads: vec![upload.into()],
+                    ..Default::default()
+                };
+                let request = internal_request(Type::Purge, Body::Purge(request));
+                leader.propose(request).await?;
+            }
+        }
+        Ok(Next::After(self.interval))
+    }
+}
