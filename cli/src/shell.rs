@@ -7,7 +7,7 @@ use ozone_common::caller::Caller;
 use ozone_common::config::Config;
 use tokio::sync::OnceCell;
 
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::Result;
 
 /// How long to wait for an unreachable OM. Short, because the shell is interactive.

@@ -9,7 +9,7 @@ use super::TargetBucket;
 use super::content::{Repeated, TEXT_LENGTH};
 use super::ockg::ensure_bucket;
 use super::runner::RunOptions;
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::shell::Shell;
 

@@ -22,7 +22,7 @@ use ozone_client::Client;
 use ozone_client::objects::KeyName;
 use ozone_common::config::Config;
 
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::Result;
 use crate::sh::{exit, missing};
 use crate::shell::Shell;

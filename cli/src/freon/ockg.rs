@@ -10,8 +10,8 @@ use ozone_common::units::parse_size;
 use super::TargetBucket;
 use super::content::{Repeated, TEXT_LENGTH};
 use super::runner::RunOptions;
+use crate::args::replication::ReplicationOptions;
 use crate::error::Result;
-use crate::replication::ReplicationOptions;
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Args)]

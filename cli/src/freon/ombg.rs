@@ -6,7 +6,7 @@ use ozone_client::objects::NewBucket;
 
 use super::ockg::ensure_volume;
 use super::runner::RunOptions;
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::Result;
 use crate::shell::Shell;
 

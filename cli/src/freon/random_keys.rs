@@ -16,11 +16,11 @@ use super::content::{Repeated, TEXT_LENGTH};
 use super::ockg::{ensure_bucket, ensure_volume};
 use super::report::Report;
 use super::runner::{RunOptions, random_name};
-use crate::address::Address;
+use crate::args::address::Address;
+use crate::args::replication::ReplicationOptions;
 use crate::error::{CliError, Result};
-use crate::json::pretty;
+use crate::output::json::pretty;
 use crate::output::print_line;
-use crate::replication::ReplicationOptions;
 use crate::shell::Shell;
 
 const RULER: &str = "***************************************************";

@@ -13,7 +13,7 @@ use super::filesystem::{Cluster, FileSystem};
 use super::glob::{Pattern, expand_braces, is_pattern, unescape};
 use super::item::Item;
 use super::location::{Location, join, name_of, normalize, parent_of};
-use crate::address::config_for;
+use crate::args::address::config_for;
 use crate::error::CliError;
 use crate::shell::connect;
 

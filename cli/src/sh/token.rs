@@ -6,9 +6,9 @@ use ozone_client::tokens::TokenFile;
 use ozone_common::config::scm_addresses;
 use serde::Serialize;
 
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::{CliError, Result};
-use crate::json::Instant;
+use crate::output::json::Instant;
 use crate::output::{print_json, print_line};
 use crate::sh::print_stderr;
 use crate::shell::Shell;

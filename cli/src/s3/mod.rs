@@ -1,4 +1,6 @@
-//! `ozone s3`: manages the secrets that sign S3 requests. [`crate::s3_access`] has its other commands.
+//! `ozone s3`: manages the secrets that sign S3 requests. [`crate::s3::access`] has its other commands.
+
+mod access;
 
 use std::io::{BufRead, Write};
 use std::process::ExitCode;
@@ -9,10 +11,10 @@ use ozone_client::Client;
 use ozone_common::config::Config;
 use ozone_common::request;
 
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::output::print_line;
-use crate::s3_access::AccessCommand;
+use crate::s3::access::AccessCommand;
 use crate::sh::{exit, missing};
 use crate::shell::Shell;
 

@@ -8,10 +8,10 @@ use ozone_client::objects::{BucketName, NewSnapshot};
 
 use self::diff::{Diff, ListDiff};
 use self::view::SnapshotView;
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::Result;
 use crate::output::{Listing, print_json, print_line};
-use crate::page::ListOptions;
+use crate::sh::page::ListOptions;
 use crate::shell::Shell;
 
 /// Snapshot commands.

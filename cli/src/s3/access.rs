@@ -11,7 +11,7 @@ use ozone_common::units::parse_duration;
 use serde::Serialize;
 
 use crate::error::{CliError, Result};
-use crate::json::Instant;
+use crate::output::json::Instant;
 use crate::output::{print_json, print_line};
 use crate::s3::{OutputFormat, User};
 

@@ -5,14 +5,14 @@ use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{SetVolumePropertyRequest, VolumeInfo};
 use serde::Serialize;
 
-use crate::acl::{AclCommand, AclView};
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::Result;
-use crate::json::{Instant, Pairs, pairs};
+use crate::output::json::{Instant, Pairs, pairs};
 use crate::output::{Listing, print_json, print_line};
-use crate::page::ListOptions;
-use crate::quota::{QuotaCommand, QuotaOptions};
-use crate::recursive::{RecursiveOptions, empty_volume};
+use crate::sh::acl::{AclCommand, AclView};
+use crate::sh::page::ListOptions;
+use crate::sh::quota::{QuotaCommand, QuotaOptions};
+use crate::sh::recursive::{RecursiveOptions, empty_volume};
 use crate::shell::Shell;
 
 /// Volume commands.
@@ -231,7 +231,7 @@ impl From<VolumeInfo> for VolumeView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::pretty;
+    use crate::output::json::pretty;
 
     #[test]
     fn a_volume_has_ozones_fields_in_ozones_order() {

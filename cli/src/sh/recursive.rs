@@ -8,7 +8,7 @@ use ozone_client::wire::om::BucketInfo;
 
 use crate::error::{CliError, Result};
 use crate::output::{print, print_line};
-use crate::page::{PAGE_SIZE, Pages};
+use crate::sh::page::{PAGE_SIZE, Pages};
 
 /// Options for recursive deletion.
 #[derive(Debug, Clone, clap::Args)]

@@ -15,12 +15,12 @@ use ozone_client::objects::{KeyName, Objects};
 use ozone_client::proto::InodeKind;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 
-use crate::acl::AclCommand;
-use crate::address::Address;
+use crate::args::address::Address;
+use crate::args::replication::ReplicationOptions;
 use crate::error::Result;
 use crate::output::print_json;
-use crate::quota::QuotaCommand;
-use crate::replication::ReplicationOptions;
+use crate::sh::acl::AclCommand;
+use crate::sh::quota::QuotaCommand;
 use crate::shell::Shell;
 use view::KeyDetails;
 

@@ -1,5 +1,17 @@
 //! The command line, error output and exit codes of `ozone sh`.
 
+mod acl;
+mod bucket;
+mod key;
+mod page;
+mod quota;
+pub(crate) mod recursive;
+mod script;
+mod snapshot;
+pub(crate) mod tenant;
+mod token;
+mod volume;
+
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -9,16 +21,15 @@ use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_common::config::Config;
 use ozone_common::request;
 
-use crate::acl::AclCommand;
-use crate::bucket::BucketCommand;
 use crate::error::{CliError, Result};
-use crate::key::KeyCommand;
-use crate::script;
+use crate::sh::acl::AclCommand;
+use crate::sh::bucket::BucketCommand;
+use crate::sh::key::KeyCommand;
+use crate::sh::snapshot::SnapshotCommand;
+use crate::sh::tenant::TenantArgs;
+use crate::sh::token::TokenCommand;
+use crate::sh::volume::VolumeCommand;
 use crate::shell::Shell;
-use crate::snapshot::SnapshotCommand;
-use crate::tenant::TenantArgs;
-use crate::token::TokenCommand;
-use crate::volume::VolumeCommand;
 
 /// The arguments of `ozone sh`.
 #[derive(Debug, Clone, Parser)]

@@ -16,7 +16,7 @@ use ozone_common::request;
 use serde_json::json;
 
 use self::owners::Owner;
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::fs;
 use crate::output::{print_json, print_line};

@@ -1,10 +1,13 @@
 //! Standard output. Written off the async threads, and flushed before a command ends.
 
+pub mod json;
+pub(crate) mod progress;
+
 use serde::Serialize;
 use tokio::io::AsyncWriteExt;
 
 use crate::error::{CliError, Result};
-use crate::json::{self, Array};
+use crate::output::json::Array;
 
 /// Writes `text` to stdout and flushes.
 pub(crate) async fn print(text: &[u8]) -> Result<()> {

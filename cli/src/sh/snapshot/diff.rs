@@ -12,7 +12,7 @@ use super::view::{DiffView, JobView, line};
 use super::{Target, bucket_of};
 use crate::error::{CliError, Result};
 use crate::output::{Listing, print_json, print_line};
-use crate::page::ListOptions;
+use crate::sh::page::ListOptions;
 use crate::shell::Shell;
 
 /// How many times a running job is polled before the command prints its status instead of the report.

@@ -14,7 +14,7 @@ use ozone_common::config::Config;
 use ozone_common::request;
 use serde_json::{Value, json};
 
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::Result;
 use crate::output::print_json;
 use crate::sh::{exit, print_stderr};

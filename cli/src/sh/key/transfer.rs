@@ -11,7 +11,7 @@ use super::local::LocalTarget;
 use super::{Get, Put, Target};
 use crate::content::Content;
 use crate::error::{CliError, Result};
-use crate::progress;
+use crate::output::progress;
 use crate::shell::Shell;
 
 pub(super) async fn put(put: Put, shell: &Shell<'_>) -> Result<()> {

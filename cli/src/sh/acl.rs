@@ -7,7 +7,7 @@ use ozone_client::wire::om::OzoneAclInfo;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use serde::Serialize;
 
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::Result;
 use crate::output::{print_json, print_line};
 use crate::shell::Shell;

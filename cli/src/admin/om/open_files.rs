@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::NamedOm;
 use crate::error::Result;
-use crate::json::Instant;
+use crate::output::json::Instant;
 
 /// The arguments of `ozone admin om list-open-files`.
 #[derive(Debug, Clone, clap::Args)]

@@ -4,10 +4,10 @@ use ozone_client::Objects;
 use ozone_client::objects::Page;
 
 use super::view::KeyView;
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::output::Listing;
-use crate::page::{ListOptions, PAGE_SIZE, Pages};
+use crate::sh::page::{ListOptions, PAGE_SIZE, Pages};
 use crate::sh::print_stderr;
 use crate::shell::Shell;
 

@@ -18,7 +18,7 @@ use ozone_common::request;
 use serde_json::json;
 
 use self::open_files::ListOpenFiles;
-use crate::address::config_for;
+use crate::args::address::config_for;
 use crate::error::{CliError, Result};
 use crate::output::{print_json, print_line};
 use crate::sh::exit;

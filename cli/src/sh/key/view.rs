@@ -3,8 +3,8 @@
 use ozone_client::wire::om::{KeyInfo, KeyLocation};
 use serde::Serialize;
 
-use crate::json::{Instant, Pairs, pairs};
-use crate::replication::ReplicationView;
+use crate::args::replication::ReplicationView;
+use crate::output::json::{Instant, Pairs, pairs};
 
 /// Metadata entries that must not be printed.
 const SECRET: [&str; 2] = ["secret", "algorithm"];
@@ -106,7 +106,7 @@ mod tests {
     use ozone_client::wire::om::KeyLocationList;
 
     use super::*;
-    use crate::json::pretty;
+    use crate::output::json::pretty;
 
     fn block(local_id: i64, length: u64) -> KeyLocation {
         KeyLocation {

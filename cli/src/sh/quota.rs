@@ -3,7 +3,7 @@
 use ozone_client::objects::QuotaChange;
 use ozone_common::units::parse_size;
 
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::shell::Shell;
 

@@ -10,11 +10,11 @@ use ozone_client::objects::{KeyName, Page};
 use ozone_common::config::Config;
 use ozone_common::request;
 
-use crate::address::Address;
+use crate::args::address::Address;
 use crate::error::Result;
 use crate::output::print_line;
-use crate::recursive::is_link;
 use crate::sh::exit;
+use crate::sh::recursive::is_link;
 use crate::shell::connect;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

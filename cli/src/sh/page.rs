@@ -2,8 +2,8 @@
 
 use ozone_client::objects::Page;
 
+use crate::args::usage::WithUsage;
 use crate::error::{CliError, Result};
-use crate::usage::WithUsage;
 
 /// Entries per OM request.
 pub(crate) const PAGE_SIZE: u64 = 1000;

@@ -7,10 +7,10 @@ use clap::Parser;
 use ozone_common::config::Config;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
+use crate::args::single_dash::expand_options;
 use crate::error::{CliError, EXIT_FAILURE, Result};
 use crate::output::print;
 use crate::sh::{ShArgs, exit, print_stderr, run_command};
-use crate::single_dash::expand_options;
 
 const PROMPT: &[u8] = b"ozone sh> ";
 

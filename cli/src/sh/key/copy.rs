@@ -8,11 +8,11 @@ use ozone_client::objects::{KeyName, NewKey};
 use tokio_util::io::StreamReader;
 
 use super::Target;
-use crate::address::Address;
+use crate::args::address::Address;
+use crate::args::replication::ReplicationOptions;
 use crate::content::Content;
 use crate::error::{CliError, Result};
-use crate::progress;
-use crate::replication::ReplicationOptions;
+use crate::output::progress;
 use crate::sh::print_stderr;
 use crate::shell::Shell;
 

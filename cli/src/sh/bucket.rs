@@ -10,17 +10,17 @@ use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
 use serde::Serialize;
 
-use crate::acl::AclCommand;
-use crate::address::Address;
+use crate::args::address::Address;
+use crate::args::replication::{ReplicationOptions, ReplicationView};
+use crate::args::usage::WithUsage;
 use crate::error::{CliError, Result};
-use crate::json::{Instant, Pairs, pairs};
+use crate::output::json::{Instant, Pairs, pairs};
 use crate::output::{Listing, print_json, print_line};
-use crate::page::ListOptions;
-use crate::quota::{QuotaCommand, QuotaOptions};
-use crate::recursive::{RecursiveOptions, empty_bucket, is_link};
-use crate::replication::{ReplicationOptions, ReplicationView};
+use crate::sh::acl::AclCommand;
+use crate::sh::page::ListOptions;
+use crate::sh::quota::{QuotaCommand, QuotaOptions};
+use crate::sh::recursive::{RecursiveOptions, empty_bucket, is_link};
 use crate::shell::Shell;
-use crate::usage::WithUsage;
 
 /// The list cache size of Ozone's Java client, which Ozone prints with every bucket.
 const LIST_CACHE_SIZE: u32 = 1000;
@@ -424,7 +424,7 @@ mod tests {
     use ozone_client::wire::hdds::{ReplicationFactor, ReplicationType};
 
     use super::*;
-    use crate::json::pretty;
+    use crate::output::json::pretty;
 
     fn bucket() -> BucketInfo {
         BucketInfo {

@@ -1,0 +1,9 @@
+//! The commands for administrators that need only a client: `ozone admin om`, `ozone admin namespace`, `ozone debug` and
+//! `ozone repair`. The binary has those that call SCM.
+
+pub(crate) mod debug;
+pub(crate) mod namespace;
+pub(crate) mod om;
+pub(crate) mod repair;
+pub(crate) mod replicas;
+pub(crate) mod table;
