@@ -5,7 +5,7 @@ use ozone_client::ClientError;
 use ozone_client::wire::om::Status;
 use s3s::{Body, S3Error, S3ErrorCode};
 
-use crate::signature::MAX_SKEW;
+use crate::auth::signature::MAX_SKEW;
 
 /// Whether XML 1.0 allows the character. Keys may contain characters that it forbids.
 pub(crate) fn is_xml_char(character: char) -> bool {

@@ -7,10 +7,10 @@ use ozone_client::wire::om::{CreateS3KeyRequest, S3Key, Status};
 use s3s::dto::TimestampFormat;
 use s3s::{Body, S3Error, S3Request, S3Response, S3Result};
 
-use crate::buckets::timestamp;
+use crate::bucket::timestamp;
 use crate::error::{custom, is_xml_char, to_s3_error};
 use crate::gateway::Gateway;
-use crate::preflight::parameters;
+use crate::server::preflight::parameters;
 
 /// Maximum size of the form in bytes.
 const MAX_FORM: usize = 8 << 10;

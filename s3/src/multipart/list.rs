@@ -8,10 +8,10 @@ use ozone_client::wire::om::MultipartUploadInfo;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result};
 
-use crate::buckets::{initiator, owner, timestamp};
+use crate::bucket::list::Encoding;
+use crate::bucket::{initiator, owner, timestamp};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::list::Encoding;
 use crate::multipart::page_size;
 
 /// Uploads per OM request.

@@ -1,5 +1,9 @@
 //! The HTTP/1.1 listener. It limits the number of connections and passes requests to `s3s`.
 
+mod audit;
+pub(crate) mod preflight;
+mod unsupported_headers;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,21 +29,20 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::audit::Audit;
-use crate::auth::{SourceAddress, Users};
-use crate::body_digests;
-use crate::chunks;
-use crate::deletions::Deletions;
+use crate::auth::users::{SourceAddress, Users};
+use crate::auth::{region, signature};
+use crate::body::xml_digests;
 use crate::error::{add_error_details, is_outcome_unknown};
 use crate::gateway::Gateway;
+use crate::gateway::deletions::Deletions;
+use crate::gateway::query_params::{AccessCheck, Admission, unsigned};
+use crate::http::chunks;
+use crate::http::request_body::{RequestBody, ResponsePending};
+use crate::http::stalled::StallGuard;
 use crate::memory::Memory;
-use crate::names::AnyBucketName;
-use crate::preflight;
-use crate::query_params::{AccessCheck, Admission, unsigned};
-use crate::read::ReadRoute;
-use crate::request_body::{RequestBody, ResponsePending};
-use crate::stalled::StallGuard;
-use crate::{region, signature};
+use crate::object::names::AnyBucketName;
+use crate::object::read::ReadRoute;
+use crate::server::audit::Audit;
 
 const ADDRESS_KEY: &str = "ozone.s3g.http-address";
 const MAX_CONNECTIONS: usize = 4096;
@@ -272,7 +275,7 @@ async fn handle(
             (Some(refused), _) => Ok(refused),
             (None, Ok(())) => {
                 let body = chunks::bounded(&parts.headers, body);
-                let body = body_digests::watch(&mut parts, body);
+                let body = xml_digests::watch(&mut parts, body);
                 dispatch(&service, parts, body).await
             }
             (None, Err(refusal)) => refusal
@@ -295,7 +298,7 @@ async fn handle(
                 .insert(http::header::CONNECTION, close);
         }
         add_common_headers(&mut response);
-        crate::audit::finish(line, response.status());
+        crate::server::audit::finish(line, response.status());
         let status = response.status().as_u16();
         match response.status() == http::StatusCode::INTERNAL_SERVER_ERROR {
             true => tracing::warn!(%method, target, status, "S3"),

@@ -7,15 +7,15 @@ use ozone_client::wire::hdds::KeyValue;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::attributes::{ETAG, Pairs, headers, tags_from_header};
-use crate::buckets::timestamp;
-use crate::conditions::{self, Conditions};
+use crate::auth::grants::Holder;
+use crate::bucket::timestamp;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::grants::Holder;
-use crate::names;
-use crate::objects::reject_versions;
-use crate::read::{EMPTY_ETAG, Key};
+use crate::object::attributes::{ETAG, Pairs, headers, tags_from_header};
+use crate::object::conditions::{self, Conditions};
+use crate::object::names;
+use crate::object::read::{EMPTY_ETAG, Key};
+use crate::object::write::reject_versions;
 
 /// Builds [`Conditions`] from the `x-amz-copy-source-if-*` fields of an input.
 macro_rules! source_conditions {
@@ -24,11 +24,11 @@ macro_rules! source_conditions {
             if_match: $input
                 .copy_source_if_match
                 .as_ref()
-                .map($crate::conditions::ETags::of),
+                .map($crate::object::conditions::ETags::of),
             if_none_match: $input
                 .copy_source_if_none_match
                 .as_ref()
-                .map($crate::conditions::ETags::of),
+                .map($crate::object::conditions::ETags::of),
             if_modified_since: $input.copy_source_if_modified_since.clone(),
             if_unmodified_since: $input.copy_source_if_unmodified_since.clone(),
         }

@@ -10,7 +10,7 @@ use http_body_util::{BodyDataStream, StreamBody};
 use hyper::body::Frame;
 use s3s::Body;
 
-use crate::request_body::RequestBody;
+use crate::http::request_body::RequestBody;
 
 /// Maximum size of a forwarded unsigned chunk, in bytes.
 const MAX_UNSIGNED: u64 = 256 << 10;

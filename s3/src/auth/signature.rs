@@ -10,7 +10,7 @@ use http::{HeaderName, HeaderValue, header};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 use crate::error::error_with_message;
-use crate::preflight::{bucket_and_key, parameters};
+use crate::server::preflight::{bucket_and_key, parameters};
 
 /// Maximum lifetime of a presigned URL, in seconds.
 const MAX_EXPIRES: u64 = 7 * 24 * 3600;

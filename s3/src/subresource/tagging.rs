@@ -3,20 +3,20 @@
 use s3s::dto::*;
 use s3s::{S3Request, S3Response};
 
-use crate::attributes::tags_from_set;
-use crate::body_digests;
+use crate::body::xml_digests;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::names;
-use crate::objects::reject_versions;
-use crate::read::Key;
+use crate::object::attributes::tags_from_set;
+use crate::object::names;
+use crate::object::read::Key;
+use crate::object::write::reject_versions;
 
 impl Gateway {
     pub(crate) async fn tagging_put(
         &self,
         request: S3Request<PutObjectTaggingInput>,
     ) -> HandlerResult<PutObjectTaggingOutput> {
-        body_digests::verify(&request)?;
+        xml_digests::verify(&request)?;
         let input = &request.input;
         reject_versions(input.version_id.as_ref())?;
         let owner = input.expected_bucket_owner.as_ref();

@@ -6,15 +6,14 @@ use ozone_client::objects::S3Key;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::attributes::{headers, tags_from_header};
-use crate::body::{self, Declared};
-use crate::body_digests;
-use crate::conditions;
-use crate::deletions::BATCH_KEYS;
+use crate::auth::grants::Holder;
+use crate::body::upload::{self, Declared};
+use crate::body::xml_digests;
 use crate::error::{error_with_message, is_xml_char, to_s3_error};
+use crate::gateway::deletions::BATCH_KEYS;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::grants::Holder;
-use crate::names;
+use crate::object::attributes::{headers, tags_from_header};
+use crate::object::{conditions, names};
 
 /// Maximum number of keys per DeleteObjects request.
 const MAX_DELETES: usize = 1000;
@@ -35,7 +34,7 @@ macro_rules! declared {
                 checksum_sha256: $input.checksum_sha256.take(),
                 ..Default::default()
             },
-            algorithm: body::announced(&$request.headers).or_else(|| {
+            algorithm: upload::announced(&$request.headers).or_else(|| {
                 let named = $input.checksum_algorithm.as_ref();
                 named.map(|name| name.as_str().to_owned())
             }),
@@ -83,7 +82,7 @@ impl Gateway {
         let mut upload = objects.upload(name, None);
         let mut reservation = self.memory.upload_reservation();
         let to = (&mut upload, &mut reservation);
-        let received = body::receive(input.body.take(), declared, to).await?;
+        let received = upload::receive(input.body.take(), declared, to).await?;
         let key = S3Key {
             etag: Some(received.etag.clone()),
             metadata,
@@ -139,7 +138,7 @@ impl Gateway {
         &self,
         request: S3Request<DeleteObjectsInput>,
     ) -> HandlerResult<DeleteObjectsOutput> {
-        body_digests::verify(&request)?;
+        xml_digests::verify(&request)?;
         let input = &request.input;
         let owner = input.expected_bucket_owner.as_ref();
         let objects = self

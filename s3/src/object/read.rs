@@ -17,15 +17,18 @@ use s3s::dto::Range;
 use s3s::route::S3Route;
 use s3s::{Body, S3Error, S3Request, S3Response, S3Result, s3_error};
 
-use crate::attributes::{Headers, from_pairs, http_date};
-use crate::buckets::timestamp;
-use crate::conditions::{Conditions, State};
-use crate::content::content;
+use crate::body::download::content;
+use crate::bucket::timestamp;
 use crate::error::{custom, to_s3_error};
-use crate::gateway::Gateway;
-use crate::get_request::GetRequest;
-use crate::preflight::{bucket_and_key, parameters};
-use crate::{allowed_headers, names, query_params, response_headers, sts, unconfigured};
+use crate::gateway::{Gateway, query_params};
+use crate::http::allowed_headers;
+use crate::object::attributes::{Headers, from_pairs, http_date};
+use crate::object::conditions::{Conditions, State};
+use crate::object::get_request::GetRequest;
+use crate::object::{names, response_headers};
+use crate::server::preflight::{bucket_and_key, parameters};
+use crate::sts;
+use crate::subresource::unconfigured;
 
 /// The ETag of empty content, also used for directories.
 pub(crate) const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";

@@ -9,11 +9,11 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use s3s::dto::{Range, Timestamp, TimestampFormat};
 use s3s::{Body, S3ErrorCode, S3Request, S3Result, s3_error};
 
-use crate::conditions::{Conditions, ETags};
 use crate::error::error_with_message;
 use crate::multipart::part_number;
-use crate::objects::reject_versions;
-use crate::preflight::{bucket_and_key, parameters};
+use crate::object::conditions::{Conditions, ETags};
+use crate::object::write::reject_versions;
+use crate::server::preflight::{bucket_and_key, parameters};
 
 /// Query parameters that override response headers.
 const HEADER_OVERRIDES: [(&str, HeaderName); 6] = [

@@ -10,12 +10,13 @@ use http::{Extensions, Uri};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
+use crate::auth::signature::{self, Presigned};
+use crate::body::xml_digests;
 use crate::error::error_with_message;
 use crate::gateway::OPERATIONS;
+use crate::http::allowed_headers;
 use crate::memory::Memory;
-use crate::preflight::parameters;
-use crate::signature::{self, Presigned};
-use crate::{allowed_headers, body_digests};
+use crate::server::preflight::parameters;
 
 /// The operations that an ACL or a policy can open to unsigned requests, besides GetObject and HeadObject.
 const PUBLIC_OPERATIONS: [&str; 12] = [
@@ -66,7 +67,7 @@ pub(crate) struct AccessCheck(pub(crate) Memory);
 impl S3Access for AccessCheck {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let operation = request.s3_op().name();
-        let bytes = body_digests::size(request.method(), request.uri(), request.headers());
+        let bytes = xml_digests::size(request.method(), request.uri(), request.headers());
         if request.credentials().is_none()
             && (!PUBLIC_OPERATIONS.contains(&operation) || bytes > MAX_UNSIGNED_DOCUMENT)
         {

@@ -1,14 +1,15 @@
 //! Checks a request's URI and headers before its signature is verified and its body is read.
 //!
 //! `s3s` verifies only the parts that the client chose to sign. This module allows at most one signature
-//! ([`crate::signature`]), which must cover the `x-amz-*` headers.
+//! ([`crate::auth::signature`]), which must cover the `x-amz-*` headers.
 
 use http::request::Parts;
 use http::{Method, header};
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
+use crate::auth::signature;
 use crate::error::error_with_message;
-use crate::{signature, unsupported_headers};
+use crate::server::unsupported_headers;
 
 /// Maximum total size of all headers, in bytes.
 const MAX_HEADERS: usize = 16 << 10;

@@ -8,7 +8,7 @@ use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::CompleteMultipartUploadInput;
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
-use crate::body::hex;
+use crate::body::upload::hex;
 use crate::error::{error_with_message, to_s3_error};
 
 /// Parts per OM request.

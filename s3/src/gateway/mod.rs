@@ -1,13 +1,16 @@
 //! The registry of S3 operations. An operation or query parameter that is not listed here yields `NotImplemented`.
 
+pub(crate) mod deletions;
+pub(crate) mod query_params;
+
 use ozone_client::Objects;
 use ozone_client::wire::om::BucketLayoutProto;
 use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};
 
-use crate::auth::Users;
-use crate::deletions::Deletions;
+use crate::auth::users::Users;
 use crate::error::to_s3_error;
+use crate::gateway::deletions::Deletions;
 use crate::memory::Memory;
 
 /// The gateway to the buckets of one volume.
@@ -62,7 +65,7 @@ impl Gateway {
 }
 
 /// Dispatches each operation to a method of [`Gateway`] and records its supported query parameters. The operations
-/// after `+` have no method, because [`crate::read`] routes them.
+/// after `+` have no method, because [`crate::object::read`] routes them.
 macro_rules! operations {
     ($($name:ident($input:ty) -> $output:ty => $method:ident [$($parameter:literal)*];)*
      + $($other:literal [$($of_other:literal)*];)*) => {

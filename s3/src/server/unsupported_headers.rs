@@ -4,9 +4,9 @@
 use http::request::Parts;
 use s3s::{S3ErrorCode, S3Result};
 
-use crate::body;
+use crate::body::upload;
 use crate::error::error_with_message;
-use crate::preflight::parameters;
+use crate::server::preflight::parameters;
 
 /// Header name prefixes, each with the unsupported feature that it requests.
 const UNSUPPORTED: [(&str, &str); 7] = [
@@ -71,7 +71,7 @@ fn unsupported_feature(name: &str, value: &str) -> Option<String> {
 }
 
 fn checksum(algorithm: &str) -> Option<String> {
-    let known = algorithm.is_empty() || body::is_algorithm(algorithm);
+    let known = algorithm.is_empty() || upload::is_algorithm(algorithm);
     (!known).then(|| format!("the checksum {algorithm:?}"))
 }
 

@@ -45,7 +45,7 @@ pub(crate) struct Headers {
 /// Moves the [`Headers`] out of an operation's input.
 macro_rules! headers {
     ($input:expr) => {
-        $crate::attributes::Headers {
+        $crate::object::attributes::Headers {
             content_type: $input.content_type.take(),
             cache_control: $input.cache_control.take(),
             content_disposition: $input.content_disposition.take(),
@@ -143,8 +143,8 @@ pub(crate) fn tags_from_header(header: Option<&str>) -> S3Result<Pairs> {
     let pairs = pairs.map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         (
-            crate::preflight::unescape(name),
-            crate::preflight::unescape(value),
+            crate::server::preflight::unescape(name),
+            crate::server::preflight::unescape(value),
         )
     });
     check_tags(pairs.collect())

@@ -12,8 +12,8 @@ use hyper::body::Frame;
 use parking_lot::Mutex;
 use s3s::{Body, S3Request, S3Result};
 
-use crate::body::{Declared, Digests};
-use crate::preflight::{bucket_and_key, parameters};
+use crate::body::upload::{Declared, Digests};
+use crate::server::preflight::{bucket_and_key, parameters};
 
 /// A request extension that holds the declared and the running digests.
 #[derive(Clone)]

@@ -8,12 +8,13 @@ use ozone_client::wire::om::ozone_obj::ObjectType;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::buckets::owner;
+use crate::auth::grants::Holder;
+use crate::body::xml_digests;
+use crate::bucket::owner;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::grants::Holder;
-use crate::objects::reject_versions;
-use crate::{body_digests, names};
+use crate::object::names;
+use crate::object::write::reject_versions;
 
 /// A bucket or a key, with the client of the request's user.
 struct Target<'a> {
@@ -119,7 +120,7 @@ impl Gateway {
         &self,
         request: S3Request<PutBucketAclInput>,
     ) -> HandlerResult<PutBucketAclOutput> {
-        body_digests::verify(&request)?;
+        xml_digests::verify(&request)?;
         let (input, names) = (&request.input, &mut Default::default());
         let bucket = (&*input.bucket, input.expected_bucket_owner.as_ref());
         let target = self.acl_target(&request, (names, None), bucket).await?;
@@ -152,7 +153,7 @@ impl Gateway {
         &self,
         request: S3Request<PutObjectAclInput>,
     ) -> HandlerResult<PutObjectAclOutput> {
-        body_digests::verify(&request)?;
+        xml_digests::verify(&request)?;
         let (input, names) = (&request.input, &mut Default::default());
         reject_versions(input.version_id.as_ref())?;
         let bucket = (&*input.bucket, input.expected_bucket_owner.as_ref());
@@ -220,7 +221,7 @@ impl Gateway {
         &self,
         request: S3Request<PutBucketPolicyInput>,
     ) -> HandlerResult<PutBucketPolicyOutput> {
-        body_digests::verify(&request)?;
+        xml_digests::verify(&request)?;
         let input = &request.input;
         if input.policy.is_empty() {
             return Err(s3_error!(

@@ -1,5 +1,7 @@
 //! Bucket operations. All buckets are in the gateway's volume, which is created with the first bucket.
 
+pub(crate) mod list;
+
 use ozone_client::native_acl::{CREATE, LIST, READ};
 use ozone_client::objects::{NewBucket, Page};
 use ozone_client::proto::{AclEntry, AclType};
@@ -8,11 +10,11 @@ use ozone_client::{ClientError, Objects};
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::body_digests;
+use crate::auth::grants::Holder;
+use crate::auth::region::REGION;
+use crate::body::xml_digests;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::grants::Holder;
-use crate::region::REGION;
 
 /// Buckets per OM request.
 const PAGE_SIZE: u32 = 1000;
@@ -90,7 +92,7 @@ impl Gateway {
         &self,
         request: S3Request<CreateBucketInput>,
     ) -> HandlerResult<CreateBucketOutput> {
-        body_digests::verify(&request)?;
+        xml_digests::verify(&request)?;
         let objects = self.objects(&request).await?;
         let bucket = &request.input.bucket;
         if request.input.object_lock_enabled_for_bucket == Some(true) {

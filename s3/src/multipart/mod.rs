@@ -1,23 +1,25 @@
 //! Multipart uploads.
 
+mod list;
+mod metadata;
+
 use ozone_client::Objects;
 use ozone_client::objects::{CopyFrom, KeyName, S3Key};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::*;
 use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 
-use crate::attributes::{headers, tags_from_header};
-use crate::body::{self, Declared, hex};
-use crate::body_digests;
-use crate::buckets::{initiator, owner, timestamp};
-use crate::conditions::{self, Conditions};
-use crate::copy::{source, source_conditions};
+use crate::auth::grants::Holder;
+use crate::body::upload::{self, Declared, hex};
+use crate::body::xml_digests;
+use crate::bucket::{initiator, owner, timestamp};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::grants::Holder;
-use crate::multipart_metadata;
-use crate::names;
-use crate::objects::{declared, stored};
+use crate::object::attributes::{headers, tags_from_header};
+use crate::object::conditions::{self, Conditions};
+use crate::object::copy::{source, source_conditions};
+use crate::object::names;
+use crate::object::write::{declared, stored};
 
 /// Maximum number of entries per page.
 const MAX_PAGE: i32 = 1000;
@@ -126,7 +128,7 @@ impl Gateway {
         let mut upload = objects.upload(name, None);
         let mut reservation = self.memory.upload_reservation();
         let to = (&mut upload, &mut reservation);
-        let received = body::receive(input.body.take(), declared, to).await?;
+        let received = upload::receive(input.body.take(), declared, to).await?;
         let stored = upload
             .put_part(&input.upload_id, number, &received.etag)
             .await;
@@ -180,8 +182,8 @@ impl Gateway {
         request: S3Request<CompleteMultipartUploadInput>,
     ) -> HandlerResult<CompleteMultipartUploadOutput> {
         let input = &request.input;
-        multipart_metadata::reject_checksums(input)?;
-        body_digests::verify(&request)?;
+        metadata::reject_checksums(input)?;
+        xml_digests::verify(&request)?;
         let owner = input.expected_bucket_owner.as_ref();
         let objects = self
             .objects_for_bucket(&request, &input.bucket, owner)
@@ -204,13 +206,13 @@ impl Gateway {
         }
         if let Some(size) = input.mpu_object_size {
             let of = (input.upload_id.as_str(), parts.as_slice(), size);
-            match multipart_metadata::check_size(&objects, name, of).await {
+            match metadata::check_size(&objects, name, of).await {
                 // This may be a retry of a completed upload. Completion is idempotent, so let the OM decide.
                 Err(error) if error.code() == &S3ErrorCode::NoSuchUpload => {}
                 checked => checked?,
             }
         }
-        let etag = multipart_metadata::etag(&parts);
+        let etag = metadata::etag(&parts);
         let key = S3Key {
             etag: Some(etag.clone()),
             if_absent,

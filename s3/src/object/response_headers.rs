@@ -8,7 +8,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue};
 use s3s::{S3Result, s3_error};
 
-use crate::attributes::{Headers, http_date};
+use crate::object::attributes::{Headers, http_date};
 
 const DEFAULT_CONTENT_TYPE: &str = "binary/octet-stream";
 /// Input bytes per RFC 2047 encoded word, which is limited to 75 characters.

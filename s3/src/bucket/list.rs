@@ -8,11 +8,11 @@ use ozone_client::wire::om::Status;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::buckets::{owner, timestamp};
+use crate::bucket::{owner, timestamp};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::names::SNAPSHOT_PREFIX;
-use crate::read::EMPTY_ETAG;
+use crate::object::names::SNAPSHOT_PREFIX;
+use crate::object::read::EMPTY_ETAG;
 
 /// Maximum number of keys and common prefixes per response.
 const MAX_KEYS: i32 = 1000;

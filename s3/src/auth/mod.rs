@@ -1,0 +1,6 @@
+//! The signature of a request, its user, and the grants to users.
+
+pub(crate) mod grants;
+pub(crate) mod region;
+pub(crate) mod signature;
+pub(crate) mod users;

@@ -1,0 +1,5 @@
+//! The bodies of requests and responses, and their digests.
+
+pub(crate) mod download;
+pub(crate) mod upload;
+pub(crate) mod xml_digests;

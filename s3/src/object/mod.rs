@@ -1,0 +1,10 @@
+//! Reads, writes, copies and deletes objects.
+
+pub(crate) mod attributes;
+pub(crate) mod conditions;
+pub(crate) mod copy;
+pub(crate) mod get_request;
+pub(crate) mod names;
+pub(crate) mod read;
+mod response_headers;
+pub(crate) mod write;

@@ -1,0 +1,5 @@
+//! The subresources of buckets and objects, such as `?acl`, `?policy` and `?tagging`.
+
+mod access;
+mod tagging;
+pub(crate) mod unconfigured;
