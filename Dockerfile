@@ -1,4 +1,4 @@
-# Build from source (about twenty minutes on two cores):
+# Build from source:
 #   docker build -t ozone .
 # Or use the Debian package that `make dist` wrote to dist/out:
 #   docker build -t ozone --build-arg PACKAGE=prebuilt .
@@ -12,7 +12,7 @@ ENV RUSTUP_TOOLCHAIN=1.95.0
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    OZONE_BUILD_CACHE=/src/target/native scripts/native.sh && cargo build --locked --package ozone && scripts/dist.sh target/debug/ozone /out
+    OZONE_BUILD_CACHE=/src/target/native scripts/native.sh && cargo build --locked --release --package ozone && scripts/dist.sh target/release/ozone /out
 
 FROM scratch AS prebuilt
 COPY dist/out/*.deb /out/

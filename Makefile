@@ -6,20 +6,21 @@ DIR ?= $(HOME)/ozone
 MOUNT ?= $(DIR)/mnt
 ARGS ?=
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
-BIN := $(CARGO_TARGET_DIR)/debug/ozone
+RELEASE := $(CARGO_TARGET_DIR)/release
 TEST_THREADS ?= 4
-# `test` recompiles a changed crate in seconds, and runs slower.
+# `release` has no debug assertions, and runs faster.
 PROFILE ?= dev
+BIN := $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)/ozone
 # Small incremental builds spend much time in the kernel, so more jobs than cores keep these busy.
 TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --jobs $(shell expr 2 \* $$(nproc)))
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools build binaries test-binaries up demo dist check lint docs deny root test one simulate soak bench
+.PHONY: help setup tools build test-binaries up demo dist check lint docs deny root test one simulate soak bench
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
-	@echo '             PROFILE=test   with assertions and incremental builds, while you change the code'
+	@echo '             PROFILE=release   as in packages: faster, but compiled separately'
 	@echo 'make demo    run nine servers as separate processes, and kill the leaders during a copy'
 	@echo 'make test    set up, and run every check and test; needs root to mount test disks'
 	@echo 'make one     run selected cluster tests   (TEST="--test mount posix::")'
@@ -48,12 +49,8 @@ tools: setup
 build: setup
 	$(BUILD) --profile $(PROFILE) -p ozone
 
-binaries: setup
-	$(BUILD) --workspace --bins
-
-# Tests run servers with debug assertions. These binaries replace those of `build` until the next `make build`.
 test-binaries: setup
-	$(BUILD) $(TEST_CONFIG) --profile test --workspace --bins --examples
+	$(BUILD) $(TEST_CONFIG) --workspace --bins --examples
 
 up: build
 	@mkdir -p "$(DIR)"; mkdir -p "$(MOUNT)" 2>/dev/null || true # ozone up cleans up a stale mount.
@@ -62,9 +59,10 @@ up: build
 demo: build
 	@scripts/failover-demo.sh "$(BIN)"
 
-dist: build
+dist: setup
+	$(BUILD) --release -p ozone
 	@scripts/setup.sh dist
-	scripts/dist.sh "$(BIN)" dist/out
+	scripts/dist.sh "$(RELEASE)/ozone" dist/out
 
 lint: setup
 	cargo fmt --all --check
@@ -90,11 +88,11 @@ ONE_BINARIES := $(if $(filter mount servers s3 history recon doctor console,$(TE
 	@$(MAKE) --no-print-directory setup && touch -c $@
 
 one: root .cargo/native.toml
-	$(BUILD) $(TEST_CONFIG) --profile test $(ONE_BINARIES)
+	$(BUILD) $(TEST_CONFIG) $(ONE_BINARIES)
 	cargo test -p ozone-tests $(TEST) -- --test-threads=1 --nocapture
 
 simulate: setup
-	$(BUILD) $(TEST_CONFIG) --profile test -p ozone-simulation
+	$(BUILD) $(TEST_CONFIG) -p ozone-simulation
 	@dir=$$(mktemp -d); trap 'rm -rf "$$dir"' EXIT; "$(CARGO_TARGET_DIR)/debug/ozone-simulation" $${SEED:-1} "$$dir"
 
 test: root tools test-binaries
@@ -135,5 +133,6 @@ soak: root tools test-binaries
 	for round in $$(seq $${REPEAT:-5}); do echo "soak: outages, round $$round"; \
 	  cargo test -p ozone-tests --test servers -- daemons:: full_disk:: reclaim:: --test-threads=1 || exit 1; done
 
-bench: binaries
-	"$(CARGO_TARGET_DIR)/debug/ozone-bench" $(ARGS)
+bench: setup
+	$(BUILD) --release -p ozone -p ozone-bench
+	"$(RELEASE)/ozone-bench" $(ARGS)
