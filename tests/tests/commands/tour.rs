@@ -1,4 +1,4 @@
-//! Runs the README's tour verbatim, and its failover demo.
+//! Runs the README's tour and the guide's example verbatim, and the failover demo.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -9,10 +9,10 @@ use ozone_tests::cluster::binary;
 use ozone_tests::{Cluster, ClusterOptions};
 
 /// The first block of commands under a heading.
-fn commands_under(heading: &str) -> String {
-    let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md");
-    let readme = fs::read_to_string(readme).unwrap();
-    let (_, section) = readme
+fn commands_under(page: &str, heading: &str) -> String {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
+    let page = fs::read_to_string(page).unwrap();
+    let (_, section) = page
         .split_once(&format!("\n## {heading}\n"))
         .expect("the heading");
     let (_, block) = section
@@ -35,14 +35,14 @@ fn imitate_make_up(cluster: &Cluster, home: &Path) {
 }
 
 #[test]
-fn the_readme_tour_runs_verbatim() {
+fn the_page_tour_runs_verbatim() {
     let cluster = Cluster::start(ClusterOptions::default());
     let home = cluster.scratch().join("home");
     imitate_make_up(&cluster, &home);
     // The default ports may be in use.
     let gateway = cluster.summary().iter().find(|line| line.contains(" S3 "));
     let gateway = gateway.unwrap().split_whitespace().last().unwrap();
-    let tour = commands_under("A tour");
+    let tour = commands_under("README.md", "A tour");
     assert!(tour.contains(" http://127.0.0.1:9878 "), "{tour}");
     let tour = tour.replace("http://127.0.0.1:9878", gateway);
     // The tour must be repeatable.
@@ -75,7 +75,7 @@ fn the_readme_tour_runs_verbatim() {
 }
 
 #[test]
-fn the_readme_section_on_several_users_runs_verbatim() {
+fn the_page_section_on_several_users_runs_verbatim() {
     let cluster = Cluster::start(ClusterOptions {
         sets: vec!["ozone.acl.enabled=true".into()],
         ..ClusterOptions::default()
@@ -83,7 +83,12 @@ fn the_readme_section_on_several_users_runs_verbatim() {
     fs::write(cluster.scratch().join("README.md"), "the plan\n").unwrap();
     let path = format!("{}:/usr/bin:/bin", binary().parent().unwrap().display());
     let output = Command::new("bash")
-        .args(["-euo", "pipefail", "-c", &commands_under("Several users")])
+        .args([
+            "-euo",
+            "pipefail",
+            "-c",
+            &commands_under("docs/getting-started.md", "Several users"),
+        ])
         .current_dir(cluster.scratch())
         .env("PATH", path)
         .env("OZONE-SITE.XML_ozone.om.address", cluster.om_address())
