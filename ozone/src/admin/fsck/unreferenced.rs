@@ -123,13 +123,16 @@ impl<'a> Candidates<'a> {
             *listed_replicas.entry(container).or_default() += usize::from(locals.is_ok());
             let locals = locals.unwrap_or_else(|error| {
                 // A pipeline's member creates the container at the first write.
-                if !matches!(
-                    error,
-                    ClientError::Datanode {
-                        result: Code::ContainerNotFound,
-                        ..
-                    }
-                ) {
+                // A container with surplus replicas, as on a decommissioned datanode, yields no leaks.
+                if !has_surplus
+                    && !matches!(
+                        error,
+                        ClientError::Datanode {
+                            result: Code::ContainerNotFound,
+                            ..
+                        }
+                    )
+                {
                     report.add_unlisted_replica();
                 }
                 Vec::new()
