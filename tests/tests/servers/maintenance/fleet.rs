@@ -13,6 +13,8 @@ use super::disk::Disk;
 /// The number at the start. It varies by one.
 pub(super) const DATANODES: usize = 5;
 const PROPERTIES: [(&str, &str); 9] = [
+    // Otherwise a datanode that starts without a disk waits for it, and SCM copies nothing until it is dead.
+    ("hdds.datanode.failed.data.volumes.tolerated", "1"),
     ("ozone.security.enabled", "true"),
     ("hdds.scm.safemode.min.datanode", "3"),
     ("hdds.datanode.volume.min.free.space", "8MB"),
