@@ -46,7 +46,7 @@ use crate::replica::diff_jobs::Jobs;
 use crate::replica::scm_client::{Blocks, BlocksOptions};
 use crate::request::follower::Follower;
 use crate::request::state_machine::OmState;
-use crate::server::group::{self, GroupOptions, Nodes};
+use crate::server::group::{GroupOptions, Nodes};
 use crate::server::listeners::{listen, serve_clients, serve_http, serve_raft};
 use crate::server::monitor::MonitorService;
 use crate::server::security::enrolment;

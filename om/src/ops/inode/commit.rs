@@ -25,7 +25,6 @@ use crate::state::namespace::{self, bucket_layout, unlink};
 use crate::state::{gdpr, limits};
 use crate::store::rows::Rows;
 use crate::tables;
-use crate::workers::inline_packing;
 
 /// Bytes that a key or a part may carry inline.
 const MAX_INLINE: usize = 64 << 10;

@@ -18,7 +18,6 @@ use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, unlink};
 use crate::store::rows::Rows;
 use crate::tables;
-use crate::workers::inline_packing;
 
 impl Operation for PackInlineRequest {
     type Reply = PackInlineResponse;

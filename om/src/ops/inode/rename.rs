@@ -23,7 +23,6 @@ use crate::state::namespace::{
 use crate::state::{limits, usage};
 use crate::store::rows::Rows;
 use crate::tables::{self, Table};
-use crate::workers::inline_packing;
 
 impl Operation for RenameRequest {
     type Reply = RenameResponse;

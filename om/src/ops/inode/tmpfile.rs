@@ -14,7 +14,6 @@ use crate::state::namespace::unlink::{NEVER_LINKED, session_orphan_key};
 use crate::state::namespace::{self, ROW_VERSION};
 use crate::store::rows::Rows;
 use crate::tables;
-use crate::workers::inline_packing;
 
 /// Creates the file. It inherits group and ACL from `dir`, which does not change.
 pub(super) fn create(

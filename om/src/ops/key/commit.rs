@@ -27,7 +27,6 @@ use crate::state::namespace::{self, key_path, unlink};
 use crate::store::rows::Rows;
 use crate::store::storage_dirs::{ACCESS_LAYOUT, FIRST_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
 use crate::tables;
-use crate::workers::inline_packing;
 
 impl Operation for CommitKeyRequest {
     type Reply = CommitKeyResponse;

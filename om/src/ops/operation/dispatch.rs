@@ -33,16 +33,16 @@ macro_rules! registry {
             use ozone_proto::namespace::Change;
             use ozone_proto::om::OzoneAclInfo;
             use $crate::access::Principal;
-            use $crate::apply::{BatchOverlay, CommandContext};
-            use $crate::delegations::Grantor;
+            use $crate::state::apply::{BatchOverlay, CommandContext};
+            use $crate::leader::write_delegation::Grantor;
             use $crate::leader::Leader;
             use $crate::replica::Replica;
-            use $crate::leases::Leasable;
-            use $crate::operation::*;
-            use $crate::retry_cache::RetryCache;
-            use $crate::rights::Owner;
-            use $crate::runner::Runner;
-            use $crate::incremental::Steps;
+            use $crate::leader::leases::Leasable;
+            use $crate::ops::operation::*;
+            use $crate::state::retry_cache::RetryCache;
+            use $crate::access::privileged_attributes::Owner;
+            use $crate::request::runner::Runner;
+            use $crate::ops::inode::incremental_truncate::Steps;
 
             registry!(@all $($write $write_reply)* $($read $read_reply)* $($leader $leader_reply)*);
             registry!(@write $($write $write_reply)*);
