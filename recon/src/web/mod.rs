@@ -19,27 +19,27 @@ pub(crate) use self::visitor::Visitor;
 use crate::api::{self, ApiError};
 use crate::recon::Recon;
 
-/// The path, the type and the content of each file of the console. `npm run build` in `console/` writes them.
+/// The path, the type and the content of each file of the console. `npm run build` in `recon/console/` writes them.
 const FILES: [(&str, &str, &str); 4] = [
     (
         "/",
         "text/html; charset=utf-8",
-        include_str!("../../../console/bundle/index.html"),
+        include_str!("../../console/bundle/index.html"),
     ),
     (
         "/app.js",
         "text/javascript; charset=utf-8",
-        include_str!("../../../console/bundle/app.js"),
+        include_str!("../../console/bundle/app.js"),
     ),
     (
         "/app.css",
         "text/css; charset=utf-8",
-        include_str!("../../../console/bundle/app.css"),
+        include_str!("../../console/bundle/app.css"),
     ),
     (
         "/icon.svg",
         "image/svg+xml",
-        include_str!("../../../console/bundle/icon.svg"),
+        include_str!("../../console/bundle/icon.svg"),
     ),
 ];
 const SESSION_PATH: &str = "/api/v1/session";

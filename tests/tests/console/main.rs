@@ -1,4 +1,4 @@
-//! The web console in headless Chromium, and its committed bundle. The steps in the browser are in `console/test`.
+//! The web console in headless Chromium, and its committed bundle. The steps in the browser are in `recon/console/test`.
 //!
 //! The screenshots stay in `target/tmp/console`.
 
@@ -23,7 +23,7 @@ const MAX_COMPRESSED_BYTES: usize = 500_000;
 const SECURITY: &str = "ozone.security.enabled=true";
 
 fn console() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../console")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../recon/console")
 }
 
 /// Returns the standard output of a command that must succeed.
@@ -63,7 +63,7 @@ fn install() -> TempDir {
     copy
 }
 
-/// Runs a script of `console/test` against a new cluster. With a `user`, security is on and the key is that user's.
+/// Runs a script of `recon/console/test` against a new cluster. With a `user`, security is on and the key is that user's.
 fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) {
     let copy = install();
     let sets = user.iter().map(|_| SECURITY.to_owned()).collect();
@@ -119,7 +119,7 @@ fn the_committed_bundle_is_small_and_equals_a_fresh_build() {
         let committed = console().join("bundle").join(built.file_name());
         assert!(
             fs::read(built.path()).unwrap() == fs::read(&committed).unwrap(),
-            "{} is out of date: run `npm ci && npm run build` in console/",
+            "{} is out of date: run `npm ci && npm run build` in recon/console/",
             committed.display()
         );
         compressed += output(Command::new("gzip").arg("-c").arg(&committed)).len();
