@@ -12,7 +12,7 @@ use super::disk::Disk;
 
 /// The number at the start. It varies by one.
 pub(super) const DATANODES: usize = 5;
-const PROPERTIES: [(&str, &str); 9] = [
+const PROPERTIES: [(&str, &str); 10] = [
     // Otherwise a datanode that starts without a disk waits for it, and SCM copies nothing until it is dead.
     ("hdds.datanode.failed.data.volumes.tolerated", "1"),
     ("ozone.security.enabled", "true"),
