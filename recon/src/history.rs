@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::cluster::{Rates, Storage};
 
@@ -11,7 +12,7 @@ const RECENT: (u64, usize) = (2000, 900);
 const WEEK: (u64, usize) = (600_000, 1008);
 
 /// The means of one step.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Point {
     pub(crate) at_ms: u64,

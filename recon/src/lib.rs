@@ -3,6 +3,7 @@
 //! [`cluster`] asks the servers for their reports, and [`doctor`] turns these into findings. Both also run without a
 //! Recon, in `ozone doctor` and `ozone top`. [`ReconServer`] adds a copy of the namespace, a history and HTTP.
 
+mod action;
 mod api;
 pub mod cluster;
 pub mod doctor;
@@ -13,5 +14,6 @@ mod recon;
 mod server;
 mod web;
 
+pub use action::Action;
 pub use error::ReconError;
 pub use server::ReconServer;

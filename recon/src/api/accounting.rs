@@ -4,42 +4,45 @@ use std::collections::BTreeMap;
 
 use ozone_proto::hdds::ContainerInfoProto;
 use ozone_proto::namespace::Usage;
-use serde_json::{Value, json};
 
+use super::replies::accounting::{
+    Accounting, ClusterSpace, Content, DatanodeSpace, DiskSpace, PartSpace, UsedSpace,
+};
 use super::{ApiError, Call, Result, cluster, containers};
 use crate::cluster::{Datanode, Storage};
 use crate::mirror::{Node, Total};
 
-pub(super) fn content(usage: Usage) -> Value {
-    json!({ "files": usage.names - usage.directories, "logical": usage.size, "withCopies": usage.space })
+pub(super) fn content(usage: Usage) -> Content {
+    Content {
+        files: usage.names - usage.directories,
+        logical: usage.size,
+        with_copies: usage.space,
+    }
 }
 
-pub(super) async fn report(call: Call) -> Result<Value> {
+pub(super) async fn report(call: Call) -> Result<Accounting> {
     let (path, user) = (call.text("path").to_owned(), call.text("user").to_owned());
     if !user.is_empty() {
         let owners = call.read(|view| view.owners()).await?;
-        return Ok(content(
-            owners
-                .into_iter()
-                .filter(|it| it.user == user)
-                .filter_map(|it| it.usage)
-                .sum(),
-        ));
+        let own = owners.into_iter().filter(|it| it.user == user);
+        let usage = own.filter_map(|it| it.usage).sum();
+        return Ok(Accounting::Part(content(usage).into()));
     }
     match path.trim_matches('/') {
-        "" => of_cluster(&call).await,
-        _ => of_path(&call, path).await,
+        "" => of_cluster(&call).await.map(Accounting::Cluster),
+        _ => of_path(&call, path).await.map(Accounting::Part),
     }
 }
 
 /// Snapshots and pending deletions are known by bucket, without their copies.
-async fn of_path(call: &Call, path: String) -> Result<Value> {
+async fn of_path(call: &Call, path: String) -> Result<PartSpace> {
     let missing = ApiError::not_found(&path);
     let found = call.read(move |view| {
         let Some(node) = view.resolve(&path)? else {
             return Ok(None);
         };
-        let (mut reply, mut sums) = (content(view.usage(&node)?), [Usage::default(); 2]);
+        let mut reply = PartSpace::from(content(view.usage(&node)?));
+        let mut sums = [Usage::default(); 2];
         for bucket in view.buckets(&node)? {
             sums[0] += view.total(Total::Snapshots {
                 bucket: bucket.id(),
@@ -49,7 +52,7 @@ async fn of_path(call: &Call, path: String) -> Result<Value> {
             })?;
         }
         if matches!(node, Node::Volume(_) | Node::Bucket(_)) {
-            [reply["snapshots"], reply["pendingDeletion"]] = sums.map(|sum| sum.size.into());
+            [reply.snapshots, reply.pending_deletion] = sums.map(|sum| Some(sum.size));
         }
         Ok(Some(reply))
     });
@@ -74,7 +77,7 @@ fn shares(known: &BTreeMap<u64, ContainerInfoProto>, sums: [Vec<(u64, Usage)>; 2
     })
 }
 
-async fn of_cluster(call: &Call) -> Result<Value> {
+async fn of_cluster(call: &Call) -> Result<ClusterSpace> {
     let read = call.read(|view| {
         let sums = [
             view.totals(|container| Total::Referenced { container })?,
@@ -98,18 +101,36 @@ async fn of_cluster(call: &Call) -> Result<Value> {
     let snapshots = snapshots.min(blocks - files);
     let used = blocks + metadata + logs;
     let datanode = |node: Datanode<'_>| {
-        let disks = node.0.storage.iter().map(|disk| json!({ "location": disk.location, "storage": Storage::of(std::iter::once(disk), 0) }));
+        let disks = node.0.storage.iter().map(|disk| DiskSpace {
+            location: disk.location.clone(),
+            storage: Storage::of(std::iter::once(disk), 0),
+        });
         let logs = node.0.report.as_ref().map_or(0, |report| report.log_bytes);
-        json!({ "uuid": node.uuid(), "address": node.address(), "logs": logs, "disks": disks.collect::<Vec<_>>() })
+        DatanodeSpace {
+            uuid: node.uuid().to_owned(),
+            address: node.address(),
+            logs,
+            disks: disks.collect(),
+        }
     };
-    Ok(json!({
-        "content": content(usage),
-        "used": { "files": files, "snapshots": snapshots, "pendingDeletion": blocks - files - snapshots, "metadata": metadata, "logs": logs },
-        "usedTotal": used,
-        "reserved": reserved,
-        "free": free,
-        "otherFiles": capacity.saturating_sub(used + reserved + free),
-        "capacity": capacity,
-        "datanodes": seen.datanodes().filter(|node| !node.is_dead()).map(datanode).collect::<Vec<_>>(),
-    }))
+    Ok(ClusterSpace {
+        content: content(usage),
+        used: UsedSpace {
+            files,
+            snapshots,
+            pending_deletion: blocks - files - snapshots,
+            metadata,
+            logs,
+        },
+        used_total: used,
+        reserved,
+        free,
+        other_files: capacity.saturating_sub(used + reserved + free),
+        capacity,
+        datanodes: seen
+            .datanodes()
+            .filter(|node| !node.is_dead())
+            .map(datanode)
+            .collect(),
+    })
 }

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::response::Response;
 use ozone_client::objects::{BucketName, KeyName, NewBucket, NewSnapshot, QuotaChange};
 use ozone_client::ofs::{OfsPath, Trash, TrashOutcome};
 use ozone_client::{Client, Ofs};
 use ozone_common::audit::{Event, shortened};
-use ozone_common::http::json_response;
 use ozone_common::request::begin_traced;
 use ozone_proto::hdds::NodeOperationalState;
 use ozone_proto::om::CreateS3KeyRequest;
@@ -16,84 +14,18 @@ use ozone_proto::scm::{
     SetOperationalStateRequest, SetReplicationManagerRequest, SetSafeModeRequest,
     StopBalancerRequest,
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{ApiError, Call, Result, key_name, parse_body, restore, within_deadline};
+use super::replies::Empty;
+use super::replies::actions::{CreatedKey, Outcome, Trashed};
+use super::{ApiError, Call, Json, Result, key_name, parse_body, restore, within_deadline};
+use crate::Action;
 
 /// How long a reply waits until Recon shows the change.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 const HOUR_MS: f64 = 3_600_000.0;
 
-/// The body of a request. A `path` is `/volume/bucket/key`, or a start of that.
-#[derive(Debug, Deserialize)]
-#[serde(tag = "action", rename_all = "camelCase", deny_unknown_fields)]
-enum Action {
-    /// Creates a volume, a bucket or a directory.
-    Create {
-        path: String,
-    },
-    /// `to` is a key in the same bucket.
-    Rename {
-        path: String,
-        to: String,
-    },
-    Trash {
-        path: String,
-    },
-    /// Removes a file, or something empty, for good.
-    Delete {
-        path: String,
-    },
-    Restore {
-        path: String,
-        snapshot: String,
-        #[serde(default)]
-        replace: bool,
-    },
-    CreateSnapshot {
-        path: String,
-        name: String,
-    },
-    DeleteSnapshot {
-        path: String,
-        name: String,
-    },
-    /// An absent limit stays, and -1 clears one.
-    SetQuota {
-        path: String,
-        space: Option<i64>,
-        names: Option<i64>,
-    },
-    /// An empty document removes the policy.
-    SetPolicy {
-        path: String,
-        document: String,
-    },
-    CreateKey {
-        user: String,
-    },
-    DeleteKey {
-        user: String,
-        key: String,
-    },
-    Decommission {
-        datanode: String,
-    },
-    /// Without `hours` it has no end.
-    Maintain {
-        datanode: String,
-        hours: Option<f64>,
-    },
-    Recommission {
-        datanode: String,
-    },
-    LeaveSafeMode {},
-    StartReplication {},
-    StopBalancer {},
-}
-
-pub(super) async fn run(call: Call, body: Bytes) -> Result<Response> {
+pub(super) async fn run(call: Call, body: Bytes) -> Result<Json<Outcome>> {
     let action: Action = parse_body(&body)?;
     let line = call.app.audit.as_ref().map(|log| {
         let (user, params) = (
@@ -117,10 +49,10 @@ pub(super) async fn run(call: Call, body: Bytes) -> Result<Response> {
         tokio::join!(recon.observe_oms(), recon.observe_scms(), recon.catch_up())
     })
     .await;
-    outcome.map(json_response)
+    outcome.map(Json)
 }
 
-async fn perform(call: &Call, action: Action) -> Result<Value> {
+async fn perform(call: &Call, action: Action) -> Result<Outcome> {
     use NodeOperationalState::{Decommissioning, EnteringMaintenance, InService};
     let scm = || call.visitor.check_administrator().and_then(|()| call.scm());
     let set_state = async |datanode, state: NodeOperationalState, hours: Option<f64>| {
@@ -161,7 +93,7 @@ async fn perform(call: &Call, action: Action) -> Result<Value> {
             .map(drop)?,
         action => return at_om(&call.client().await?, action).await,
     }
-    Ok(json!({}))
+    Ok(Outcome::Done(Empty {}))
 }
 
 fn bucket_of(path: &str) -> BucketName<'_> {
@@ -169,7 +101,7 @@ fn bucket_of(path: &str) -> BucketName<'_> {
     BucketName { volume, bucket }
 }
 
-async fn at_om(client: &Client, action: Action) -> Result<Value> {
+async fn at_om(client: &Client, action: Action) -> Result<Outcome> {
     let objects = client.objects();
     match action {
         Action::Create { path } => create(client, key_name(&path)).await?,
@@ -222,12 +154,15 @@ async fn at_om(client: &Client, action: Action) -> Result<Value> {
                     ..Default::default()
                 })
                 .await?;
-            return Ok(json!({ "accessKey": key.access_id, "secret": key.secret }));
+            return Ok(Outcome::Key(CreatedKey {
+                access_key: key.access_id,
+                secret: key.secret,
+            }));
         }
         Action::DeleteKey { user, key } => objects.delete_s3_key(&user, &key).await?,
         other => debug_assert!(false, "{other:?} is for SCM"),
     }
-    Ok(json!({}))
+    Ok(Outcome::Done(Empty {}))
 }
 
 fn ofs_path(name: KeyName<'_>) -> Result<OfsPath> {
@@ -253,13 +188,15 @@ async fn create(client: &Client, name: KeyName<'_>) -> Result<()> {
     }
 }
 
-async fn trash(client: &Client, name: KeyName<'_>) -> Result<Value> {
+async fn trash(client: &Client, name: KeyName<'_>) -> Result<Outcome> {
     let ofs = Ofs::new(client.clone(), true);
     match Trash::of_caller(&ofs, Duration::ZERO)
         .move_to_trash(&ofs, &ofs_path(name)?)
         .await?
     {
-        TrashOutcome::To(place) => Ok(json!({ "path": place.to_string() })),
+        TrashOutcome::To(place) => Ok(Outcome::Trashed(Trashed {
+            path: place.to_string(),
+        })),
         TrashOutcome::InTrash => Err(ApiError::invalid(
             "it is in the trash already: `ozone fs -expunge -immediate` empties that",
         )),

@@ -8,8 +8,8 @@ use ozone_client::ofs::SNAPSHOTS;
 use ozone_client::{ClientError, Objects};
 use ozone_proto::om::snapshot_diff_response::JobStatusProto;
 use ozone_proto::om::{BucketLayoutProto, Status};
-use serde_json::{Value, json};
 
+use super::replies::browse::{Change, Diff, Entry, Listing, Sizes, Snapshot, Tile};
 use super::{ApiError, Call, PAGE, Result, key_name};
 use crate::mirror::Child;
 
@@ -35,12 +35,18 @@ fn directory_prefix(key: &str) -> String {
     }
 }
 
-fn container(name: &str, owner: &str, modified: u64) -> Value {
-    json!({ "name": name, "isDirectory": true, "owner": owner, "modified": modified })
+fn container(name: &str, owner: &str, modified: u64) -> Entry {
+    Entry {
+        name: name.to_owned(),
+        is_directory: true,
+        size: None,
+        owner: Some(owner.to_owned()),
+        modified: Some(modified),
+    }
 }
 
 /// `after` is the `next` of the previous page.
-pub(super) async fn list(call: Call) -> Result<Value> {
+pub(super) async fn list(call: Call) -> Result<Listing> {
     let (client, name) = (call.client().await?, key_name(call.text("path")));
     let (objects, page) = (
         client.objects(),
@@ -69,8 +75,13 @@ pub(super) async fn list(call: Call) -> Result<Value> {
     let next = entries
         .last()
         .filter(|_| entries.len() == LISTED as usize)
-        .map(|last| last["name"].clone());
-    Ok(json!({ "entries": entries, "next": next, "snapshots": [] }))
+        .map(|last| last.name.clone());
+    Ok(Listing {
+        entries,
+        next,
+        snapshots: Vec::new(),
+        is_object_store: None,
+    })
 }
 
 async fn in_bucket(
@@ -78,7 +89,7 @@ async fn in_bucket(
     name: KeyName<'_>,
     snapshot: &str,
     after: String,
-) -> Result<Value> {
+) -> Result<Listing> {
     let KeyName {
         volume,
         bucket,
@@ -110,13 +121,25 @@ async fn in_bucket(
             .unwrap_or(listed)
             .to_owned()
     };
-    let directories = page
-        .common_prefixes
-        .iter()
-        .map(|prefix| json!({ "name": own_name(prefix).strip_suffix('/'), "isDirectory": true }));
-    let files = page.objects.iter().filter(|file| !own_name(file.key()).is_empty()).map(|file| {
-        json!({ "name": own_name(file.key()), "isDirectory": false, "size": file.size(), "owner": file.owner(), "modified": file.modification_time() })
+    let directories = page.common_prefixes.iter().map(|prefix| Entry {
+        name: own_name(prefix)
+            .strip_suffix('/')
+            .unwrap_or_default()
+            .to_owned(),
+        is_directory: true,
+        ..Entry::default()
     });
+    let files = page
+        .objects
+        .iter()
+        .filter(|file| !own_name(file.key()).is_empty())
+        .map(|file| Entry {
+            name: own_name(file.key()),
+            is_directory: false,
+            size: Some(file.size()),
+            owner: Some(file.owner().to_owned()),
+            modified: Some(file.modification_time()),
+        });
     let all = Page {
         limit: PAGE as u32,
         ..Page::default()
@@ -129,12 +152,20 @@ async fn in_bucket(
         listed => listed?,
     };
     snapshots.sort_by_key(|it| it.creation_time());
-    Ok(json!({
-        "entries": directories.chain(files).collect::<Vec<_>>(),
-        "next": page.more().then(|| String::from_utf8_lossy(page.last()).into_owned()),
-        "snapshots": snapshots.iter().map(|it| json!({ "name": it.name(), "created": it.creation_time() })).collect::<Vec<_>>(),
-        "isObjectStore": is_flat,
-    }))
+    Ok(Listing {
+        entries: directories.chain(files).collect(),
+        next: page
+            .more()
+            .then(|| String::from_utf8_lossy(page.last()).into_owned()),
+        snapshots: snapshots
+            .iter()
+            .map(|it| Snapshot {
+                name: it.name().to_owned(),
+                created: it.creation_time(),
+            })
+            .collect(),
+        is_object_store: Some(is_flat),
+    })
 }
 
 pub(super) fn is_denial(error: &ClientError) -> bool {
@@ -173,7 +204,7 @@ async fn check_may_list(objects: &Objects, path: &str) -> std::result::Result<()
 }
 
 /// The largest entries of a directory, for its treemap. `size` includes the others, if the visitor may know that.
-pub(super) async fn sizes(call: Call) -> Result<Value> {
+pub(super) async fn sizes(call: Call) -> Result<Sizes> {
     let path = call.text("path").to_owned();
     let (asked, is_in_bucket) = (path.clone(), !key_name(&path).bucket.is_empty());
     let checked = match call.visitor.reads_all() {
@@ -210,15 +241,23 @@ pub(super) async fn sizes(call: Call) -> Result<Value> {
             usage = tiles.iter().map(|tile| tile.usage).sum();
         }
     }
-    let tile = |tile: &Child| json!({ "name": tile.name, "isDirectory": !tile.is_key, "size": tile.usage.size });
+    let tile = |tile: &Child| Tile {
+        name: tile.name.clone(),
+        is_directory: !tile.is_key,
+        size: tile.usage.size,
+    };
     let tiles: Vec<_> = tiles.iter().map(tile).collect();
-    Ok(
-        json!({ "size": usage.size, "withCopies": usage.space, "files": usage.names - usage.directories, "tiles": tiles, "complete": is_complete }),
-    )
+    Ok(Sizes {
+        size: usage.size,
+        with_copies: usage.space,
+        files: usage.names - usage.directories,
+        tiles,
+        complete: is_complete,
+    })
 }
 
 /// The first page of the changes between the snapshots `from` and `to` of the bucket of `path`.
-pub(super) async fn diff(call: Call) -> Result<Value> {
+pub(super) async fn diff(call: Call) -> Result<Diff> {
     let (client, KeyName { volume, bucket, .. }) =
         (call.client().await?, key_name(call.text("path")));
     let pair = SnapshotPair {
@@ -227,7 +266,10 @@ pub(super) async fn diff(call: Call) -> Result<Value> {
         to: call.text("to"),
     };
     if pair.from == pair.to {
-        return Ok(json!({ "changes": [], "more": false }));
+        return Ok(Diff {
+            changes: Vec::new(),
+            more: false,
+        });
     }
     client.objects().submit_snapshot_diff(pair).await?;
     for _ in 0..DIFF_POLLS {
@@ -247,10 +289,15 @@ pub(super) async fn diff(call: Call) -> Result<Value> {
             }
             JobStatusProto::Done => {
                 let report = response.snapshot_diff_report.unwrap_or_default();
-                let changes = report.diff_list.iter().map(|it| json!({ "kind": it.diff_type().as_str_name(), "path": it.source_path, "target": it.target_path }));
-                return Ok(
-                    json!({ "changes": changes.collect::<Vec<_>>(), "more": !report.token().is_empty() }),
-                );
+                let changes = report.diff_list.iter().map(|it| Change {
+                    kind: it.diff_type().as_str_name(),
+                    path: it.source_path().to_owned(),
+                    target: it.target_path.clone(),
+                });
+                return Ok(Diff {
+                    changes: changes.collect(),
+                    more: !report.token().is_empty(),
+                });
             }
             failed => {
                 return Err(ApiError::unavailable(format!(

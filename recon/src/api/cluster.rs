@@ -4,8 +4,11 @@ use std::collections::HashMap;
 
 use ozone_proto::hdds::{DatanodeDetailsProto, Pipeline, PipelineState};
 use ozone_proto::scm::StatusResponse;
-use serde_json::{Value, json};
 
+use super::replies::cluster::{
+    ClusterState, DatanodeInfo, DatanodePipeline, Datanodes, Disk, PipelineInfo, PipelineMember,
+    Pipelines, StorageReport, TaskStatus,
+};
 use super::{ApiError, Call, Result};
 use crate::cluster::{Datanode, Observation, Service, Storage};
 use crate::mirror::{Node, Total};
@@ -34,12 +37,18 @@ pub(super) fn status(seen: &Observation) -> Result<&StatusResponse> {
         .ok_or_else(|| ApiError::unavailable("no SCM leads: `ozone doctor` tells why"))
 }
 
-fn storage_report(storage: Storage) -> Value {
+fn storage_report(storage: Storage) -> StorageReport {
     // No space is set aside for open containers.
-    json!({ "capacity": storage.capacity, "used": storage.blocks, "remaining": storage.free, "committed": 0, "reserved": storage.reserved })
+    StorageReport {
+        capacity: storage.capacity,
+        used: storage.blocks,
+        remaining: storage.free,
+        committed: 0,
+        reserved: storage.reserved,
+    }
 }
 
-pub(super) async fn state(call: Call) -> Result<Value> {
+pub(super) async fn state(call: Call) -> Result<ClusterState> {
     let seen = call.seen();
     let status = status(&seen)?;
     let (volumes, buckets, usage, deleted, deleted_directories) = call
@@ -60,23 +69,30 @@ pub(super) async fn state(call: Call) -> Result<Value> {
         })
         .await?;
     let service_id = |key| call.app.config.get(key).filter(|id| !id.is_empty());
-    Ok(json!({
-        "pipelines": status.pipelines.len(),
-        "totalDatanodes": status.datanodes.len(),
-        "healthyDatanodes": status.datanodes.iter().filter(|node| node.health == "HEALTHY").count(),
-        "storageReport": storage_report(seen.storage()),
-        "containers": EXISTING.map(|state| seen.container_count(state)).iter().sum::<u64>(),
-        "missingContainers": seen.container_count("MISSING"),
-        "openContainers": seen.container_count("OPEN"),
-        "deletedContainers": seen.container_count("DELETED"),
-        "volumes": volumes,
-        "buckets": buckets,
-        "keys": usage.names - usage.directories,
-        "keysPendingDeletion": deleted,
-        "deletedDirs": deleted_directories,
-        "scmServiceId": service_id("ozone.scm.service.ids"),
-        "omServiceId": service_id("ozone.om.service.ids"),
-    }))
+    Ok(ClusterState {
+        pipelines: status.pipelines.len(),
+        total_datanodes: status.datanodes.len(),
+        healthy_datanodes: status
+            .datanodes
+            .iter()
+            .filter(|node| node.health == "HEALTHY")
+            .count(),
+        storage_report: storage_report(seen.storage()),
+        containers: EXISTING
+            .map(|state| seen.container_count(state))
+            .iter()
+            .sum::<u64>(),
+        missing_containers: seen.container_count("MISSING"),
+        open_containers: seen.container_count("OPEN"),
+        deleted_containers: seen.container_count("DELETED"),
+        volumes,
+        buckets,
+        keys: usage.names - usage.directories,
+        keys_pending_deletion: deleted,
+        deleted_dirs: deleted_directories,
+        scm_service_id: service_id("ozone.scm.service.ids").map(str::to_owned),
+        om_service_id: service_id("ozone.om.service.ids").map(str::to_owned),
+    })
 }
 
 fn leader_host(pipeline: &Pipeline) -> Option<&str> {
@@ -93,53 +109,53 @@ fn open_containers(seen: &Observation, pipeline: &Pipeline) -> u32 {
         .map_or(0, |count| *count)
 }
 
-fn datanode(seen: &Observation, pipelines: &[&Pipeline], node: Datanode<'_>) -> Value {
+fn datanode(seen: &Observation, pipelines: &[&Pipeline], node: Datanode<'_>) -> DatanodeInfo {
     let (details, report) = (
         node.0.datanode.clone().unwrap_or_default(),
         node.0.report.clone().unwrap_or_default(),
     );
     let own = pipelines.iter().copied();
-    let pipeline = |pipeline: &Pipeline| {
-        json!({
-            "pipelineID": pipeline.id.text(),
-            "replicationType": pipeline.r#type().as_str_name(),
-            "replicationFactor": pipeline.factor().as_str_name(),
-            "leaderNode": leader_host(pipeline),
-        })
+    let pipeline = |pipeline: &Pipeline| DatanodePipeline {
+        pipeline_id: pipeline.id.text(),
+        replication_type: pipeline.r#type().as_str_name(),
+        replication_factor: pipeline.factor().as_str_name(),
+        leader_node: leader_host(pipeline).map(str::to_owned),
     };
-    let disk = |disk: &ozone_proto::scm::StorageReport| {
-        json!({
-            "location": disk.location,
-            "failure": (disk.failed || !disk.failure.is_empty()).then_some(&disk.failure),
-            "stalled": report.stalled.contains(&disk.location),
-            "storage": Storage::of(std::iter::once(disk), 0),
-        })
+    let disk = |disk: &ozone_proto::scm::StorageReport| Disk {
+        location: disk.location.clone(),
+        failure: (disk.failed || !disk.failure.is_empty()).then(|| disk.failure.clone()),
+        stalled: report.stalled.contains(&disk.location),
+        storage: Storage::of(std::iter::once(disk), 0),
     };
-    json!({
-        "uuid": node.uuid(),
-        "hostname": details.host_name,
-        "state": node.0.health,
-        "opState": node.state().as_str_name(),
-        "lastHeartbeat": seen.scms.at_ms.saturating_sub(node.0.silent_ms),
-        "storageReport": storage_report(Storage::of(node.0.storage.iter(), 0)),
-        "pipelines": own.clone().map(pipeline).collect::<Vec<_>>(),
-        "containers": node.0.container_count,
-        "openContainers": own.clone().map(|pipeline| open_containers(seen, pipeline)).sum::<u32>(),
-        "leaderCount": own.filter(|pipeline| pipeline.leader_id() == node.uuid()).count(),
-        "version": report.server.as_ref().map(|server| &server.version),
-        "setupTime": report.started_ms,
-        "revision": report.revision,
-        "layoutVersion": report.layout_version,
-        "networkLocation": details.network_location,
-        // Extensions.
-        "address": node.address(),
-        "silent": node.is_silent(),
-        "probeFailure": seen.probe_failure(node),
-        "disks": node.0.storage.iter().map(disk).collect::<Vec<_>>(),
-    })
+    DatanodeInfo {
+        uuid: node.uuid().to_owned(),
+        hostname: details.host_name,
+        state: node.0.health.clone(),
+        op_state: node.state().as_str_name(),
+        last_heartbeat: seen.scms.at_ms.saturating_sub(node.0.silent_ms),
+        storage_report: storage_report(Storage::of(node.0.storage.iter(), 0)),
+        pipelines: own.clone().map(pipeline).collect(),
+        containers: node.0.container_count,
+        open_containers: own
+            .clone()
+            .map(|pipeline| open_containers(seen, pipeline))
+            .sum::<u32>(),
+        leader_count: own
+            .filter(|pipeline| pipeline.leader_id() == node.uuid())
+            .count(),
+        version: report.server.map(|server| server.version),
+        setup_time: report.started_ms,
+        revision: report.revision,
+        layout_version: report.layout_version,
+        network_location: details.network_location,
+        address: node.address(),
+        silent: node.is_silent(),
+        probe_failure: seen.probe_failure(node).map(str::to_owned),
+        disks: node.0.storage.iter().map(disk).collect(),
+    }
 }
 
-pub(super) async fn datanodes(call: Call) -> Result<Value> {
+pub(super) async fn datanodes(call: Call) -> Result<Datanodes> {
     let seen = call.seen();
     let mut by_member = HashMap::<&str, Vec<&Pipeline>>::new();
     for pipeline in &status(&seen)?.pipelines {
@@ -155,45 +171,57 @@ pub(super) async fn datanodes(call: Call) -> Result<Value> {
         )
     };
     let all: Vec<_> = seen.datanodes().map(describe).collect();
-    Ok(json!({ "totalCount": all.len(), "datanodes": all }))
+    Ok(Datanodes {
+        total_count: all.len(),
+        datanodes: all,
+    })
 }
 
-pub(super) async fn pipelines(call: Call) -> Result<Value> {
+pub(super) async fn pipelines(call: Call) -> Result<Pipelines> {
     let seen = call.seen();
     let member = |member: &DatanodeDetailsProto| {
         let address = member.address(ozone_proto::address::CLIENT_PORT);
-        json!({ "uuid": member.uuid(), "hostName": member.host_name, "ipAddress": member.ip_address, "address": address })
+        PipelineMember {
+            uuid: member.uuid().to_owned(),
+            host_name: member.host_name.clone(),
+            ip_address: member.ip_address.clone(),
+            address,
+        }
     };
-    let pipeline = |pipeline: &Pipeline| {
-        json!({
-            "pipelineId": pipeline.id.text(),
-            "status": state_name(pipeline.state()),
-            "leaderNode": leader_host(pipeline),
-            "datanodes": pipeline.members.iter().map(member).collect::<Vec<_>>(),
-            "duration": seen.scms.at_ms.saturating_sub(pipeline.creation_time_stamp()),
-            "replicationType": pipeline.r#type().as_str_name(),
-            "replicationFactor": pipeline.factor().as_str_name(),
-            "containers": open_containers(&seen, pipeline),
-        })
+    let pipeline = |pipeline: &Pipeline| PipelineInfo {
+        pipeline_id: pipeline.id.text(),
+        status: state_name(pipeline.state()),
+        leader_node: leader_host(pipeline).map(str::to_owned),
+        datanodes: pipeline.members.iter().map(member).collect(),
+        duration: seen
+            .scms
+            .at_ms
+            .saturating_sub(pipeline.creation_time_stamp()),
+        replication_type: pipeline.r#type().as_str_name(),
+        replication_factor: pipeline.factor().as_str_name(),
+        containers: open_containers(&seen, pipeline),
     };
     let all: Vec<_> = status(&seen)?.pipelines.iter().map(pipeline).collect();
-    Ok(json!({ "totalCount": all.len(), "pipelines": all }))
+    Ok(Pipelines {
+        total_count: all.len(),
+        pipelines: all,
+    })
 }
 
 fn state_name(state: PipelineState) -> &'static str {
     state.as_str_name().trim_start_matches("PIPELINE_")
 }
 
-pub(super) async fn task_status(call: Call) -> Result<Value> {
+pub(super) async fn task_status(call: Call) -> Result<Vec<TaskStatus>> {
     let (seen, mirror) = (call.seen(), call.app.recon.mirror_status());
     let task = |name: &str, (at_ms, number): (u64, u64), (is_running, has_failed): (bool, bool)| {
-        json!({
-            "taskName": name,
-            "lastUpdatedTimestamp": at_ms,
-            "lastUpdatedSeqNumber": number,
-            "isCurrentTaskRunning": u8::from(is_running),
-            "lastTaskRunStatus": -i8::from(has_failed),
-        })
+        TaskStatus {
+            task_name: name.to_owned(),
+            last_updated_timestamp: at_ms,
+            last_updated_seq_number: number,
+            is_current_task_running: u8::from(is_running),
+            last_task_run_status: -i8::from(has_failed),
+        }
     };
     let (position, has_failed) = (mirror.next.position(), mirror.error.is_some());
     let of_om =
@@ -214,7 +242,7 @@ pub(super) async fn task_status(call: Call) -> Result<Value> {
 }
 
 /// Returns whether the copy now has all changes that the OM has acknowledged.
-pub(super) async fn synchronize(call: Call) -> Result<Value> {
+pub(super) async fn synchronize(call: Call) -> Result<bool> {
     call.app.recon.catch_up().await;
-    Ok(call.app.recon.mirror_status().error.is_none().into())
+    Ok(call.app.recon.mirror_status().error.is_none())
 }

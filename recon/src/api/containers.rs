@@ -9,8 +9,11 @@ use ozone_proto::scm::{
     ListContainersRequest, ReplicaInfo, ReplicaState,
 };
 use ozone_tables as tables;
-use serde_json::{Value, json};
 
+use super::replies::containers::{
+    Block, BlocksByVersion, Container, ContainerKey, ContainerKeys, ContainerPage, Containers,
+    Mismatch, Mismatches, MissingContainers, Replica, UnhealthyContainer, UnhealthyContainers,
+};
 use super::{ApiError, Call, Result, key_name, within_deadline};
 use crate::mirror::Total;
 
@@ -66,43 +69,45 @@ async fn key_counts(call: &Call, ids: Vec<i64>) -> Result<Vec<i64>> {
     .await
 }
 
-pub(super) async fn list(call: Call) -> Result<Value> {
+pub(super) async fn list(call: Call) -> Result<Containers> {
     let after: i64 = call.parsed("prevKey", 0)?;
     let page = page(&call, after.saturating_add(1), call.limit()? as u32).await?;
     let counts = key_counts(&call, page.iter().map(|info| info.container_id).collect()).await?;
-    let container = |(info, keys): (&ContainerInfoProto, i64)| {
-        json!({
-            "ContainerID": info.container_id,
-            "NumberOfKeys": keys,
-            "state": info.state().as_str_name(),
-            "usedBytes": info.used_bytes,
-            "expectedReplicaCount": info.replication_factor() as i64,
-            "actualReplicaCount": info.copies,
-        })
+    let container = |(info, keys): (&ContainerInfoProto, i64)| Container {
+        container_id: info.container_id,
+        number_of_keys: keys,
+        state: info.state().as_str_name(),
+        used_bytes: info.used_bytes,
+        expected_replica_count: info.replication_factor() as i64,
+        actual_replica_count: info.copies,
     };
     let containers: Vec<_> = page.iter().zip(counts).map(container).collect();
     let last = page.last().map_or(after, |info| info.container_id);
-    Ok(
-        json!({ "data": { "totalCount": containers.len(), "prevKey": last, "containers": containers } }),
-    )
+    Ok(Containers {
+        data: ContainerPage {
+            total_count: containers.len(),
+            prev_key: last,
+            containers,
+        },
+    })
 }
 
-fn replica(info: &ReplicaInfo) -> Value {
+fn replica(info: &ReplicaInfo) -> Replica {
     let (node, replica) = (
         info.datanode.clone().unwrap_or_default(),
         info.replica.clone().unwrap_or_default(),
     );
-    json!({
-        "containerId": replica.container_id,
-        "datanodeUuid": node.uuid(),
-        "datanodeHost": node.host_name,
-        "lastBcsId": replica.bcsid,
-        "state": replica.state().as_str_name().trim_start_matches("REPLICA_"),
-    })
+    Replica {
+        container_id: replica.container_id,
+        datanode_uuid: node.uuid().to_owned(),
+        datanode_host: node.host_name,
+        last_bcs_id: replica.bcsid,
+        state: replica.state().as_str_name().trim_start_matches("REPLICA_"),
+    }
 }
 
 /// Returns the containers with one of the `health` states, and the id at which the search has stopped, or 0.
-async fn search(call: &Call, health: &[&str]) -> Result<(Vec<Value>, i64)> {
+async fn search(call: &Call, health: &[&str]) -> Result<(Vec<UnhealthyContainer>, i64)> {
     let after: i64 = call.parsed("minContainerId", 0)?;
     let (limit, mut found) = (
         call.limit()?.max(1),
@@ -139,17 +144,19 @@ async fn search(call: &Call, health: &[&str]) -> Result<(Vec<Value>, i64)> {
                 i64::from,
             ),
         );
-        json!({
-            "containerID": info.container_id,
-            "containerState": found.health,
-            "expectedReplicaCount": expected,
-            "actualReplicaCount": actual,
-            "replicaDeltaCount": expected - actual,
-            "reason": format!("{actual} of {expected} copies are intact and on datanodes that are not dead"),
-            "keys": keys,
-            "pipelineID": info.pipeline_id.map(|id| id.text()),
-            "replicas": found.replicas.iter().map(replica).collect::<Vec<_>>(),
-        })
+        UnhealthyContainer {
+            container_id: info.container_id,
+            container_state: found.health.clone(),
+            expected_replica_count: expected,
+            actual_replica_count: actual,
+            replica_delta_count: expected - actual,
+            reason: format!(
+                "{actual} of {expected} copies are intact and on datanodes that are not dead"
+            ),
+            keys,
+            pipeline_id: info.pipeline_id.map(|id| id.text()),
+            replicas: found.replicas.iter().map(replica).collect(),
+        }
     };
     Ok((
         found.containers.iter().zip(counts).map(describe).collect(),
@@ -157,12 +164,15 @@ async fn search(call: &Call, health: &[&str]) -> Result<(Vec<Value>, i64)> {
     ))
 }
 
-pub(super) async fn missing(call: Call) -> Result<Value> {
+pub(super) async fn missing(call: Call) -> Result<MissingContainers> {
     let (containers, _) = search(&call, &["MISSING"]).await?;
-    Ok(json!({ "totalCount": containers.len(), "containers": containers }))
+    Ok(MissingContainers {
+        total_count: containers.len(),
+        containers,
+    })
 }
 
-pub(super) async fn unhealthy(call: Call) -> Result<Value> {
+pub(super) async fn unhealthy(call: Call) -> Result<UnhealthyContainers> {
     let states = match call.text("state") {
         "" => &UNHEALTHY[..],
         state if UNHEALTHY.contains(&state) => &[state],
@@ -174,19 +184,19 @@ pub(super) async fn unhealthy(call: Call) -> Result<Value> {
         }
     };
     let ((containers, next), seen) = (search(&call, states).await?, call.seen());
-    Ok(json!({
-        "missingCount": seen.container_count("MISSING"),
-        "underReplicatedCount": seen.container_count("UNDER_REPLICATED"),
-        "overReplicatedCount": seen.container_count("OVER_REPLICATED"),
-        "misReplicatedCount": seen.container_count("MIS_REPLICATED"),
-        "lastKey": (next > 0).then(|| next - 1),
-        "containers": containers,
-    }))
+    Ok(UnhealthyContainers {
+        missing_count: seen.container_count("MISSING"),
+        under_replicated_count: seen.container_count("UNDER_REPLICATED"),
+        over_replicated_count: seen.container_count("OVER_REPLICATED"),
+        mis_replicated_count: seen.container_count("MIS_REPLICATED"),
+        last_key: (next > 0).then(|| next - 1),
+        containers,
+    })
 }
 
 /// `missingIn=SCM`, the default: containers that files refer to, and SCM does not have. `missingIn=OM`: closed containers
 /// with blocks that nothing refers to, such as those that wait for deletion.
-pub(super) async fn mismatch(call: Call) -> Result<Value> {
+pub(super) async fn mismatch(call: Call) -> Result<Mismatches> {
     // The copy is read first: SCM has a container before any file refers to it.
     let referenced = call.read(|view| {
         let mut keys: BTreeMap<_, _> = view
@@ -249,15 +259,21 @@ pub(super) async fn mismatch(call: Call) -> Result<Value> {
             .map(|id| id.text())
             .into_iter()
             .collect();
-        json!({ "containerId": id, "numberOfKeys": keys, "pipelines": pipelines, "existsAt": place })
+        Mismatch {
+            container_id: *id,
+            number_of_keys: *keys,
+            pipelines,
+            exists_at: place,
+        }
     };
-    Ok(
-        json!({ "lastKey": page.last().map(|(id, _)| id), "containerDiscrepancyInfo": page.iter().map(describe).collect::<Vec<_>>() }),
-    )
+    Ok(Mismatches {
+        last_key: page.last().map(|(id, _)| *id),
+        container_discrepancy_info: page.iter().map(describe).collect(),
+    })
 }
 
 /// A page has the files of `limit` references, so a file with several blocks may be on several pages.
-pub(super) async fn keys(call: Call) -> Result<Value> {
+pub(super) async fn keys(call: Call) -> Result<ContainerKeys> {
     let (container, limit): (u64, _) = (call.parsed("id", 0)?, call.limit()?);
     let after: std::result::Result<Vec<u64>, _> = call
         .text("prevKey")
@@ -268,31 +284,55 @@ pub(super) async fn keys(call: Call) -> Result<Value> {
         &after.map_err(|_| ApiError::invalid("prevKey must be the lastKey of a reply"))?,
     );
     call.read(move |view| {
-        let references = view.scan::<BlockRefRow>(tables::BLOCK_REF, &tables::number_key(&[container]), &after, limit)?;
-        let live = references.iter().filter_map(|(key, _)| tables::parse_number_key(key));
+        let references = view.scan::<BlockRefRow>(
+            tables::BLOCK_REF,
+            &tables::number_key(&[container]),
+            &after,
+            limit,
+        )?;
+        let live = references
+            .iter()
+            .filter_map(|(key, _)| tables::parse_number_key(key));
         let mut blocks = BTreeMap::<u64, BTreeSet<u64>>::new();
         for [_, local, _, object] in live {
             blocks.entry(object).or_default().insert(local);
         }
         let mut keys = Vec::new();
         for (object, locals) in blocks {
-            let Some((path, row)) = view.file(object)? else { continue };
-            let (name, block) = (key_name(&path), |local| json!({ "containerID": container, "localID": local }));
-            keys.push(json!({
-                "Volume": name.volume,
-                "Bucket": name.bucket,
-                "Key": name.key,
-                "CompletePath": path.trim_start_matches('/'),
-                "DataSize": row.size,
-                "Versions": [0],
-                "Blocks": { "0": locals.into_iter().map(block).collect::<Vec<_>>() },
-                "CreationTime": row.btime_ns / 1_000_000,
-                "ModificationTime": row.mtime_ns / 1_000_000,
-            }));
+            let Some((path, row)) = view.file(object)? else {
+                continue;
+            };
+            let (name, block) = (key_name(&path), |local| Block {
+                container_id: container,
+                local_id: local,
+            });
+            keys.push(ContainerKey {
+                volume: name.volume.to_owned(),
+                bucket: name.bucket.to_owned(),
+                key: name.key.to_owned(),
+                complete_path: path.trim_start_matches('/').to_owned(),
+                data_size: row.size,
+                versions: [0],
+                blocks: BlocksByVersion {
+                    first: locals.into_iter().map(block).collect(),
+                },
+                creation_time: row.btime_ns / 1_000_000,
+                modification_time: row.mtime_ns / 1_000_000,
+            });
         }
-        let numbers = |key: &[u8]| key.as_chunks::<8>().0.iter().map(|bytes| u64::from_be_bytes(*bytes).to_string()).collect::<Vec<_>>();
+        let numbers = |key: &[u8]| {
+            key.as_chunks::<8>()
+                .0
+                .iter()
+                .map(|bytes| u64::from_be_bytes(*bytes).to_string())
+                .collect::<Vec<_>>()
+        };
         let last = references.last().map(|(key, _)| numbers(key).join("-"));
-        Ok(json!({ "totalCount": view.total(Total::Referenced { container })?.names, "lastKey": last, "keys": keys }))
+        Ok(ContainerKeys {
+            total_count: view.total(Total::Referenced { container })?.names,
+            last_key: last,
+            keys,
+        })
     })
     .await
 }

@@ -6,10 +6,10 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use ozone_client::ClientError;
 use ozone_client::ofs::OfsError;
-use ozone_common::http::json_response;
 use ozone_proto::om::Status;
 use tonic::Code;
 
+use super::replies::{Failure, Json};
 use crate::mirror::MirrorError;
 
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,9 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         (
             self.status,
-            json_response(serde_json::json!({ "message": self.message })),
+            Json(Failure {
+                message: self.message,
+            }),
         )
             .into_response()
     }

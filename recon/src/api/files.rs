@@ -8,13 +8,13 @@ use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, TryStreamExt};
 use ozone_client::objects::{KeyName, NewKey};
 use ozone_client::{FileReader, Objects};
-use ozone_common::http::json_response;
 use ozone_common::request::{begin_traced, carry};
 use ozone_proto::namespace::InodeRow;
 use tokio_util::io::StreamReader;
 
 use super::browse::in_snapshot;
-use super::{ApiError, Call, Result, key_name};
+use super::replies::files::Uploaded;
+use super::{ApiError, Call, Json, Result, key_name};
 
 const PIECE_BYTES: u64 = 1 << 20;
 /// The bytes of a text that a preview shows.
@@ -120,7 +120,7 @@ pub(super) async fn download(call: Call) -> Result<Response> {
 }
 
 /// Fails with 409 if the file exists, unless `replace` is true. An interrupted upload changes nothing.
-pub(super) async fn upload(call: Call, body: Body) -> Result<Response> {
+pub(super) async fn upload(call: Call, body: Body) -> Result<Json<Uploaded>> {
     let work = async {
         let (client, name) = (call.client().await?, key_name(call.text("path")));
         if name.key.is_empty() || name.key.ends_with('/') {
@@ -139,7 +139,7 @@ pub(super) async fn upload(call: Call, body: Body) -> Result<Response> {
             return Err(exists);
         }
         let size = client.objects().put_key(name, source, new).await?;
-        Ok(json_response(serde_json::json!({ "size": size })))
+        Ok(Json(Uploaded { size }))
     };
     begin_traced("console", "upload", work).await
 }

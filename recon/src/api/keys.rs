@@ -2,8 +2,11 @@
 
 use ozone_proto::namespace::{DeletedRow, InodeRow, OpenKeyRow, Usage};
 use ozone_tables::{self as tables, Table};
-use serde_json::{Value, json};
 
+use super::replies::keys::{
+    DeletedDirectories, DeletedDirectoriesSummary, DeletedKey, DeletedKeys, DeletedSummary,
+    KeyPage, OpenKeys, OpenSummary, PendingKey, ReplicationInfo, TotalSizes, UploadsSummary,
+};
 use super::{Call, Result};
 use crate::mirror::Total;
 
@@ -15,33 +18,43 @@ fn usage_of(inode: Option<&InodeRow>) -> Usage {
     inode.map(InodeRow::content_usage).unwrap_or_default()
 }
 
-fn entry(key: &[u8], path: &str, since_ms: i64, inode: Option<&InodeRow>) -> Value {
+fn entry(key: &[u8], path: &str, since_ms: i64, inode: Option<&InodeRow>) -> PendingKey {
     let (usage, replication) = (
         usage_of(inode),
         inode
             .and_then(|inode| inode.replication)
             .unwrap_or_default(),
     );
-    json!({
-        "key": text(key),
-        "path": path,
-        "inStateSince": since_ms,
-        "size": usage.size,
-        "replicatedSize": usage.space,
-        "replicationInfo": { "replicationType": replication.r#type().as_str_name(), "replicationFactor": replication.factor().as_str_name() },
-    })
+    PendingKey {
+        key: text(key),
+        path: path.to_owned(),
+        in_state_since: since_ms,
+        size: usage.size,
+        replicated_size: usage.space,
+        replication_info: ReplicationInfo {
+            replication_type: replication.r#type().as_str_name(),
+            replication_factor: replication.factor().as_str_name(),
+        },
+    }
 }
 
-/// The fields that all listings have.
-fn listing(last: Option<&[u8]>, sum: Usage) -> Value {
-    json!({ "status": "OK", "lastKey": last.map(text).unwrap_or_default(), "replicatedDataSize": sum.space, "unreplicatedDataSize": sum.size })
+fn listing(last: Option<&[u8]>, sum: Usage) -> KeyPage {
+    KeyPage {
+        status: "OK",
+        last_key: last.map(text).unwrap_or_default(),
+        replicated_data_size: sum.space,
+        unreplicated_data_size: sum.size,
+    }
 }
 
-fn summary(name: &str, sum: Usage) -> Value {
-    json!({ name: sum.names, "totalReplicatedDataSize": sum.space, "totalUnreplicatedDataSize": sum.size })
+fn sizes(sum: Usage) -> TotalSizes {
+    TotalSizes {
+        total_replicated_data_size: sum.space,
+        total_unreplicated_data_size: sum.size,
+    }
 }
 
-pub(super) async fn open(call: Call) -> Result<Value> {
+pub(super) async fn open(call: Call) -> Result<OpenKeys> {
     let (prefix, after, limit) = (
         call.text("startPrefix").to_owned(),
         call.text("prevKey").to_owned(),
@@ -64,30 +77,35 @@ pub(super) async fn open(call: Call) -> Result<Value> {
             lists[layout].push(entry(key, &row.key_name, row.opened_ms, row.inode.as_ref()));
         }
     }
-    let mut reply = listing(rows.last().map(|(key, _)| &**key), sum);
-    [reply["fso"], reply["nonFSO"]] = lists.map(Value::from);
-    Ok(reply)
+    let page = listing(rows.last().map(|(key, _)| &**key), sum);
+    let [fso, non_fso] = lists;
+    Ok(OpenKeys { page, fso, non_fso })
 }
 
-pub(super) async fn open_summary(call: Call) -> Result<Value> {
-    Ok(summary(
-        "totalOpenKeys",
-        call.read(|view| view.total(Total::OpenKeys)).await?,
-    ))
+pub(super) async fn open_summary(call: Call) -> Result<OpenSummary> {
+    let sum = call.read(|view| view.total(Total::OpenKeys)).await?;
+    Ok(OpenSummary {
+        total_open_keys: sum.names,
+        sizes: sizes(sum),
+    })
 }
 
-pub(super) async fn uploads_summary(call: Call) -> Result<Value> {
+pub(super) async fn uploads_summary(call: Call) -> Result<UploadsSummary> {
     let sum = call.read(|view| {
         Ok(Usage {
             names: view.total(Total::Uploads)?.names,
             ..view.total(Total::Parts)?
         })
     });
-    Ok(summary("totalOpenMPUKeys", sum.await?))
+    let sum = sum.await?;
+    Ok(UploadsSummary {
+        total_open_mpu_keys: sum.names,
+        sizes: sizes(sum),
+    })
 }
 
 /// A deleted inode has no name, so its path is its bucket, `#` and its id.
-async fn deleted_rows(call: &Call, table: Table) -> Result<(Value, Vec<Value>)> {
+async fn deleted_rows(call: &Call, table: Table) -> Result<(KeyPage, Vec<PendingKey>)> {
     let (prefix, after, limit) = (
         call.text("startPrefix").to_owned(),
         call.text("prevKey").to_owned(),
@@ -117,33 +135,41 @@ async fn deleted_rows(call: &Call, table: Table) -> Result<(Value, Vec<Value>)> 
     .await
 }
 
-pub(super) async fn deleted(call: Call) -> Result<Value> {
-    let (mut reply, entries) = deleted_rows(&call, tables::DELETED).await?;
-    reply["deletedKeyInfo"] = entries
-        .into_iter()
-        .map(|entry| json!({ "omKeyInfoList": [entry] }))
-        .collect();
-    Ok(reply)
+pub(super) async fn deleted(call: Call) -> Result<DeletedKeys> {
+    let (page, entries) = deleted_rows(&call, tables::DELETED).await?;
+    let versions = |entry| DeletedKey {
+        om_key_info_list: [entry],
+    };
+    Ok(DeletedKeys {
+        page,
+        deleted_key_info: entries.into_iter().map(versions).collect(),
+    })
 }
 
-pub(super) async fn deleted_summary(call: Call) -> Result<Value> {
+pub(super) async fn deleted_summary(call: Call) -> Result<DeletedSummary> {
     let sums = call
         .read(|view| view.totals(|bucket| Total::Deleted { bucket }))
         .await?;
-    Ok(summary(
-        "totalDeletedKeys",
-        sums.into_iter().map(|(_, sum)| sum).sum(),
-    ))
+    let sum: Usage = sums.into_iter().map(|(_, sum)| sum).sum();
+    Ok(DeletedSummary {
+        total_deleted_keys: sum.names,
+        sizes: sizes(sum),
+    })
 }
 
-pub(super) async fn deleted_directories(call: Call) -> Result<Value> {
-    let (mut reply, entries) = deleted_rows(&call, tables::DELETED_DIRECTORY).await?;
-    reply["deletedDirInfo"] = entries.into();
-    Ok(reply)
+pub(super) async fn deleted_directories(call: Call) -> Result<DeletedDirectories> {
+    let (page, entries) = deleted_rows(&call, tables::DELETED_DIRECTORY).await?;
+    Ok(DeletedDirectories {
+        page,
+        deleted_dir_info: entries,
+    })
 }
 
-pub(super) async fn deleted_directories_summary(call: Call) -> Result<Value> {
-    Ok(
-        json!({ "totalDeletedDirectories": call.read(|view| view.total(Total::DeletedDirectories)).await?.names }),
-    )
+pub(super) async fn deleted_directories_summary(call: Call) -> Result<DeletedDirectoriesSummary> {
+    Ok(DeletedDirectoriesSummary {
+        total_deleted_directories: call
+            .read(|view| view.total(Total::DeletedDirectories))
+            .await?
+            .names,
+    })
 }

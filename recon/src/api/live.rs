@@ -8,11 +8,12 @@ use ozone_common::config::{Config, ConfigError, om_nodes, scm_nodes};
 use ozone_common::http::fetch;
 use ozone_common::trace::{self, Span};
 use ozone_proto::address::HTTP_PORT;
-use serde_json::{Value, json};
 
+use super::replies::live::{Activity, Mount, Role, Server, SlowRequest, Traces, Waiter};
 use super::{ApiError, Call, Result};
 use crate::cluster::{Member, Observation};
-use crate::doctor::Diagnosis;
+use crate::doctor::{Diagnosis, Report};
+use crate::history::Point;
 
 const SPANS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The servers that are asked for their spans: at most, and at a time.
@@ -23,7 +24,7 @@ const SURVEY_WAIT: Duration = Duration::from_secs(10);
 const LISTED_TRACES: usize = 30;
 const LISTED_SPANS: usize = 100;
 
-pub(super) async fn findings(call: Call) -> Result<Value> {
+pub(super) async fn findings(call: Call) -> Result<Report> {
     let renewed = tokio::time::timeout(SURVEY_WAIT, call.app.recon.survey()).await;
     let mut seen = call.seen();
     seen.survey = seen.survey.filter(|_| renewed.is_ok());
@@ -31,55 +32,67 @@ pub(super) async fn findings(call: Call) -> Result<Value> {
         Some(denial) => Err(ApiError::unavailable(format!(
             "Recon needs root's certificate: {denial}"
         ))),
-        None => Ok(Diagnosis::of(&seen).to_json()),
+        None => Ok(Diagnosis::of(&seen).report()),
     }
 }
 
-pub(super) async fn history(call: Call) -> Result<Value> {
-    Ok(json!(
-        call.app
-            .recon
-            .history
-            .lock()
-            .points(call.text("span") == "week")
-    ))
+pub(super) async fn history(call: Call) -> Result<Vec<Point>> {
+    let of_week = call.text("span") == "week";
+    Ok(call.app.recon.history.lock().points(of_week))
 }
 
-fn member(member: &Member) -> Value {
+fn member(member: &Member) -> Server {
     let role = match (&member.report, member.leads) {
-        (Err(_), _) => "DOWN",
-        (_, true) => "LEADER",
-        _ => "FOLLOWER",
+        (Err(_), _) => Role::Down,
+        (_, true) => Role::Leader,
+        _ => Role::Follower,
     };
-    json!({ "service": member.service, "name": member.name, "address": member.address, "role": role })
+    Server {
+        service: member.service,
+        name: member.name.clone(),
+        address: member.address.clone(),
+        role,
+    }
 }
 
-pub(super) async fn activity(call: Call) -> Result<Value> {
+pub(super) async fn activity(call: Call) -> Result<Activity> {
     let (seen, rates) = (call.seen(), call.app.recon.rates.lock().clone());
     let om = seen.om().cloned().unwrap_or_default();
-    let slow = om.slowest.iter().map(|it| {
-        json!({ "op": it.op, "path": it.path, "user": it.user, "interface": it.interface, "ms": it.micros as f64 / 1000.0, "requestId": it.request_id })
+    let slow = om.slowest.iter().map(|it| SlowRequest {
+        op: it.op.clone(),
+        path: it.path.clone(),
+        user: it.user.clone(),
+        interface: it.interface.clone(),
+        ms: it.micros as f64 / 1000.0,
+        request_id: it.request_id.clone(),
     });
     let mounts = om.mounts.iter().map(|mount| {
-        let waiters = om.waits.iter().filter(|wait| wait.holder == mount.session).map(|wait| {
-            json!({ "client": seen.client(wait.waiter), "path": wait.path, "forLock": wait.for_lock, "ms": wait.waited_ms })
-        });
-        json!({
-            "session": mount.session.to_string(),
-            "description": mount.description,
-            "silentMs": mount.silent_ms,
-            "leases": mount.leases,
-            "locks": mount.locks,
-            "buckets": mount.buckets,
-            "waiters": waiters.collect::<Vec<_>>(),
-        })
+        let waiters = om
+            .waits
+            .iter()
+            .filter(|wait| wait.holder == mount.session)
+            .map(|wait| Waiter {
+                client: seen.client(wait.waiter).to_owned(),
+                path: wait.path.clone(),
+                for_lock: wait.for_lock,
+                ms: wait.waited_ms,
+            });
+        Mount {
+            session: mount.session.to_string(),
+            description: mount.description.clone(),
+            silent_ms: mount.silent_ms,
+            leases: mount.leases,
+            locks: mount.locks,
+            buckets: mount.buckets.clone(),
+            waiters: waiters.collect(),
+        }
     });
-    Ok(json!({
-        "rates": rates,
-        "members": seen.members().map(member).collect::<Vec<_>>(),
-        "slowest": slow.collect::<Vec<_>>(),
-        "mounts": mounts.collect::<Vec<_>>(),
-    }))
+    Ok(Activity {
+        rates,
+        members: seen.members().map(member).collect(),
+        slowest: slow.collect(),
+        mounts: mounts.collect(),
+    })
 }
 
 /// Returns the HTTP addresses of the servers. The OMs and SCMs are at the hosts of their client addresses.
@@ -110,7 +123,7 @@ fn http_addresses(
 }
 
 /// The newest sampled requests that have reached a server, with the spans that the servers still have.
-pub(super) async fn traces(call: Call) -> Result<Value> {
+pub(super) async fn traces(call: Call) -> Result<Traces> {
     let addresses =
         http_addresses(&call.app.config, &call.seen()).map_err(ApiError::unavailable)?;
     let ask = |address: String| async move {
@@ -153,5 +166,9 @@ pub(super) async fn traces(call: Call) -> Result<Value> {
     }
     traces.sort_by_key(|spans| std::cmp::Reverse(spans[0].start_us));
     traces.truncate(LISTED_TRACES);
-    Ok(json!({ "traces": traces, "unreachable": unreachable }))
+    let steps = |spans: Vec<Span>| spans.into_iter().map(Into::into).collect();
+    Ok(Traces {
+        traces: traces.into_iter().map(steps).collect(),
+        unreachable,
+    })
 }

@@ -10,29 +10,31 @@ mod files;
 mod keys;
 mod live;
 mod namespace;
+pub(crate) mod openapi;
 mod people;
+pub(crate) mod replies;
 mod restore;
+mod routes;
 
 use std::collections::HashMap;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::routing::{MethodRouter, get, post};
 use ozone_client::Client;
 use ozone_client::objects::KeyName;
-use ozone_common::http::{json_response, query};
-use ozone_common::request;
+use ozone_common::http::query;
 use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tonic::transport::Channel;
 
 pub(crate) use self::error::{ApiError, Result};
+use self::openapi::Parameters;
+use self::replies::Json;
+pub(crate) use self::routes::routes;
 use crate::cluster::Observation;
 use crate::mirror::{self, View};
 use crate::web::{App, Visitor};
@@ -48,6 +50,7 @@ pub(crate) struct Call {
     visitor: Visitor,
     /// Those of the query, and the placeholders of the route.
     parameters: HashMap<String, String>,
+    declared: Parameters,
 }
 
 impl FromRequestParts<Arc<App>> for Call {
@@ -73,6 +76,7 @@ impl FromRequestParts<Arc<App>> for Call {
             app: app.clone(),
             visitor,
             parameters,
+            declared: head.extensions.get().cloned().unwrap_or_default(),
         })
     }
 }
@@ -80,6 +84,10 @@ impl FromRequestParts<Arc<App>> for Call {
 impl Call {
     /// Returns an empty text for an absent parameter.
     fn text(&self, name: &str) -> &str {
+        debug_assert!(
+            self.declared.contains(name),
+            "the route does not declare the parameter {name}"
+        );
         self.parameters.get(name).map_or("", String::as_str)
     }
 
@@ -156,91 +164,4 @@ pub(crate) async fn within_deadline<T>(
         .await
         .map_err(late)??
         .into_inner())
-}
-
-/// A GET route with a JSON reply, whose handler applies the rights of the visitor.
-fn for_users<R: Future<Output = Result<Value>> + Send + 'static>(
-    handler: fn(Call) -> R,
-) -> MethodRouter<Arc<App>> {
-    get(move |call: Call| async move {
-        request::begin("console", handler(call))
-            .await
-            .map(json_response)
-    })
-}
-
-/// Like [`for_users`], for data about the whole cluster.
-fn for_operators<R: Future<Output = Result<Value>> + Send + 'static>(
-    handler: fn(Call) -> R,
-) -> MethodRouter<Arc<App>> {
-    get(move |call: Call| async move {
-        call.visitor.check_sees_cluster()?;
-        handler(call).await.map(json_response)
-    })
-}
-
-pub(crate) fn routes() -> Router<Arc<App>> {
-    Router::new()
-        // Apache Ozone's.
-        .route("/clusterState", for_operators(cluster::state))
-        .route("/datanodes", for_operators(cluster::datanodes))
-        .route("/pipelines", for_operators(cluster::pipelines))
-        .route("/task/status", for_operators(cluster::task_status))
-        .route("/triggerdbsync/om", for_operators(cluster::synchronize))
-        .route("/containers", for_operators(containers::list))
-        .route("/containers/missing", for_operators(containers::missing))
-        .route(
-            "/containers/unhealthy",
-            for_operators(containers::unhealthy),
-        )
-        .route(
-            "/containers/unhealthy/{state}",
-            for_operators(containers::unhealthy),
-        )
-        .route("/containers/mismatch", for_operators(containers::mismatch))
-        .route("/containers/{id}/keys", for_operators(containers::keys))
-        .route("/keys/open", for_operators(keys::open))
-        .route("/keys/open/summary", for_operators(keys::open_summary))
-        .route(
-            "/keys/open/mpu/summary",
-            for_operators(keys::uploads_summary),
-        )
-        .route("/keys/deletePending", for_operators(keys::deleted))
-        .route(
-            "/keys/deletePending/summary",
-            for_operators(keys::deleted_summary),
-        )
-        .route(
-            "/keys/deletePending/dirs",
-            for_operators(keys::deleted_directories),
-        )
-        .route(
-            "/keys/deletePending/dirs/summary",
-            for_operators(keys::deleted_directories_summary),
-        )
-        .route("/namespace/summary", for_operators(namespace::summary))
-        .route("/namespace/usage", for_operators(namespace::usage))
-        .route("/namespace/quota", for_operators(namespace::quota))
-        .route("/namespace/dist", for_operators(namespace::distribution))
-        .route(
-            "/utilization/fileCount",
-            for_operators(namespace::file_count),
-        )
-        .route("/volumes", for_operators(namespace::volumes))
-        .route("/buckets", for_operators(namespace::buckets))
-        // The console's.
-        .route("/findings", for_operators(live::findings))
-        .route("/history", for_operators(live::history))
-        .route("/live", for_operators(live::activity))
-        .route("/traces", for_operators(live::traces))
-        .route("/accounting", for_operators(accounting::report))
-        .route("/browse", for_users(browse::list))
-        .route("/browse/sizes", for_users(browse::sizes))
-        .route("/browse/diff", for_users(browse::diff))
-        .route("/people", for_users(people::usage))
-        .route("/people/keys", for_users(people::keys))
-        .route("/people/buckets", for_users(people::buckets))
-        .route("/people/policy", for_users(people::policy))
-        .route("/file", get(files::download).put(files::upload))
-        .route("/actions", post(actions::run))
 }

@@ -6,22 +6,23 @@ use ozone_client::objects::Page;
 use ozone_common::caller::{Caller, group_name, groups_of, user_id};
 use ozone_proto::namespace::{Quota, Usage};
 use ozone_proto::om::BucketInfo;
-use serde_json::{Value, json};
 
 use super::browse::is_denial;
+use super::replies::people::{AccessKey, Limits, Owner, People, Policy, User};
 use super::{Call, PAGE, Result, accounting, key_name};
 
 /// Each volume costs a request.
 const LISTED_VOLUMES: u32 = 100;
 
-fn owner(name: &str, usage: Usage) -> Value {
-    let mut owner = accounting::content(usage);
-    owner["name"] = name.into();
-    owner
+fn owner(name: &str, usage: Usage) -> Owner {
+    Owner {
+        content: accounting::content(usage),
+        name: name.to_owned(),
+    }
 }
 
 /// The owners of files, with the groups that Recon's host knows. Other visitors than operators see only their own files.
-pub(super) async fn usage(call: Call) -> Result<Value> {
+pub(super) async fn usage(call: Call) -> Result<People> {
     let (own, sees_all) = (
         call.visitor.name().map(str::to_owned),
         call.visitor.check_sees_cluster().is_ok(),
@@ -44,9 +45,10 @@ pub(super) async fn usage(call: Call) -> Result<Value> {
             let gids = user_id(&name)
                 .map(|_| groups_of(&name, Caller::named(&name).gid))
                 .unwrap_or_default();
-            let mut user = owner(&name, usage);
-            user["groups"] = gids.into_iter().map(group_name).collect();
-            user
+            User {
+                owner: owner(&name, usage),
+                groups: gids.into_iter().map(group_name).collect(),
+            }
         };
         let users: Vec<_> = users.into_iter().take(PAGE).map(user).collect();
         let groups: Vec<_> = groups
@@ -54,13 +56,13 @@ pub(super) async fn usage(call: Call) -> Result<Value> {
             .take(PAGE)
             .map(|(gid, usage)| owner(&group_name(gid), usage))
             .collect();
-        Ok(json!({ "users": users, "groups": groups }))
+        Ok(People { users, groups })
     })
     .await
 }
 
 /// The permanent keys of `user`, without their secrets.
-pub(super) async fn keys(call: Call) -> Result<Value> {
+pub(super) async fn keys(call: Call) -> Result<Vec<AccessKey>> {
     let keys = call
         .client()
         .await?
@@ -69,19 +71,29 @@ pub(super) async fn keys(call: Call) -> Result<Value> {
         .await?;
     Ok(keys
         .iter()
-        .map(|key| json!({ "accessKey": key.access_id, "created": key.created_ms }))
+        .map(|key| AccessKey {
+            access_key: key.access_id.clone(),
+            created: key.created_ms,
+        })
         .collect())
 }
 
 /// The volumes and buckets that the visitor may list, with their quotas.
-pub(super) async fn buckets(call: Call) -> Result<Value> {
+pub(super) async fn buckets(call: Call) -> Result<Vec<Limits>> {
     let (client, page) = (call.client().await?, |limit| Page {
         limit,
         ..Page::default()
     });
     let limits = |path: String, owner: &str, (space, names): (i64, i64), used: (u64, u64)| {
         let Quota { space, names } = Quota::from_signed(space, names);
-        json!({ "path": path, "owner": owner, "spaceQuota": space, "namesQuota": names, "space": used.0, "names": used.1 })
+        Limits {
+            path,
+            owner: owner.to_owned(),
+            space_quota: space,
+            names_quota: names,
+            space: used.0,
+            names: used.1,
+        }
     };
     let mut all = Vec::new();
     for volume in client
@@ -129,10 +141,10 @@ pub(super) async fn buckets(call: Call) -> Result<Value> {
                 }),
         );
     }
-    Ok(all.into())
+    Ok(all)
 }
 
-pub(super) async fn policy(call: Call) -> Result<Value> {
+pub(super) async fn policy(call: Call) -> Result<Policy> {
     let name = key_name(call.text("path"));
     let found = call
         .client()
@@ -140,5 +152,8 @@ pub(super) async fn policy(call: Call) -> Result<Value> {
         .objects()
         .bucket_policy(name.volume, name.bucket)
         .await?;
-    Ok(json!({ "document": found.document(), "isPublic": found.is_public() }))
+    Ok(Policy {
+        document: found.document().to_owned(),
+        is_public: found.is_public(),
+    })
 }

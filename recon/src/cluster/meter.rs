@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::Observation;
 use super::tasks::{Progress, Task};
@@ -11,7 +12,7 @@ use super::tasks::{Progress, Task};
 const MIN_PERIOD_MS: u64 = 900;
 
 /// The requests of one interface at the OMs.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InterfaceRate {
     pub name: String,
@@ -22,7 +23,7 @@ pub struct InterfaceRate {
 }
 
 /// The current load.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rates {
     /// Of all datanodes, so each copy counts.

@@ -15,6 +15,7 @@ use ozone_proto::scm::{
 };
 use ozone_proto::space::Space;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 pub use self::meter::{InterfaceRate, Meter, Rates};
 pub use self::probe::{Freshness, Probe};
@@ -26,7 +27,7 @@ const HEARTBEAT_GRACE_MS: u64 = 1500;
 const DEFAULT_HEARTBEAT_MS: u64 = 3000;
 
 /// A replicated service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Service {
     Om,
@@ -192,7 +193,7 @@ impl fmt::Display for Datanode<'_> {
 }
 
 /// Space on the disks of datanodes, in bytes. A filesystem that several share counts once.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, ToSchema)]
 pub struct Storage {
     pub capacity: u64,
     /// All copies of all blocks.

@@ -5,13 +5,14 @@ use std::collections::HashMap;
 use ozone_proto::hdds::NodeOperationalState;
 use ozone_proto::scm::{DrainProgress, ScmReport};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::Observation;
 
 const STOPPED: &str = "the replication manager is stopped";
 
 /// Work that the cluster does in the background.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Task {
     pub name: String,

@@ -7,12 +7,14 @@ mod tolerance;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 pub use self::tolerance::Tolerance;
+use crate::Action;
 use crate::cluster::Observation;
 
 /// How soon an operator must act.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Worth knowing; nothing is at risk.
@@ -36,7 +38,7 @@ impl Severity {
 }
 
 /// One problem. The texts are sentences.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct Finding {
     /// The name of the rule's file.
     pub rule: &'static str,
@@ -48,15 +50,14 @@ pub struct Finding {
     /// The next command, for a shell.
     pub command: String,
     /// Set if Recon can do the same as the command.
-    pub action: Option<Action>,
+    pub action: Option<Remedy>,
 }
 
 /// A button of the console.
-#[derive(Debug, Clone, Serialize)]
-pub struct Action {
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct Remedy {
     pub label: &'static str,
-    /// The body of a request to `/api/v1/actions`.
-    pub request: Value,
+    pub request: Action,
 }
 
 impl Finding {
@@ -94,9 +95,9 @@ impl Finding {
         }
     }
 
-    fn action(self, label: &'static str, request: Value) -> Self {
+    fn action(self, label: &'static str, request: Action) -> Self {
         Self {
-            action: Some(Action { label, request }),
+            action: Some(Remedy { label, request }),
             ..self
         }
     }
@@ -132,6 +133,20 @@ pub struct Diagnosis {
     surveyed_ms: Option<u64>,
 }
 
+/// A diagnosis, as `ozone doctor --json` and `/api/v1/findings` give it.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Report {
+    /// `healthy`, or the highest severity.
+    state: &'static str,
+    summary: String,
+    survives: Tolerance,
+    survives_summary: String,
+    /// All data committed before this time was counted.
+    surveyed_at: Option<u64>,
+    findings: Vec<Finding>,
+}
+
 impl Diagnosis {
     pub fn of(seen: &Observation) -> Self {
         let of_rule = |&(rule, check): &rules::Rule| {
@@ -163,16 +178,20 @@ impl Diagnosis {
         self.findings.first().map(|worst| worst.severity)
     }
 
-    /// The form of `ozone doctor --json` and of `/api/v1/findings`.
+    /// The form of `ozone doctor --json`.
     pub fn to_json(&self) -> Value {
-        json!({
-            "state": self.severity().map_or("healthy", Severity::as_str),
-            "summary": self.summary,
-            "survives": self.tolerance,
-            "survivesSummary": self.tolerance.to_string(),
-            "surveyedAt": self.surveyed_ms,
-            "findings": self.findings,
-        })
+        json!(self.report())
+    }
+
+    pub(crate) fn report(&self) -> Report {
+        Report {
+            state: self.severity().map_or("healthy", Severity::as_str),
+            summary: self.summary.clone(),
+            survives: self.tolerance,
+            survives_summary: self.tolerance.to_string(),
+            surveyed_at: self.surveyed_ms,
+            findings: self.findings.clone(),
+        }
     }
 }
 

@@ -3,12 +3,13 @@
 use std::fmt;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::rules::counted;
 use crate::cluster::{Observation, Service};
 
 /// Numbers of servers that may fail, whichever they are. `None` if that is unknown.
-#[derive(Debug, Clone, Copy, Serialize)]
+#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
 pub struct Tolerance {
     /// Without loss of data. Writes stop earlier, when no pipeline has a quorum.
     datanodes: Option<u64>,

@@ -16,6 +16,8 @@ use ozone_common::config::{Config, HostPort};
 
 pub(crate) use self::session::Sessions;
 pub(crate) use self::visitor::Visitor;
+use crate::api::openapi::{self, Route, Verb};
+use crate::api::replies::Json;
 use crate::api::{self, ApiError};
 use crate::recon::Recon;
 
@@ -65,15 +67,21 @@ pub(crate) struct App {
     pub(crate) audit: Option<AuditLog>,
 }
 
+fn api_routes() -> Vec<Route<Arc<App>>> {
+    let describe = async |_: api::Call| Json(openapi::describe(api_routes()));
+    let description = Route::new(Verb::Get, "/openapi.json", describe)
+        .about("This description")
+        .replies::<serde_json::Value>();
+    let mut routes = api::routes();
+    routes.extend(session::routes());
+    routes.push(description);
+    routes
+}
+
 /// `monitoring` has the routes of every daemon.
 pub(crate) fn router(app: App, monitoring: Router) -> Router {
     let app = Arc::new(app);
-    let mut router = Router::new().route(
-        SESSION_PATH,
-        get(session::show)
-            .post(session::sign_in)
-            .delete(session::sign_out),
-    );
+    let mut router = Router::new();
     for (path, kind, content) in FILES {
         router = router.route(
             path,
@@ -88,7 +96,7 @@ pub(crate) fn router(app: App, monitoring: Router) -> Router {
         )
     };
     let routes = router
-        .nest("/api/v1", api::routes())
+        .nest(openapi::ROOT, openapi::router(api_routes()))
         .with_state(app.clone())
         .merge(monitoring)
         .fallback(unknown);

@@ -11,23 +11,24 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
-use axum::response::{IntoResponse, Response};
+use axum_extra::extract::cookie::{Cookie, CookieJar, SameSite};
 use base64::Engine;
 use futures::future::OptionFuture;
 use ozone_common::audit::Event;
 use ozone_common::caller::Caller;
-use ozone_common::http::json_response;
 use ozone_proto::monitor::StandingRequest;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::json;
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::App;
 use super::visitor::{User, Visitor, equal, unauthorized};
+use crate::api::openapi::{Route, SESSION_COOKIE, Verb};
+use crate::api::replies::{Json, SessionInfo};
 use crate::api::{Result, parse_body, within_deadline};
 
-const COOKIE: &str = "ozone-session";
 /// How long a session lasts after its key was deleted or its user has lost a role.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a request waits for that check. The console must stay usable while the OM hangs.
@@ -36,11 +37,19 @@ const RECHECK_TIMEOUT: Duration = Duration::from_secs(1);
 const REFUSAL_DELAY: Duration = Duration::from_millis(300);
 const MAX_SESSIONS_PER_USER: usize = 32;
 
-#[derive(Clone, Deserialize)]
+/// A permanent S3 key.
+#[derive(Clone, PartialEq, Eq, Hash, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 struct Key {
     access_key: String,
     secret: String,
+}
+
+/// A cookie must never name the session of a tool: that would test a secret without the delay and the audit line.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum SessionId {
+    Browser(String),
+    Tool(Key),
 }
 
 #[derive(Clone)]
@@ -137,20 +146,17 @@ fn basic_key(headers: &HeaderMap) -> Option<Key> {
     })
 }
 
-fn session_id(headers: &HeaderMap) -> Option<&str> {
-    let cookies = headers
-        .get_all(header::COOKIE)
-        .iter()
-        .filter_map(|line| line.to_str().ok());
-    cookies
-        .flat_map(|line| line.split(';'))
-        .find_map(|pair| pair.trim().strip_prefix(COOKIE)?.strip_prefix('='))
+fn session_id(headers: &HeaderMap) -> Option<SessionId> {
+    let cookies = CookieJar::from_headers(headers);
+    Some(SessionId::Browser(
+        cookies.get(SESSION_COOKIE)?.value().to_owned(),
+    ))
 }
 
 /// The sessions by id. They end with the process.
 pub(crate) struct Sessions {
     lifetime: Duration,
-    open: Mutex<HashMap<String, Session>>,
+    open: Mutex<HashMap<SessionId, Session>>,
 }
 
 impl Sessions {
@@ -165,11 +171,12 @@ impl Sessions {
     pub(super) async fn identify(&self, app: &App, headers: &HeaderMap) -> Result<Visitor> {
         let guest = Visitor::guest(app);
         let Some(key) = basic_key(headers) else {
-            let resumed = OptionFuture::from(session_id(headers).map(|id| self.resume(app, id)));
+            let id = session_id(headers);
+            let resumed = OptionFuture::from(id.as_ref().map(|id| self.resume(app, id)));
             return Ok(resumed.await.flatten().unwrap_or(guest));
         };
         // A tool has a session too, so that Prometheus still gets the findings while no OM leads.
-        let id = format!("{};{}", key.access_key, key.secret);
+        let id = SessionId::Tool(key.clone());
         if let Some(visitor) = self.resume(app, &id).await {
             return Ok(Visitor {
                 token: None,
@@ -185,7 +192,7 @@ impl Sessions {
     }
 
     /// Returns the visitor of a session that has not ended. Each request checks the key until one check has succeeded.
-    async fn resume(&self, app: &App, id: &str) -> Option<Visitor> {
+    async fn resume(&self, app: &App, id: &SessionId) -> Option<Visitor> {
         let is_alive = |session: &&Session| session.began.elapsed() < self.lifetime;
         let mut session = self.open.lock().get(id).filter(is_alive)?.clone();
         let (asked, mut is_unconfirmed) = (Instant::now(), false);
@@ -208,7 +215,7 @@ impl Sessions {
     }
 
     /// Returns the token of the new session.
-    fn begin(&self, id: String, user: User, key: Key) -> String {
+    fn begin(&self, id: SessionId, user: User, key: Key) -> String {
         let token = random_text();
         let mut open = self.open.lock();
         open.retain(|_, session| session.began.elapsed() < self.lifetime);
@@ -237,44 +244,57 @@ impl Sessions {
     }
 }
 
-pub(super) async fn show(Extension(visitor): Extension<Visitor>) -> Response {
-    json_response(visitor.to_json())
+pub(super) fn routes() -> [Route<Arc<App>>; 3] {
+    [
+        Route::new(Verb::Get, "/session", show).about("The visitor and its rights"),
+        Route::new(Verb::Post, "/session", sign_in)
+            .about("Signs in, and sets the session cookie")
+            .takes::<Key>(),
+        Route::new(Verb::Delete, "/session", sign_out).about("Signs out"),
+    ]
+    .map(Route::replies::<SessionInfo>)
 }
 
-pub(super) async fn sign_in(
+async fn show(Extension(visitor): Extension<Visitor>) -> Json<SessionInfo> {
+    Json(visitor.session())
+}
+
+async fn sign_in(
     State(app): State<Arc<App>>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response> {
+) -> Result<(CookieJar, Json<SessionInfo>)> {
     let key: Key = parse_body(&body)?;
     let (user, id) = (require(&app, &key).await?, random_text());
-    let token = app.sessions.begin(id.clone(), user.clone(), key);
+    let token = app
+        .sessions
+        .begin(SessionId::Browser(id.clone()), user.clone(), key);
     let is_encrypted = headers
         .get("x-forwarded-proto")
         .is_some_and(|scheme| scheme == "https");
-    let cookie = format!(
-        "{COOKIE}={id}; Path=/; HttpOnly; SameSite=Strict{}",
-        if is_encrypted { "; Secure" } else { "" }
-    );
+    let cookie = Cookie::build((SESSION_COOKIE, id))
+        .path("/")
+        .http_only(true)
+        .same_site(SameSite::Strict)
+        .secure(is_encrypted);
     let visitor = Visitor {
         user: Some(user),
         token: Some(token),
         ..Visitor::guest(&app)
     };
-    Ok((
-        [(header::SET_COOKIE, cookie)],
-        json_response(visitor.to_json()),
-    )
-        .into_response())
+    Ok((CookieJar::new().add(cookie), Json(visitor.session())))
 }
 
-pub(super) async fn sign_out(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
+async fn sign_out(
+    State(app): State<Arc<App>>,
+    headers: HeaderMap,
+) -> (CookieJar, Json<SessionInfo>) {
     if let Some(id) = session_id(&headers) {
-        app.sessions.open.lock().remove(id);
+        app.sessions.open.lock().remove(&id);
     }
+    let removal = Cookie::build(SESSION_COOKIE).path("/").removal();
     (
-        [(header::SET_COOKIE, format!("{COOKIE}=; Path=/; Max-Age=0"))],
-        json_response(Visitor::guest(&app).to_json()),
+        CookieJar::new().add(removal),
+        Json(Visitor::guest(&app).session()),
     )
-        .into_response()
 }

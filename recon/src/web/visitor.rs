@@ -4,10 +4,10 @@ use axum::http::{HeaderMap, StatusCode};
 use ozone_client::Client;
 use ozone_common::caller::Caller;
 use ozone_proto::monitor::StandingResponse;
-use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
 
 use super::App;
+use crate::api::replies::SessionInfo;
 use crate::api::{ApiError, Result};
 
 /// Browsers do not let other sites send a header of this kind.
@@ -126,13 +126,13 @@ impl Visitor {
             .map_or_else(|| own.clone(), |user| own.as_caller(user.caller.clone())))
     }
 
-    pub(super) fn to_json(&self) -> Value {
-        json!({
-            "user": self.name(),
-            "administrator": self.is_administrator(),
-            "seesAnything": self.check_sees_anything().is_ok(),
-            "seesCluster": self.check_sees_cluster().is_ok(),
-            "token": self.token,
-        })
+    pub(super) fn session(&self) -> SessionInfo {
+        SessionInfo {
+            user: self.name().map(str::to_owned),
+            administrator: self.is_administrator(),
+            sees_anything: self.check_sees_anything().is_ok(),
+            sees_cluster: self.check_sees_cluster().is_ok(),
+            token: self.token.clone(),
+        }
     }
 }

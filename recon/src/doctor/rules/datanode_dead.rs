@@ -1,8 +1,7 @@
 //! SCM has given up on a datanode.
 
-use serde_json::json;
-
 use super::time;
+use crate::Action;
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
@@ -14,7 +13,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             .cause(format!("it has sent no heartbeat for {}, which is more than ozone.scm.dead.node.interval", time(node.0.silent_ms)))
             .effect("its copies count as lost, and SCM replaces them where it can. Start it again, or give it up")
             .command(format!("ozone admin datanode decommission {}", node.uuid()))
-            .action("Give it up", json!({ "action": "decommission", "datanode": node.uuid() }))
+            .action("Give it up", Action::Decommission { datanode: node.uuid().to_owned() })
     })
     .collect()
 }

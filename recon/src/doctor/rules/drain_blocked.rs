@@ -1,7 +1,6 @@
 //! A decommission or a maintenance cannot complete.
 
-use serde_json::json;
-
+use crate::Action;
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
@@ -19,7 +18,9 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 .command(format!("ozone admin datanode recommission {}", node.uuid()))
                 .action(
                     "Take it back",
-                    json!({ "action": "recommission", "datanode": node.uuid() }),
+                    Action::Recommission {
+                        datanode: node.uuid().to_owned(),
+                    },
                 )
         })
         .collect()

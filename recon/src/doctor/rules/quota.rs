@@ -1,9 +1,9 @@
 //! A bucket has used up its quota, or nearly so.
 
 use ozone_proto::monitor::QuotaReport;
-use serde_json::json;
 
 use super::{counted, size};
+use crate::Action;
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::{Notice, Warning};
@@ -17,9 +17,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
 }
 
 fn of_bucket(quota: &QuotaReport) -> Finding {
-    let (show, option, field): (fn(u64) -> String, _, _) = match quota.of_names {
-        true => (|count| counted(count, "name"), "namespace", "names"),
-        false => (size, "space", "space"),
+    let (show, option): (fn(u64) -> String, _) = if quota.of_names {
+        (|count| counted(count, "name"), "namespace")
+    } else {
+        (size, "space")
     };
     // A refused write leaves a little space.
     let slack = if quota.of_names { 0 } else { quota.limit / 100 };
@@ -35,7 +36,7 @@ fn of_bucket(quota: &QuotaReport) -> Finding {
             "its users will soon get EDQUOT or QuotaExceeded",
         ),
     };
-    let doubled = quota.limit.saturating_mul(2).min(i64::MAX.unsigned_abs());
+    let doubled = i64::try_from(quota.limit.saturating_mul(2)).unwrap_or(i64::MAX);
     Finding::new(
         severity,
         format!("the bucket {} {state} its {option} quota", quota.bucket),
@@ -52,6 +53,10 @@ fn of_bucket(quota: &QuotaReport) -> Finding {
     ))
     .action(
         "Double the quota",
-        json!({ "action": "setQuota", "path": quota.bucket, field: doubled }),
+        Action::SetQuota {
+            path: quota.bucket.clone(),
+            space: (!quota.of_names).then_some(doubled),
+            names: quota.of_names.then_some(doubled),
+        },
     )
 }

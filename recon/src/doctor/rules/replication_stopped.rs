@@ -1,7 +1,6 @@
 //! The replication manager is switched off.
 
-use serde_json::json;
-
+use crate::Action;
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
@@ -15,7 +14,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 .cause("an administrator has run `ozone admin replicationmanager stop`")
                 .effect("lost copies are not replaced, and drains make no progress")
                 .command("ozone admin replicationmanager start")
-                .action("Start it", json!({ "action": "startReplication" }))
+                .action("Start it", Action::StartReplication {})
         });
     finding.into_iter().collect()
 }

@@ -1,7 +1,6 @@
 //! SCM allocates no blocks.
 
-use serde_json::json;
-
+use crate::Action;
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::Critical;
@@ -19,7 +18,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         match status.safe_mode_reason.contains(EXIT) {
             true => finding
                 .command(EXIT)
-                .action("Leave safe mode", json!({ "action": "leaveSafeMode" })),
+                .action("Leave safe mode", Action::LeaveSafeMode {}),
             false => finding.command("ozone admin datanode list   # start those that are missing"),
         }
     });

@@ -1,8 +1,7 @@
 //! The snapshots of one bucket hold most of the stored bytes.
 
-use serde_json::json;
-
 use super::size;
+use crate::Action;
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::Notice;
@@ -39,7 +38,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             .command(format!("ozone sh snapshot delete {bucket} {name}"))
             .action(
                 "Delete the snapshot",
-                json!({ "action": "deleteSnapshot", "path": bucket, "name": name }),
+                Action::DeleteSnapshot {
+                    path: bucket.clone(),
+                    name: name.clone(),
+                },
             )
         })
         .collect()

@@ -1,0 +1,85 @@
+//! Listings, sizes and snapshot diffs.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// One page of the entries of a path.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Listing {
+    pub(crate) entries: Vec<Entry>,
+    /// The parameter `after` for the next page.
+    pub(crate) next: Option<String>,
+    /// Those of the bucket, the oldest first.
+    pub(crate) snapshots: Vec<Snapshot>,
+    /// Absent above buckets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) is_object_store: Option<bool>,
+}
+
+/// A volume, a bucket, a directory or a file.
+#[derive(Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Entry {
+    pub(crate) name: String,
+    pub(crate) is_directory: bool,
+    /// Only for a file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) size: Option<u64>,
+    /// Absent for a directory in a bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) owner: Option<String>,
+    /// Absent for a directory in a bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) modified: Option<u64>,
+}
+
+/// A snapshot of a bucket.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Snapshot {
+    pub(crate) name: String,
+    pub(crate) created: u64,
+}
+
+/// An entry, with the size of all below it.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Tile {
+    pub(crate) name: String,
+    pub(crate) is_directory: bool,
+    pub(crate) size: i64,
+}
+
+/// The largest entries of a directory.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Sizes {
+    /// Includes the other entries, if the visitor may know that.
+    pub(crate) size: i64,
+    pub(crate) with_copies: i64,
+    pub(crate) files: i64,
+    pub(crate) tiles: Vec<Tile>,
+    /// False if the directory has more entries than one request reads.
+    pub(crate) complete: bool,
+}
+
+/// The first page of a snapshot diff.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Diff {
+    pub(crate) changes: Vec<Change>,
+    pub(crate) more: bool,
+}
+
+/// One difference between two snapshots.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Change {
+    /// `CREATE`, `MODIFY`, `DELETE` or `RENAME`.
+    pub(crate) kind: &'static str,
+    pub(crate) path: String,
+    /// The new path after a rename.
+    pub(crate) target: Option<String>,
+}
