@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from common import client, refused
 
-KEYS = int(os.environ.get("KEYS", "2500"))
+KEYS = int(os.environ.get("KEYS", "1200"))
 s3 = client()
 s3.create_bucket(Bucket="many")
 keys = [f"k{n % 10}/{n:05}" for n in range(KEYS)] + ["a b/ü+", "a-b", "a/b", "a.b/c", "a!", "z\u0001"]

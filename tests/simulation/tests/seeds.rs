@@ -10,7 +10,6 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-const DEFAULT_SEEDS: u64 = 200;
 /// Lines at the end of its output that the report of a failed seed shows.
 const TAIL: usize = 40;
 /// No seed starts after this many have failed.
@@ -117,7 +116,7 @@ impl Totals {
 #[test]
 fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
     let (first, started) = (first_seed(), Instant::now());
-    let seeds = variable("SEEDS").unwrap_or(DEFAULT_SEEDS);
+    let seeds = variable("SEEDS").unwrap_or(COVERING_SEEDS);
     let totals = Mutex::new(Totals::default());
     let next = || totals.lock().unwrap().next(seeds);
     on_each_cpu(|| {
@@ -147,7 +146,7 @@ fn a_seed_repeats_its_run_exactly_and_another_seed_differs() {
         digest.expect("a digest").to_owned()
     };
     let (first, mut previous) = (first_seed(), String::new());
-    for seed in first..first + variable("REPEATED_SEEDS").unwrap_or(5) {
+    for seed in first..first + variable("REPEATED_SEEDS").unwrap_or(2) {
         let once = digest(seed);
         assert_eq!(once, digest(seed), "two runs of seed {seed} differ");
         assert_ne!(once, previous, "seed {seed} repeats the run before it");

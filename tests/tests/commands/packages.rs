@@ -54,7 +54,12 @@ fn packages_contain_a_working_binary_and_man_pages() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/dist.sh");
     let out = temp.path().join("out");
     let paths = [&binary, &out].map(|path| path.to_str().expect("UTF-8"));
-    run(temp.path(), script.to_str().expect("UTF-8"), &paths);
+    // Compressing the binary with xz would take most of the test's time.
+    let command = [
+        "DPKG_DEB_COMPRESSOR_TYPE=gzip",
+        script.to_str().expect("UTF-8"),
+    ];
+    run(temp.path(), "env", &[command, paths].concat());
     let files: Vec<_> = fs::read_dir(&out)
         .unwrap()
         .map(|e| e.unwrap().path())

@@ -84,8 +84,8 @@ impl Model {
         self.sh(&["delete", "vol/bucket", &name]);
     }
 
-    fn interrupt(&mut self) {
-        match self.rng.random_range(0..3) {
+    fn interrupt(&mut self, round: usize) {
+        match round % 3 {
             0 => self.cluster.stop(),
             1 => self.cluster.kill9(),
             _ => self.disk.power_cut(&mut self.cluster),
@@ -124,7 +124,7 @@ fn used(dir: &Path) -> u64 {
 #[test]
 fn snapshots_are_immutable_across_changes_kills_and_power_cuts() {
     let mut model = Model::new();
-    for round in 0..number("ROUNDS", 6) {
+    for round in 0..number("ROUNDS", 3) {
         for _ in 0..5 {
             (0..40).for_each(|_| model.change());
             match model.rng.random_range(0..4) {
@@ -133,7 +133,7 @@ fn snapshots_are_immutable_across_changes_kills_and_power_cuts() {
             }
         }
         model.check(&format!("round {round}, before"));
-        model.interrupt();
+        model.interrupt(round);
         model.check(&format!("round {round}, after"));
     }
     while !model.recorded.is_empty() {

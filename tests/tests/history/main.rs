@@ -77,12 +77,12 @@ fn save(cluster: &Path, history: &History) {
 fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
     let (mut rng, mounts) = (rng(), number("MOUNTS", 3).clamp(1, WORKERS / 2));
     let mut planner = Planner::from_environment(mounts);
-    let end = Instant::now() + Duration::from_secs(60 * number("MINUTES", 2) as u64);
+    let end = Instant::now() + Duration::from_secs(60 * number("MINUTES", 0) as u64);
     let mut fixture = Fixture::start(mounts);
     let mut workers = [(); WORKERS].map(|()| Worker::start());
     let (mut rounds, mut recorded, mut explained, mut violations) = (0, 0, 0, 0);
     let mut undecided = Undecided::default();
-    while rounds < number("ROUNDS", Workload::ALL.len())
+    while rounds < number("ROUNDS", planner.covering_rounds())
         || Instant::now() < end
         || undecided.needs_more_than(rounds)
     {

@@ -88,6 +88,11 @@ impl Planner {
         }
     }
 
+    /// The number of rounds after which each workload and each fault has occurred.
+    pub(crate) fn covering_rounds(&self) -> usize {
+        self.workloads.cards().len().max(self.faults.cards().len())
+    }
+
     pub(crate) fn plan(&mut self, rng: &mut StdRng) -> Plan<Fault> {
         let (name, mount) = (self.faults.draw(rng), rng.random_range(0..self.mounts));
         let mut faults = Vec::from_iter(fault(name, mount, rng));

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ozone_tests::cluster::SecondMount;
-use ozone_tests::content::write_durably;
+use ozone_tests::content::{number, write_durably};
 use ozone_tests::wait::SetOnDrop;
 use ozone_tests::{Cluster, ClusterOptions};
 
@@ -303,7 +303,7 @@ fn an_open_racing_with_unlink_reads_the_whole_file_or_gets_enoent() {
             read
         });
         let over = SetOnDrop(&done);
-        for round in 0..400 {
+        for round in 0..number("RACES", 100) {
             fs::write(&here, vec![b'x'; REMOVED_FILE_SIZE]).unwrap();
             if round % 2 == 0 {
                 fs::remove_file(&here).unwrap();

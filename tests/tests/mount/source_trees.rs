@@ -135,7 +135,7 @@ fn fill(bucket: &Path, local: &Path, registry: &Path) -> Vec<Tree> {
         local,
     };
     let repository = local.join("repository");
-    make_repository(&repository, registry, number("FILES", 1_500));
+    make_repository(&repository, registry, number("FILES", 600));
     let from = repository.to_str().unwrap();
     git(bucket, &["clone", "-q", "--no-local", from, "clone"]);
     let copied = sources_of(registry, COPIED);

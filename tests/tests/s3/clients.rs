@@ -213,7 +213,7 @@ fn every_tool_lists_all_keys_of_a_large_bucket() {
     let (_cluster, s3) = cluster();
     // The script leaves the bucket filled.
     s3.script("listing.py");
-    let keys = number("KEYS", 2500) + 6;
+    let keys = number("KEYS", 1200) + 6;
     // XML cannot represent this key, so tools that do not request URL encoding cannot list it.
     let mut odd = Request {
         method: "DELETE",

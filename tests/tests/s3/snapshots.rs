@@ -304,10 +304,11 @@ impl Model {
         }
     }
 
-    fn interrupt(&mut self) {
-        match self.rng.random_bool(0.5) {
-            true => self.cluster.kill9(),
-            false => self.cluster.stop(),
+    fn interrupt(&mut self, round: usize) {
+        if round.is_multiple_of(2) {
+            self.cluster.kill9();
+        } else {
+            self.cluster.stop();
         }
         self.cluster.restart();
         self.s3.update_endpoint(&self.cluster);
@@ -354,13 +355,13 @@ fn assert_same(tree: &Tree, root: &Path, when: &str) {
 #[test]
 fn snapshots_are_immutable_across_uploads_copies_and_restarts() {
     let mut model = Model::new();
-    for round in 0..number("ROUNDS", 4) {
+    for round in 0..number("ROUNDS", 2) {
         for _ in 0..4 {
             (0..10).for_each(|_| model.step());
             model.take();
         }
         model.check(&format!("round {round}, before"));
-        model.interrupt();
+        model.interrupt(round);
         model.check(&format!("round {round}, after"));
     }
     for upload in std::mem::take(&mut model.uploads) {

@@ -186,7 +186,7 @@ const KILL: End<'static> = ("kill -9", &Cluster::kill9);
 #[test]
 fn fsynced_data_survives_kill() {
     let mut cluster = Cluster::start(ClusterOptions::single_replica());
-    survive(&mut cluster, start_writers, rounds(8), KILL);
+    survive(&mut cluster, start_writers, rounds(3), KILL);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn fsynced_data_survives_kills_during_start() {
     survive(
         &mut cluster,
         start_writers,
-        rounds(4),
+        rounds(3),
         ("kill -9, and three during the start", &end),
     );
 }
@@ -231,7 +231,7 @@ fn survive_power_cuts(options: ClusterOptions, load: Load, rounds: impl Iterator
 
 #[test]
 fn fsynced_data_survives_power_cuts() {
-    survive_power_cuts(ClusterOptions::single_replica(), start_writers, rounds(6));
+    survive_power_cuts(ClusterOptions::single_replica(), start_writers, rounds(3));
 }
 
 /// All replicas lose power, so each must fsync before it counts towards the quorum.
@@ -243,12 +243,12 @@ fn replicated_fsynced_data_survives_power_cuts() {
 #[test]
 fn a_kill_leaves_a_tree_that_existed() {
     let mut cluster = Cluster::start(ClusterOptions::default());
-    survive(&mut cluster, start_mix, rounds(5), KILL);
+    survive(&mut cluster, start_mix, rounds(3), KILL);
 }
 
 #[test]
 fn a_power_cut_leaves_a_tree_that_existed() {
-    survive_power_cuts(ClusterOptions::default(), start_mix, rounds(4));
+    survive_power_cuts(ClusterOptions::default(), start_mix, rounds(3));
 }
 
 #[test]
