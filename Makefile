@@ -7,7 +7,6 @@ MOUNT ?= $(DIR)/mnt
 ARGS ?=
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
 RELEASE := $(CARGO_TARGET_DIR)/release
-TEST_THREADS ?= 4
 # `release` has no debug assertions, and runs faster.
 PROFILE ?= dev
 BIN := $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)/ozone
@@ -16,13 +15,14 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools build test-binaries up demo dist check lint docs deny root test one simulate soak bench
+.PHONY: help setup tools build test-binaries up demo dist check lint docs deny doctests root test conformance one simulate soak bench
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
 	@echo '             PROFILE=release   as in packages: faster, but compiled separately'
 	@echo 'make demo    run nine servers as separate processes, and kill the leaders during a copy'
-	@echo 'make test    set up, and run every check and test; needs root to mount test disks'
+	@echo 'make test    set up, and run every check and test; without root, it names the tests that it skips'
+	@echo 'make conformance   run pjdfstest and fsx on a mount; needs root   (OPERATIONS=10000 SEED=)'
 	@echo 'make one     run selected cluster tests   (TEST="--test mount posix::")'
 	@echo '             OPTIMIZE=no   builds the servers without optimisation: the fastest way from a change to a test'
 	@echo 'make simulate   print the simulated run of one seed   (SEED=1)'
@@ -74,12 +74,16 @@ docs: setup
 deny:
 	cargo deny --all-features check bans licenses sources
 
+# nextest does not run these.
+doctests: setup
+	cargo test --workspace --doc --no-fail-fast
+
 check: setup lint
 	cargo test --workspace --lib --bins
 
 root:
-	@[ "$$(id -u)" = 0 ] || { echo 'The tests mount loop devices and tmpfs: run them as root.' \
-	  '"make check" does not need root.' >&2; exit 1; }
+	@[ "$$(id -u)" = 0 ] || { echo 'These tests mount disks and act as other users: run them as root.' \
+	  '"make test" does not need root.' >&2; exit 1; }
 
 # Only the tests of commands run the benchmark and the examples.
 ONE_BINARIES := $(if $(filter mount servers s3 history recon doctor console,$(TEST)),-p ozone,--workspace --bins --examples)
@@ -95,8 +99,12 @@ simulate: setup
 	$(BUILD) $(TEST_CONFIG) -p ozone-simulation
 	@dir=$$(mktemp -d); trap 'rm -rf "$$dir"' EXIT; "$(CARGO_TARGET_DIR)/debug/ozone-simulation" $${SEED:-1} "$$dir"
 
-test: root tools test-binaries
-	@scripts/test.sh $(TEST_THREADS)
+test: tools test-binaries
+	@scripts/test.sh
+
+conformance: root build
+	@scripts/setup.sh conformance
+	@scripts/conformance.sh "$(BIN)"
 
 soak: root tools test-binaries
 	@echo "soak: ROUNDS=$${ROUNDS:-50} per kill and power-cut test, for at least" \
@@ -114,6 +122,8 @@ soak: root tools test-binaries
 	KEYS=$${KEYS:-10000} cargo test -p ozone-tests --test s3 -- clients:: --test-threads=1 --nocapture
 	MIB=$${S3_MIB:-5120} cargo test -p ozone-tests --test s3 -- large:: --test-threads=1 --nocapture
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test s3 -- snapshots:: --test-threads=1 --nocapture
+	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test commands -- snapshot_model:: --nocapture
+	RACES=$${RACES:-2000} cargo test -p ozone-tests --test mount -- coherence::an_open_racing --nocapture
 	MINUTES=$${MINUTES:-60} cargo test -p ozone-tests-wire --test wire -- fuzz:: --nocapture
 	CASES=$${CASES:-1000} cargo test -p ozone-tests --test commands -- rights::matrix::each_operation
 	MINUTES=$${MINUTES:-60} RATE=$${RATE:-100} cargo test -p ozone-tests --test commands -- rights::intruders --nocapture

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Installs missing dependencies on Debian. `setup.sh` covers the build and `ozone up`, `setup.sh dist` adds packaging
-# tools, and `setup.sh test` also adds the tools for lints and tests.
+# tools, and `setup.sh test` also adds the tools for lints and tests. `setup.sh conformance` adds the outside suites.
 set -euo pipefail
+cd "$(dirname "$0")/.."
 
 fail() {
   echo "setup: $*" >&2
@@ -29,6 +30,22 @@ install() {
   $sudo env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 }
 
+# Compiles tools in a separate target directory. A debug build is enough for them.
+install_crates() {
+  echo "installing: $*"
+  CARGO_TARGET_DIR="${TMPDIR:-/tmp}/ozone-tools-build-$EUID" cargo install --quiet --debug --locked "$@"
+}
+
+# Copies a program from conda-forge beside those of `cargo install`, which saves minutes of compilation.
+install_from_conda() (
+  command -v micromamba >/dev/null || exit 1
+  echo "installing: $1 $2"
+  work=$(mktemp -d) || exit 1
+  trap 'rm -rf "$work"' EXIT
+  micromamba create --quiet --yes --prefix "$work/env" -c conda-forge "$1=$2" &&
+    command install -D "$work/env/bin/$1" "${CARGO_HOME:-$HOME/.cargo}/bin/$1"
+)
+
 command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup, then run this again"
 [[ -e /dev/fuse ]] ||
   fail "/dev/fuse is missing: load the fuse module (modprobe fuse), or run the container with --device /dev/fuse"
@@ -36,6 +53,10 @@ command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup,
   fail "this processor lacks AVX2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v3'"
 install g++ libclang-dev libkrb5-dev pkgconf mold fuse3
 [[ -n ${1:-} ]] || exit 0
+if [[ $1 == conformance ]]; then
+  install_crates pjdfstest@0.2.2 fsx@0.3.2
+  exit 0
+fi
 install dpkg-dev
 [[ $1 == test ]] || exit 0
 
@@ -49,8 +70,9 @@ done
 install chromium fonts-dejavu-core
 command -v npm >/dev/null || install nodejs npm
 (($(node -p 'parseInt(process.versions.node)') >= 20)) || fail "the console's tests need Node.js 20 or later, not $(node -v)"
-if ! cargo deny --version >/dev/null 2>&1; then
-  echo "installing cargo-deny"
-  # A debug build is enough, because the tool runs for only seconds. Use a separate target directory.
-  CARGO_TARGET_DIR="${TMPDIR:-/tmp}/cargo-deny-build" cargo install --quiet --debug --locked cargo-deny@0.20.2
+cargo deny --version >/dev/null 2>&1 || install_crates cargo-deny@0.20.2
+# This also fails if the installed version is older than the one in .config/nextest.toml.
+if ! cargo nextest show-config version >/dev/null 2>&1; then
+  nextest=$(sed -n 's/^nextest-version = "\(.*\)"/\1/p' .config/nextest.toml)
+  install_from_conda cargo-nextest "$nextest" || install_crates --force "cargo-nextest@$nextest"
 fi

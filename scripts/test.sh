@@ -1,35 +1,41 @@
 #!/usr/bin/env bash
-# Runs every check and test for `make test`, and reports all failures: `scripts/test.sh THREADS`.
-#
-# Cluster tests mostly wait, so lints and the other tests compile concurrently, at the lowest priority.
+# Runs every check and test for `make test`, and reports all failures at the end.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
 
-logs=$(mktemp -d)
-trap 'rm -rf "$logs"' EXIT
+readonly BUDGET_MINUTES=15
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
 failed=()
 
-lint_and_compile() {
-  # Cargo locks the target directory until the first test starts.
-  until grep -qs '^running' "$logs/clusters" || [[ -e $logs/ended || ! -d $logs ]]; do sleep 0.2; done
-  nice -n 19 make --no-print-directory lint deny &&
-    nice -n 19 cargo test --workspace --exclude ozone-tests --no-run
-}
+if ((EUID == 0)); then
+  profile=default
+elif [[ -w /dev/fuse ]] && unshare --mount --map-root-user true 2>/dev/null; then
+  profile=unprivileged missing='root'
+else
+  profile=no-clusters missing='root, or user namespaces and access to /dev/fuse'
+fi
 
-cargo test -p ozone-tests --no-run || exit 1
+# With the list of binaries, nextest does not need cargo's lock, which the lints hold.
+cargo nextest list --workspace --list-type binaries-only --message-format json >"$work/binaries" || exit 1
+nextest() { cargo nextest "$@" --profile "$profile" --binaries-metadata "$work/binaries"; }
+
 start=$SECONDS
-lint_and_compile >"$logs/lints" 2>&1 &
-scripts/run-isolated.sh "$1" -p ozone-tests 2>"$logs/failures" | tee "$logs/clusters" || failed+=("cluster tests")
-touch "$logs/ended"
-wait $! || failed+=("lints or compilation")
-cat "$logs/lints"
-cargo test --workspace --exclude ozone-tests --no-fail-fast -- "--test-threads=$1" || failed+=("crate tests")
+nice -n 19 make --no-print-directory --keep-going lint deny doctests >"$work/lints" 2>&1 &
+nextest run || failed+=("tests")
+if ! wait $!; then
+  cat "$work/lints" >&2
+  failed+=("lints or doctests")
+fi
 
+if [[ $profile != default ]]; then
+  echo "make test: skipped these tests, which need $missing:"
+  nextest list --ignore-default-filter --filterset 'not default()'
+fi
 if ((${#failed[@]})); then
-  cat "$logs/failures" >&2
   printf 'make test: failed: %s\n' "${failed[@]}" >&2
   exit 1
 fi
 took=$((SECONDS - start))
-echo "make test: all passed, $took s after the build"
-((took <= 1200)) || echo 'make test: that is over the budget of 20 minutes on two cores' >&2
+echo "make test: all${missing:+ others} passed, $took s after the build"
+((took <= 60 * BUDGET_MINUTES)) || echo "make test: that is over the budget of $BUDGET_MINUTES minutes on two cores" >&2
