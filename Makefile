@@ -70,6 +70,7 @@ lint: setup
 
 docs: setup
 	UPDATE_DOCS=1 cargo test -p ozone-common --lib metric::
+	UPDATE_DOCS=1 cargo test -p ozone-recon --lib web::
 
 deny:
 	cargo deny --all-features check bans licenses sources

@@ -1,6 +1,8 @@
 //! The HTTP front of Recon: the console's files, sign-in, and the checks that every request passes.
 
 mod session;
+#[cfg(test)]
+mod tests;
 mod visitor;
 
 use std::sync::Arc;

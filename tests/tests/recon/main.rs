@@ -6,6 +6,7 @@ mod accounting;
 mod api;
 mod fixture;
 mod mirror;
+mod openapi;
 mod restore;
 mod scale;
 mod sign_in;

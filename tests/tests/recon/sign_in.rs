@@ -137,6 +137,12 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
             "{path}"
         );
     }
+    let key_as_cookie = format!("ozone-session={}", keys[0].join("%3B"));
+    assert_eq!(guest.with("cookie", &key_as_cookie).status("live"), 401);
+    assert_eq!(
+        [&guest, &user].map(|api| api.status("openapi.json")),
+        [401, 200]
+    );
     assert_eq!([&guest, &user].map(|api| api.status("/prom")), [401, 200]);
     assert_eq!(user.get("browse/sizes?path=/")["tiles"][0]["name"], "vol");
     for (directory, of_user) in [("open", 200), ("closed", 403)] {
