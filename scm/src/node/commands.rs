@@ -113,7 +113,7 @@ impl CommandQueue {
         sent.map(|(key, _)| key).chain(&self.queued_keys).copied()
     }
 
-    /// Allows a sent command to be repeated from time `at`. An unsent one is withdrawn: nobody would await its result.
+    /// Allows a sent command to be repeated from time `at`. An unsent one is withdrawn: no task would await its result.
     pub(crate) fn allow_repeat(&mut self, key: CommandKey, at: Duration) {
         if self.queued_keys.remove(&key) {
             self.waiting.retain(|command| command.key != key);

@@ -46,10 +46,12 @@ fn an_om_without_the_service_for_reports_is_old_and_not_down() {
     runtime.spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     let mut cluster = Daemons::new(DaemonOptions::single_replica());
     cluster.start_servers();
+    let real = cluster.property("ozone.om.address").to_owned();
     cluster.set("ozone.om.address", &address);
     let found = cluster
         .doctor()
         .finds("old_server", &[&address, "an older release", "upgrade"]);
     assert_eq!(found.severity, "warning");
     cluster.doctor().clears("member_down");
+    cluster.set("ozone.om.address", &real);
 }
