@@ -63,7 +63,7 @@ pub(crate) enum CliError {
     #[error("One or more freon test is failed.")]
     LoadTest,
     #[error(transparent)]
-    Replicas(#[from] crate::ComparisonError),
+    Replicas(#[from] ComparisonError),
     #[error("a worker panicked")]
     Panicked,
     #[error("standard output: {0}")]
@@ -121,6 +121,25 @@ fn local_line(path: &Path, source: &io::Error) -> String {
         io::ErrorKind::AlreadyExists => format!("Error: File already exists: {path}"),
         _ => format!("Error: {path}: {source}"),
     }
+}
+
+/// Why a comparison has not shown that all replicas are equal.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ComparisonError {
+    #[error(
+        "the database of {node_id} is corrupt ({cause}). It takes a new copy if a healthy member leads: check its disk, and run `ozone doctor`"
+    )]
+    Corrupt { node_id: String, cause: String },
+    #[error(
+        "the replicas differ in {}. One that differs from a majority takes a new copy now: see the leader's log, and compare again",
+        .0.join(", ")
+    )]
+    Differ(Vec<String>),
+    #[error(
+        "no checksum from {}, which is down or lags: start it, and compare again",
+        .0.join(" and ")
+    )]
+    Incomplete(Vec<String>),
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! The command-line clients: `ozone sh` (volumes, buckets, keys and snapshots), `ozone fs` (Hadoop's filesystem shell),
-//! `ozone s3` (S3 secrets) and `ozone freon` (load tests).
+//! `ozone s3` (S3 secrets), `ozone freon` (load tests) and the OM's part of `ozone admin`.
 //!
 //! Scripts written for Apache Ozone's shell run unchanged: addresses, options, JSON, error lines and exit codes are the
 //! same. Stdout carries only the output that Ozone also prints, so scripts can parse it.
@@ -19,10 +19,11 @@ pub use admin::debug::{DebugArgs, run_debug};
 pub use admin::namespace::{AdminNamespaceCommand, run_admin_namespace};
 pub use admin::om::{AdminOmCommand, run_admin_om};
 pub use admin::repair::{RepairArgs, run_repair};
-pub use admin::replicas::{ComparisonError, ReplicaReport, ReplicaSummary, TableSummary};
+pub use admin::replicas::{ReplicaReport, ReplicaSummary, TableSummary};
 pub use admin::table::format_table;
 pub use args::replication::ReplicationView;
 pub use args::single_dash::expand_options;
+pub use error::ComparisonError;
 pub use freon::{FreonArgs, run_freon};
 pub use fs::{FsArgs, Generic, run_fs};
 pub use output::json;

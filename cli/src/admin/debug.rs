@@ -16,8 +16,7 @@ use serde_json::{Value, json};
 
 use crate::args::address::Address;
 use crate::error::Result;
-use crate::output::print_json;
-use crate::sh::{exit, print_stderr};
+use crate::output::{exit, print_json, print_stderr};
 use crate::shell::connect;
 
 /// Extents in one request.

@@ -12,9 +12,7 @@ use ozone_common::request;
 
 use crate::args::address::Address;
 use crate::error::Result;
-use crate::output::print_line;
-use crate::sh::exit;
-use crate::sh::recursive::is_link;
+use crate::output::{exit, print_line};
 use crate::shell::connect;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -110,7 +108,9 @@ async fn all_buckets(objects: &Objects) -> Result<Vec<String>> {
                 let buckets = objects.list_buckets(&info.volume, &page).await?;
                 let Some(last) = buckets.last() else { break };
                 page.start.clone_from(&last.bucket_name);
-                let own = buckets.iter().filter(|bucket| !is_link(bucket));
+                let own = buckets
+                    .iter()
+                    .filter(|bucket| bucket.source_bucket.is_none());
                 paths.extend(own.map(|bucket| format!("/{}/{}", info.volume, bucket.bucket_name)));
             }
             volumes.start = info.volume;

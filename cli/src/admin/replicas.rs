@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use ozone_common::checksum::RunningCrc;
 use serde_json::{Value, json};
 
+use crate::error::ComparisonError;
+
 /// The summary of one table of a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableSummary {
@@ -29,25 +31,6 @@ pub struct ReplicaSummary {
 pub struct ReplicaReport {
     pub applied_index: u64,
     pub replicas: Vec<ReplicaSummary>,
-}
-
-/// Why a comparison has not shown that all replicas are equal.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ComparisonError {
-    #[error(
-        "the database of {node_id} is corrupt ({cause}). It takes a new copy if a healthy member leads: check its disk, and run `ozone doctor`"
-    )]
-    Corrupt { node_id: String, cause: String },
-    #[error(
-        "the replicas differ in {}. One that differs from a majority takes a new copy now: see the leader's log, and compare again",
-        .0.join(", ")
-    )]
-    Differ(Vec<String>),
-    #[error(
-        "no checksum from {}, which is down or lags: start it, and compare again",
-        .0.join(" and ")
-    )]
-    Incomplete(Vec<String>),
 }
 
 fn hex(crc: u32) -> String {

@@ -1,10 +1,12 @@
-//! Adds the usage to errors about invalid option values, as clap does for other command line errors.
+//! Adds the usage to errors about invalid values and missing subcommands, as clap does for other errors.
 
 use std::ffi::OsStr;
 
 use clap::builder::{PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
-use clap::{Arg, Command, Error};
+use clap::{Arg, Command, CommandFactory, Error};
+
+use crate::error::CliError;
 
 /// Wraps the parser `P` and adds the command's usage to its errors.
 #[derive(Debug, Clone)]
@@ -28,5 +30,19 @@ impl<P: TypedValueParser> TypedValueParser for WithUsage<P> {
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
         self.0.possible_values()
+    }
+}
+
+/// Builds the error for a group without a subcommand, including the group's help text.
+pub(crate) fn missing<A: CommandFactory>(group: Option<&str>) -> CliError {
+    let mut command = A::command();
+    command.build();
+    let group = match group {
+        Some(name) => command.find_subcommand_mut(name),
+        None => Some(&mut command),
+    };
+    let help = group.map(|group| group.render_help().to_string());
+    CliError::MissingSubcommand {
+        help: help.unwrap_or_default(),
     }
 }

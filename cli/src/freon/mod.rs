@@ -23,8 +23,9 @@ use ozone_client::objects::KeyName;
 use ozone_common::config::Config;
 
 use crate::args::address::Address;
+use crate::args::usage::missing;
 use crate::error::Result;
-use crate::sh::{exit, missing};
+use crate::output::exit;
 use crate::shell::Shell;
 
 /// The arguments of `ozone freon`.

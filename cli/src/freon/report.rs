@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::error::{CliError, Result};
-use crate::sh::print_stderr;
+use crate::output::print_stderr;
 
 /// Latency quantiles and their labels in Ozone's output.
 const QUANTILES: [(f64, &str); 6] = [

@@ -9,7 +9,7 @@ use ozone_common::units::parse_duration;
 
 use super::report::Report;
 use crate::error::{CliError, Result};
-use crate::sh::print_stderr;
+use crate::output::print_stderr;
 
 /// Length of a random key prefix.
 const PREFIX_LENGTH: usize = 10;

@@ -5,13 +5,13 @@ use ozone_client::ofs::ContentSummary;
 use ozone_client::proto::Amount;
 use ozone_client::wire::om::Status;
 
-use super::display::size;
 use super::error::{BackendError, FsError, Result};
 use super::filesystem::FileSystem;
 use super::item::Item;
 use super::options::{ANY, CommandFormat};
 use super::run::{Run, Step, Walk};
 use crate::error::CliError;
+use crate::output::size::size;
 
 const DU: CommandFormat = CommandFormat::new(&["h", "s", "v", "x"], (0, ANY));
 const DF: CommandFormat = CommandFormat::new(&["h"], (0, ANY));

@@ -2,12 +2,13 @@
 
 use ozone_client::ofs::{FileStatus, Kind};
 
-use super::display::{local_minute, permission, size};
+use super::display::{local_minute, permission};
 use super::error::Result;
 use super::filesystem::Entries;
 use super::item::Item;
 use super::options::{ANY, CommandFormat};
 use super::run::{BATCH_SIZE, Run};
+use crate::output::size::size;
 
 const FORMAT: CommandFormat = CommandFormat::new(
     &["C", "d", "h", "q", "R", "t", "S", "r", "u", "e"],

@@ -33,15 +33,13 @@ mod snapshots;
 mod stat;
 mod text;
 
-pub(crate) use display::size;
-
 use std::process::ExitCode;
 
 use futures::future::LocalBoxFuture;
 use ozone_common::config::Config;
 use ozone_common::request;
 
-use crate::sh::print_stderr;
+use crate::output::print_stderr;
 use error::{FsError, Result};
 use resolver::Resolver;
 use run::Run;

@@ -8,8 +8,7 @@ use super::error::{FsError, Result};
 use super::filesystem::Entries;
 use super::item::Item;
 use super::resolver::Resolver;
-use crate::output::print;
-use crate::sh::print_stderr;
+use crate::output::{print, print_stderr};
 
 /// Output is flushed once this many bytes are buffered.
 const BUFFER_SIZE: usize = 64 << 10;

@@ -1,7 +1,11 @@
-//! Standard output. Written off the async threads, and flushed before a command ends.
+//! Output and exit codes. Standard output is written off the async threads, and flushed before a command ends.
 
 pub mod json;
 pub(crate) mod progress;
+pub(crate) mod size;
+
+use std::io::Write;
+use std::process::ExitCode;
 
 use serde::Serialize;
 use tokio::io::AsyncWriteExt;
@@ -47,4 +51,18 @@ impl Listing {
     pub(crate) async fn end(self) -> Result<()> {
         print(self.array.end()).await
     }
+}
+
+/// Prints the error, if any, to stderr and returns the exit code.
+pub(crate) fn exit(outcome: Result<()>) -> ExitCode {
+    let Err(error) = outcome else {
+        return ExitCode::SUCCESS;
+    };
+    print_stderr(&error.report());
+    ExitCode::from(error.exit_code())
+}
+
+/// Prints a line to stderr. Unlike `eprintln!`, ignores write errors.
+pub(crate) fn print_stderr(line: &str) {
+    let _ = writeln!(std::io::stderr(), "{}", line.trim_end());
 }

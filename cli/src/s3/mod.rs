@@ -12,10 +12,10 @@ use ozone_common::config::Config;
 use ozone_common::request;
 
 use crate::args::address::Address;
+use crate::args::usage::missing;
 use crate::error::{CliError, Result};
-use crate::output::print_line;
+use crate::output::{exit, print_line};
 use crate::s3::access::AccessCommand;
-use crate::sh::{exit, missing};
 use crate::shell::Shell;
 
 /// The arguments of `ozone s3`.

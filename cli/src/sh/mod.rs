@@ -1,27 +1,28 @@
-//! The command line, error output and exit codes of `ozone sh`.
+//! The command line of `ozone sh`.
 
 mod acl;
 mod bucket;
 mod key;
 mod page;
 mod quota;
-pub(crate) mod recursive;
+mod recursive;
 mod script;
 mod snapshot;
 pub(crate) mod tenant;
 mod token;
 mod volume;
 
-use std::io::Write;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use futures::future::LocalBoxFuture;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_common::config::Config;
 use ozone_common::request;
 
+use crate::args::usage::missing;
 use crate::error::{CliError, Result};
+use crate::output::{exit, print_stderr};
 use crate::sh::acl::AclCommand;
 use crate::sh::bucket::BucketCommand;
 use crate::sh::key::KeyCommand;
@@ -125,20 +126,6 @@ pub(crate) async fn run_command(args: ShArgs, config: &Config) -> ExitCode {
     exit(outcome)
 }
 
-/// Prints the error, if any, to stderr and returns the exit code.
-pub(crate) fn exit(outcome: Result<()>) -> ExitCode {
-    let Err(error) = outcome else {
-        return ExitCode::SUCCESS;
-    };
-    print_stderr(&error.report());
-    ExitCode::from(error.exit_code())
-}
-
-/// Prints a line to stderr. Unlike `eprintln!`, ignores write errors.
-pub(crate) fn print_stderr(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{}", line.trim_end());
-}
-
 async fn run(args: ShArgs, shell: &Shell<'_>) -> Result<()> {
     match args.noun {
         Some(Noun::Volume {
@@ -170,22 +157,10 @@ async fn run(args: ShArgs, shell: &Shell<'_>) -> Result<()> {
     }
 }
 
-/// Builds the error for a group without a subcommand, including the group's help text.
-pub(crate) fn missing<A: CommandFactory>(group: Option<&str>) -> CliError {
-    let mut command = A::command();
-    command.build();
-    let group = match group {
-        Some(name) => command.find_subcommand_mut(name),
-        None => Some(&mut command),
-    };
-    let help = group.map(|group| group.render_help().to_string());
-    CliError::MissingSubcommand {
-        help: help.unwrap_or_default(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
 
     fn parse(line: &str) -> Result<ShArgs, clap::Error> {

@@ -9,8 +9,8 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::args::single_dash::expand_options;
 use crate::error::{CliError, EXIT_FAILURE, Result};
-use crate::output::print;
-use crate::sh::{ShArgs, exit, print_stderr, run_command};
+use crate::output::{exit, print, print_stderr};
+use crate::sh::{ShArgs, run_command};
 
 const PROMPT: &[u8] = b"ozone sh> ";
 

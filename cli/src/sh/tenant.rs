@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use crate::error::{CliError, Result};
-use crate::sh::exit;
+use crate::output::exit;
 
 /// The arguments of a multi-tenancy command, which are ignored.
 #[derive(Debug, Clone, clap::Args)]

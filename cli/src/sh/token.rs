@@ -9,8 +9,7 @@ use serde::Serialize;
 use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::output::json::Instant;
-use crate::output::{print_json, print_line};
-use crate::sh::print_stderr;
+use crate::output::{print_json, print_line, print_stderr};
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Subcommand)]

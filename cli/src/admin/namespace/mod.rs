@@ -18,9 +18,8 @@ use serde_json::json;
 use self::owners::Owner;
 use crate::args::address::Address;
 use crate::error::{CliError, Result};
-use crate::fs;
-use crate::output::{print_json, print_line};
-use crate::sh::exit;
+use crate::output::size::size as hadoop_size;
+use crate::output::{exit, print_json, print_line};
 use crate::shell::Shell;
 
 /// The subcommands of `ozone admin namespace`.
@@ -278,7 +277,7 @@ async fn largest_entries(
 }
 
 fn size(bytes: i64) -> String {
-    match fs::size(bytes.max(0).unsigned_abs(), true) {
+    match hadoop_size(bytes.max(0).unsigned_abs(), true) {
         text if text.contains(' ') => text + "B",
         text => text + " B",
     }

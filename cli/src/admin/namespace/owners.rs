@@ -11,8 +11,7 @@ use serde_json::json;
 
 use super::{child, for_each_entry, size};
 use crate::error::{CliError, Result};
-use crate::output::{print_json, print_line};
-use crate::sh::print_stderr;
+use crate::output::{print_json, print_line, print_stderr};
 
 /// The kind of owner whose usage is summed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

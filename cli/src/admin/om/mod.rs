@@ -18,12 +18,12 @@ use ozone_common::request;
 use serde_json::json;
 
 use self::open_files::ListOpenFiles;
+use crate::admin::replicas::{ReplicaReport, ReplicaSummary, TableSummary};
+use crate::admin::table::format_table;
 use crate::args::address::config_for;
 use crate::error::{CliError, Result};
-use crate::output::{print_json, print_line};
-use crate::sh::exit;
+use crate::output::{exit, print_json, print_line};
 use crate::shell::connect;
-use crate::{ReplicaReport, ReplicaSummary, TableSummary, format_table};
 
 /// The subcommands of `ozone admin om`.
 #[derive(Debug, Clone, Subcommand)]

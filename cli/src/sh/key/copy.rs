@@ -12,8 +12,7 @@ use crate::args::address::Address;
 use crate::args::replication::ReplicationOptions;
 use crate::content::Content;
 use crate::error::{CliError, Result};
-use crate::output::progress;
-use crate::sh::print_stderr;
+use crate::output::{print_stderr, progress};
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Args)]

@@ -6,9 +6,8 @@ use ozone_client::objects::Page;
 use super::view::KeyView;
 use crate::args::address::Address;
 use crate::error::{CliError, Result};
-use crate::output::Listing;
+use crate::output::{Listing, print_stderr};
 use crate::sh::page::{ListOptions, PAGE_SIZE, Pages};
-use crate::sh::print_stderr;
 use crate::shell::Shell;
 
 /// List the keys of a bucket or of a whole volume.
