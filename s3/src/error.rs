@@ -5,7 +5,8 @@ use ozone_client::ClientError;
 use ozone_client::wire::om::Status;
 use s3s::{Body, S3Error, S3ErrorCode};
 
-use crate::auth::signature::MAX_SKEW;
+/// Maximum clock skew between client and server, in seconds.
+pub(crate) const MAX_SKEW: u64 = 15 * 60;
 
 /// Whether XML 1.0 allows the character. Keys may contain characters that it forbids.
 pub(crate) fn is_xml_char(character: char) -> bool {

@@ -3,11 +3,12 @@
 //! A request passes through these stages:
 //!
 //! 1. [`server`] accepts the connection.
-//! 2. [`server::preflight`] checks the URI and headers.
+//! 2. `server::preflight` checks the URI and headers.
 //! 3. `s3s` verifies the signature with the secret from [`auth::users`].
-//! 4. [`gateway::query_params`] rejects unsupported operations and parameters, and [`http::allowed_headers`] all other headers.
-//! 5. `s3s` parses the request, except for GetObject and HeadObject, which go to [`object::read`].
-//! 6. [`gateway`] dispatches to a handler, which calls the cluster as the signing user.
+//! 4. `server::access_check` rejects unsupported operations, parameters and headers.
+//! 5. `s3s` parses the request, except for those that `server::route` takes, such as GetObject.
+//! 6. `server::operations` dispatches to a handler in [`bucket`], [`object`], [`multipart`] or [`subresource`], which
+//!    calls the cluster as the signing user.
 
 mod auth;
 mod body;

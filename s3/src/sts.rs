@@ -2,15 +2,15 @@
 //!
 //! There are no stored roles: the temporary key has the rights of the caller, narrowed by `Policy`.
 
-use http::{HeaderValue, Method, StatusCode, Uri, header};
+use http::{HeaderValue, StatusCode, header};
 use ozone_client::wire::om::{CreateS3KeyRequest, S3Key, Status};
 use s3s::dto::TimestampFormat;
 use s3s::{Body, S3Error, S3Request, S3Response, S3Result};
 
-use crate::bucket::timestamp;
 use crate::error::{custom, is_xml_char, to_s3_error};
 use crate::gateway::Gateway;
-use crate::server::preflight::parameters;
+use crate::http::fields::timestamp;
+use crate::http::uri::parameters;
 
 /// Maximum size of the form in bytes.
 const MAX_FORM: usize = 8 << 10;
@@ -26,11 +26,6 @@ const FIELDS: [&str; 6] = [
     "Policy",
 ];
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
-
-/// S3 has no POST to the root.
-pub(crate) fn is_match(method: &Method, uri: &Uri) -> bool {
-    *method == Method::POST && uri.path() == "/"
-}
 
 fn refusal(code: &'static str, message: impl Into<String>) -> S3Error {
     let status = if code == "AccessDenied" {

@@ -3,4 +3,5 @@
 pub(crate) mod grants;
 pub(crate) mod region;
 pub(crate) mod signature;
+pub(crate) mod unsigned;
 pub(crate) mod users;

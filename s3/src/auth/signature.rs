@@ -9,13 +9,11 @@ use http::request::Parts;
 use http::{HeaderName, HeaderValue, header};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
-use crate::error::error_with_message;
-use crate::server::preflight::{bucket_and_key, parameters};
+use crate::error::{MAX_SKEW, error_with_message};
+use crate::http::uri::{bucket_and_key, is_sts, parameters};
 
 /// Maximum lifetime of a presigned URL, in seconds.
 const MAX_EXPIRES: u64 = 7 * 24 * 3600;
-/// Maximum clock skew between client and server, in seconds.
-pub(crate) const MAX_SKEW: u64 = 15 * 60;
 /// The algorithm of Version 4.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// The query parameters of a Version 4 signature.
@@ -132,7 +130,7 @@ pub(crate) fn find(request: &Parts) -> S3Result<Signed> {
             "Only one auth mechanism is allowed: an Authorization header or query parameters"
         )),
         (Some(header), None, None) => {
-            let is_sts = crate::sts::is_match(&request.method, &request.uri);
+            let is_sts = is_sts(&request.method, &request.uri);
             parse_header(
                 header.to_str().unwrap_or_default(),
                 if is_sts { STS_SCOPE_END } else { SCOPE_END },

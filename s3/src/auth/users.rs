@@ -16,8 +16,9 @@ use parking_lot::Mutex;
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::{S3Request, S3Result, s3_error};
 
+use crate::auth::unsigned::Admission;
 use crate::error::to_s3_error;
-use crate::server::preflight::parameters;
+use crate::http::uri::parameters;
 
 const SECRET_TTL: Duration = Duration::from_secs(2);
 const MAX_CACHED_USERS: usize = 10_000;
@@ -56,7 +57,7 @@ impl Users {
 
     /// Returns a client that acts as the signing user, or as an anonymous one.
     pub(crate) async fn objects<T>(&self, request: &S3Request<T>) -> S3Result<Objects> {
-        crate::gateway::query_params::Admission::grant(&request.extensions);
+        Admission::grant(&request.extensions);
         let query = parameters(request.uri.query().unwrap_or_default());
         let mut claims = Claims {
             s3_versioned: query.iter().any(|(name, _)| name == "versionId"),

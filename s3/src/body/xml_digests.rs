@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use s3s::{Body, S3Request, S3Result};
 
 use crate::body::upload::{Declared, Digests};
-use crate::server::preflight::{bucket_and_key, parameters};
+use crate::http::uri::{bucket_and_key, parameters};
 
 /// A request extension that holds the declared and the running digests.
 #[derive(Clone)]

@@ -8,9 +8,9 @@ use ozone_client::wire::om::Status;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
-use crate::bucket::{owner, timestamp};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::http::fields::{owner, timestamp};
 use crate::object::names::SNAPSHOT_PREFIX;
 use crate::object::read::EMPTY_ETAG;
 

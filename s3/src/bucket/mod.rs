@@ -15,28 +15,10 @@ use crate::auth::region::REGION;
 use crate::body::xml_digests;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::http::fields::{owner, timestamp};
 
 /// Buckets per OM request.
 const PAGE_SIZE: u32 = 1000;
-
-/// The canonical id of a user is its name.
-pub(crate) fn owner(name: &str) -> Owner {
-    Owner {
-        display_name: Some(name.to_owned()),
-        id: Some(name.to_owned()),
-    }
-}
-
-pub(crate) fn initiator(name: &str) -> Initiator {
-    let Owner { display_name, id } = owner(name);
-    Initiator { display_name, id }
-}
-
-/// Converts milliseconds since the epoch.
-pub(crate) fn timestamp(ms: u64) -> Timestamp {
-    let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms);
-    time.into()
-}
 
 fn has_status(error: &ClientError, status: Status) -> bool {
     error.om_status() == Some(status)

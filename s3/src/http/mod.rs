@@ -2,5 +2,7 @@
 
 pub(crate) mod allowed_headers;
 pub(crate) mod chunks;
+pub(crate) mod fields;
 pub(crate) mod request_body;
 pub(crate) mod stalled;
+pub(crate) mod uri;

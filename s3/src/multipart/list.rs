@@ -9,9 +9,9 @@ use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result};
 
 use crate::bucket::list::Encoding;
-use crate::bucket::{initiator, owner, timestamp};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::http::fields::{initiator, owner, timestamp};
 use crate::multipart::page_size;
 
 /// Uploads per OM request.

@@ -12,9 +12,9 @@ use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 use crate::auth::grants::Holder;
 use crate::body::upload::{self, Declared, hex};
 use crate::body::xml_digests;
-use crate::bucket::{initiator, owner, timestamp};
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::http::fields::{initiator, owner, part_number, timestamp};
 use crate::object::attributes::{headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::copy::{source, source_conditions};
@@ -27,18 +27,6 @@ const MAX_PAGE: i32 = 1000;
 /// Derives the ETag of a copied part from the source ETag and range, because the copy never reads the data.
 fn copied_part_etag(etag: &str, range: Option<&std::ops::Range<u64>>) -> String {
     hex(&Md5::checksum(format!("{etag} {range:?}").as_bytes()))
-}
-
-pub(crate) fn part_number(number: i32) -> S3Result<u32> {
-    let number = u32::try_from(number)
-        .ok()
-        .filter(|n| (1..=10_000).contains(n));
-    number.ok_or_else(|| {
-        s3_error!(
-            InvalidArgument,
-            "Part number must be an integer between 1 and 10000, inclusive"
-        )
-    })
 }
 
 pub(crate) fn page_size(requested: Option<i32>) -> S3Result<u32> {

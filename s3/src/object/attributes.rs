@@ -143,8 +143,8 @@ pub(crate) fn tags_from_header(header: Option<&str>) -> S3Result<Pairs> {
     let pairs = pairs.map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         (
-            crate::server::preflight::unescape(name),
-            crate::server::preflight::unescape(value),
+            crate::http::uri::unescape(name),
+            crate::http::uri::unescape(value),
         )
     });
     check_tags(pairs.collect())

@@ -8,14 +8,13 @@ use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use crate::auth::grants::Holder;
-use crate::bucket::timestamp;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::http::fields::{reject_versions, timestamp};
 use crate::object::attributes::{ETAG, Pairs, headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::names;
 use crate::object::read::{EMPTY_ETAG, Key};
-use crate::object::write::reject_versions;
 
 /// Builds [`Conditions`] from the `x-amz-copy-source-if-*` fields of an input.
 macro_rules! source_conditions {

@@ -10,10 +10,9 @@ use s3s::dto::{Range, Timestamp, TimestampFormat};
 use s3s::{Body, S3ErrorCode, S3Request, S3Result, s3_error};
 
 use crate::error::error_with_message;
-use crate::multipart::part_number;
+use crate::http::fields::{part_number, reject_versions};
+use crate::http::uri::{bucket_and_key, parameters};
 use crate::object::conditions::{Conditions, ETags};
-use crate::object::write::reject_versions;
-use crate::server::preflight::{bucket_and_key, parameters};
 
 /// Query parameters that override response headers.
 const HEADER_OVERRIDES: [(&str, HeaderName); 6] = [

@@ -7,43 +7,28 @@ use std::ops::Range as Bytes;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, ETAG, LAST_MODIFIED};
-use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use ozone_client::FileReader;
 use ozone_client::objects::KeyName;
 use ozone_client::proto::{InodeKind, InodeRow, PartRun};
 use ozone_client::wire::om::KeyInfo;
 use ozone_client::{ClientError, Objects};
 use s3s::dto::Range;
-use s3s::route::S3Route;
 use s3s::{Body, S3Error, S3Request, S3Response, S3Result, s3_error};
 
 use crate::body::download::content;
-use crate::bucket::timestamp;
 use crate::error::{custom, to_s3_error};
-use crate::gateway::{Gateway, query_params};
-use crate::http::allowed_headers;
+use crate::gateway::Gateway;
+use crate::http::fields::timestamp;
 use crate::object::attributes::{Headers, from_pairs, http_date};
 use crate::object::conditions::{Conditions, State};
 use crate::object::get_request::GetRequest;
 use crate::object::{names, response_headers};
-use crate::server::preflight::{bucket_and_key, parameters};
-use crate::sts;
-use crate::subresource::unconfigured;
 
 /// The ETag of empty content, also used for directories.
 pub(crate) const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
 /// The storage class of all objects.
 const STANDARD: HeaderValue = HeaderValue::from_static("STANDARD");
-/// Query parameters that select a subresource instead of the object.
-const SUBRESOURCES: [&str; 7] = [
-    "acl",
-    "attributes",
-    "legal-hold",
-    "retention",
-    "tagging",
-    "torrent",
-    "uploadId",
-];
 
 /// An object's metadata and ETag.
 pub(crate) struct Key {
@@ -191,51 +176,6 @@ fn no_such_key() -> S3Error {
     s3_error!(NoSuchKey, "The specified key does not exist.")
 }
 
-/// The custom route for GetObject, HeadObject and [`unconfigured`] subresources.
-pub(crate) struct ReadRoute(pub(crate) Gateway);
-
-#[async_trait::async_trait]
-impl S3Route for ReadRoute {
-    fn is_match(&self, method: &Method, uri: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
-        if unconfigured::is_match(method, uri) || sts::is_match(method, uri) {
-            return true;
-        }
-        let query = parameters(uri.query().unwrap_or_default());
-        let other = || {
-            query
-                .iter()
-                .any(|(name, _)| SUBRESOURCES.contains(&name.as_str()))
-        };
-        let reads = *method == Method::HEAD || (*method == Method::GET && !other());
-        reads && bucket_and_key(uri.path()).is_some()
-    }
-
-    /// The OM decides about unsigned reads.
-    async fn check_access(&self, request: &mut S3Request<Body>) -> S3Result<()> {
-        match request.credentials.is_none() && unconfigured::is_match(&request.method, &request.uri)
-        {
-            true => Err(query_params::unsigned()),
-            false => Ok(()),
-        }
-    }
-
-    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        if sts::is_match(&request.method, &request.uri) {
-            return self.0.sts(request).await;
-        }
-        if unconfigured::is_match(&request.method, &request.uri) {
-            return self.0.unconfigured(&request).await;
-        }
-        let operation = match request.method == Method::HEAD {
-            true => "HeadObject",
-            false => "GetObject",
-        };
-        query_params::check(operation, &request.uri)?;
-        allowed_headers::check(operation, &request.method, &request.headers)?;
-        self.0.object_read(&request).await
-    }
-}
-
 /// Looks up a key and opens a reader. HEAD requests and snapshot roots, which are directories, get no reader.
 async fn find(
     objects: &Objects,
@@ -249,7 +189,10 @@ async fn find(
 }
 
 impl Gateway {
-    async fn object_read(&self, request: &S3Request<Body>) -> S3Result<S3Response<Body>> {
+    pub(crate) async fn object_read(
+        &self,
+        request: &S3Request<Body>,
+    ) -> S3Result<S3Response<Body>> {
         let requested = GetRequest::new(request)?;
         let owner = requested.owner.as_ref();
         let objects = self

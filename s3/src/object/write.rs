@@ -12,6 +12,7 @@ use crate::body::xml_digests;
 use crate::error::{error_with_message, is_xml_char, to_s3_error};
 use crate::gateway::deletions::BATCH_KEYS;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::http::fields::reject_versions;
 use crate::object::attributes::{headers, tags_from_header};
 use crate::object::{conditions, names};
 
@@ -212,13 +213,5 @@ fn reject_conditions(item: &ObjectIdentifier) -> S3Result<()> {
             NotImplemented,
             "a condition on size or time is not implemented"
         )),
-    }
-}
-
-/// Rejects any version id except `null`: versioning is not implemented.
-pub(crate) fn reject_versions(version: Option<&String>) -> S3Result<()> {
-    match version.map(String::as_str) {
-        None | Some("" | "null") => Ok(()),
-        Some(_) => Err(s3_error!(NotImplemented, "versions are not implemented")),
     }
 }

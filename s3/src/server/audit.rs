@@ -7,7 +7,7 @@ use http::{Request, StatusCode};
 use ozone_common::audit::{AuditLog, Event, Pending, shortened};
 use serde_json::json;
 
-use crate::server::preflight::{parameters, unescape};
+use crate::http::uri::{parameters, unescape};
 
 /// The audit log, and the address of one connection.
 #[derive(Clone)]

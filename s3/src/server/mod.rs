@@ -1,7 +1,10 @@
 //! The HTTP/1.1 listener. It limits the number of connections and passes requests to `s3s`.
 
+mod access_check;
 mod audit;
-pub(crate) mod preflight;
+mod operations;
+mod preflight;
+mod route;
 mod unsupported_headers;
 
 use std::net::SocketAddr;
@@ -29,20 +32,21 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::auth::unsigned::{Admission, unsigned};
 use crate::auth::users::{SourceAddress, Users};
 use crate::auth::{region, signature};
 use crate::body::xml_digests;
 use crate::error::{add_error_details, is_outcome_unknown};
 use crate::gateway::Gateway;
 use crate::gateway::deletions::Deletions;
-use crate::gateway::query_params::{AccessCheck, Admission, unsigned};
 use crate::http::chunks;
 use crate::http::request_body::{RequestBody, ResponsePending};
 use crate::http::stalled::StallGuard;
 use crate::memory::Memory;
 use crate::object::names::AnyBucketName;
-use crate::object::read::ReadRoute;
+use crate::server::access_check::AccessCheck;
 use crate::server::audit::Audit;
+use crate::server::route::CustomRoute;
 
 const ADDRESS_KEY: &str = "ozone.s3g.http-address";
 const MAX_CONNECTIONS: usize = 4096;
@@ -172,7 +176,7 @@ fn service(
     let mut builder = S3ServiceBuilder::new(gateway.clone());
     builder.set_auth(users);
     builder.set_access(AccessCheck(memory));
-    builder.set_route(ReadRoute(gateway));
+    builder.set_route(CustomRoute(gateway));
     builder.set_validation(AnyBucketName);
     builder.build()
 }
@@ -298,7 +302,7 @@ async fn handle(
                 .insert(http::header::CONNECTION, close);
         }
         add_common_headers(&mut response);
-        crate::server::audit::finish(line, response.status());
+        audit::finish(line, response.status());
         let status = response.status().as_u16();
         match response.status() == http::StatusCode::INTERNAL_SERVER_ERROR {
             true => tracing::warn!(%method, target, status, "S3"),

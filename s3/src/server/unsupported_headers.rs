@@ -6,7 +6,7 @@ use s3s::{S3ErrorCode, S3Result};
 
 use crate::body::upload;
 use crate::error::error_with_message;
-use crate::server::preflight::parameters;
+use crate::http::uri::parameters;
 
 /// Header name prefixes, each with the unsupported feature that it requests.
 const UNSUPPORTED: [(&str, &str); 7] = [

@@ -10,11 +10,10 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 use crate::auth::grants::Holder;
 use crate::body::xml_digests;
-use crate::bucket::owner;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::http::fields::{owner, reject_versions};
 use crate::object::names;
-use crate::object::write::reject_versions;
 
 /// A bucket or a key, with the client of the request's user.
 struct Target<'a> {

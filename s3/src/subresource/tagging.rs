@@ -6,10 +6,10 @@ use s3s::{S3Request, S3Response};
 use crate::body::xml_digests;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
+use crate::http::fields::reject_versions;
 use crate::object::attributes::tags_from_set;
 use crate::object::names;
 use crate::object::read::Key;
-use crate::object::write::reject_versions;
 
 impl Gateway {
     pub(crate) async fn tagging_put(

@@ -7,9 +7,9 @@ use s3s::{Body, S3Request, S3Response, S3Result};
 use crate::error::{custom, to_s3_error};
 use crate::gateway::{Gateway, query_params};
 use crate::http::allowed_headers;
+use crate::http::uri::{bucket_and_key, parameters};
 use crate::object::read::Key;
 use crate::object::{get_request, names};
-use crate::server::preflight::{bucket_and_key, parameters};
 
 /// The response to a GET of an unconfigured subresource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -215,7 +215,7 @@ impl Gateway {
         allowed_headers::check(name, &request.method, &request.headers)?;
         let owner = get_request::text(&request.headers, "x-amz-expected-bucket-owner");
         let key = bucket_and_key(request.uri.path());
-        let path = crate::server::preflight::bucket_of(request.uri.path());
+        let path = crate::http::uri::bucket_of(request.uri.path());
         let objects = self
             .objects_for_bucket(request, &path, owner.as_ref())
             .await?

@@ -1,0 +1,52 @@
+//! The checks between the verification of the signature and the parsing of the request.
+
+use s3s::S3Result;
+use s3s::access::{S3Access, S3AccessContext};
+
+use crate::auth::unsigned::unsigned;
+use crate::body::xml_digests;
+use crate::http::allowed_headers;
+use crate::memory::Memory;
+use crate::server::operations;
+
+/// The operations that an ACL or a policy can open to unsigned requests, besides GetObject and HeadObject.
+const PUBLIC_OPERATIONS: [&str; 12] = [
+    "HeadBucket",
+    "ListObjects",
+    "ListObjectsV2",
+    "GetObjectTagging",
+    "PutObject",
+    "DeleteObject",
+    "DeleteObjects",
+    "CreateMultipartUpload",
+    "UploadPart",
+    "CompleteMultipartUpload",
+    "AbortMultipartUpload",
+    "ListParts",
+];
+
+/// Maximum bytes that the gateway buffers for a caller before the OM has checked its rights.
+const MAX_UNSIGNED_DOCUMENT: usize = 1 << 20;
+
+/// Checks a request before its body is read, and reserves memory for an XML body.
+pub(crate) struct AccessCheck(pub(crate) Memory);
+
+#[async_trait::async_trait]
+impl S3Access for AccessCheck {
+    async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
+        let operation = request.s3_op().name();
+        let bytes = xml_digests::size(request.method(), request.uri(), request.headers());
+        if request.credentials().is_none()
+            && (!PUBLIC_OPERATIONS.contains(&operation) || bytes > MAX_UNSIGNED_DOCUMENT)
+        {
+            return Err(unsigned());
+        }
+        operations::check(operation, request.uri())?;
+        allowed_headers::check(operation, request.method(), request.headers())?;
+        if bytes > 0 {
+            let reservation = self.0.reservation(bytes).await?;
+            request.extensions_mut().insert(reservation);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! The registry of S3 operations. An operation or query parameter that is not listed here yields `NotImplemented`.
+
+use http::Uri;
+use s3s::dto::*;
+use s3s::{S3, S3ErrorCode, S3Request, S3Result};
+
+use crate::error::error_with_message;
+use crate::gateway::query_params::check_parameters;
+use crate::gateway::{Gateway, HandlerResult};
+
+/// Dispatches each operation to a method of [`Gateway`] and records its supported query parameters. The operations
+/// after `+` have no method, because [`super::route`] routes them.
+macro_rules! operations {
+    ($($name:ident($input:ty) -> $output:ty => $method:ident [$($parameter:literal)*];)*
+     + $($other:literal [$($of_other:literal)*];)*) => {
+        #[async_trait::async_trait]
+        impl S3 for Gateway {
+            $(async fn $name(&self, request: S3Request<$input>) -> HandlerResult<$output> {
+                self.$method(request).await
+            })*
+        }
+
+        /// The input type name and the supported query parameters of each operation.
+        const OPERATIONS: &[(&str, &[&str])] = &[
+            $((stringify!($input), &[$($parameter),*]),)*
+            $(($other, &[$($of_other),*]),)*
+        ];
+    };
+}
+
+operations! {
+    list_buckets(ListBucketsInput) -> ListBucketsOutput => buckets_list
+        ["max-buckets" "continuation-token" "prefix"];
+    create_bucket(CreateBucketInput) -> CreateBucketOutput => bucket_create [];
+    head_bucket(HeadBucketInput) -> HeadBucketOutput => bucket_head [];
+    delete_bucket(DeleteBucketInput) -> DeleteBucketOutput => bucket_delete [];
+    get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput => bucket_location ["location"];
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput => bucket_versioning ["versioning"];
+    get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput => bucket_acl_get ["acl"];
+    put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput => bucket_acl_put ["acl"];
+    get_object_acl(GetObjectAclInput) -> GetObjectAclOutput => object_acl_get ["acl" "versionId"];
+    put_object_acl(PutObjectAclInput) -> PutObjectAclOutput => object_acl_put ["acl" "versionId"];
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput => policy_get ["policy"];
+    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput => policy_status ["policyStatus"];
+    put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput => policy_put ["policy"];
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput => policy_delete ["policy"];
+    list_objects(ListObjectsInput) -> ListObjectsOutput => objects_list
+        ["prefix" "delimiter" "marker" "max-keys" "encoding-type"];
+    list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output => objects_list_v2
+        ["list-type" "prefix" "delimiter" "start-after" "continuation-token" "max-keys" "encoding-type" "fetch-owner"];
+    put_object(PutObjectInput) -> PutObjectOutput => object_put [];
+    delete_object(DeleteObjectInput) -> DeleteObjectOutput => object_delete ["versionId"];
+    copy_object(CopyObjectInput) -> CopyObjectOutput => object_copy [];
+    put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput => tagging_put ["tagging" "versionId"];
+    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput => tagging_get ["tagging" "versionId"];
+    delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput => tagging_delete
+        ["tagging" "versionId"];
+    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput => multipart_create ["uploads"];
+    upload_part(UploadPartInput) -> UploadPartOutput => multipart_part ["partNumber" "uploadId"];
+    upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput => multipart_copy ["partNumber" "uploadId"];
+    complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput => multipart_complete
+        ["uploadId"];
+    abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput => multipart_abort ["uploadId"];
+    list_parts(ListPartsInput) -> ListPartsOutput => multipart_parts ["uploadId" "max-parts" "part-number-marker"];
+    list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput => multipart_list
+        ["uploads" "prefix" "delimiter" "encoding-type" "key-marker" "upload-id-marker" "max-uploads"];
+    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput => objects_delete ["delete"];
+    + "GetObjectInput"
+        ["versionId" "partNumber" "response-content-type" "response-content-language" "response-expires"
+         "response-cache-control" "response-content-disposition" "response-content-encoding"];
+    "HeadObjectInput"
+        ["versionId" "partNumber" "response-content-type" "response-content-language" "response-expires"
+         "response-cache-control" "response-content-disposition" "response-content-encoding"];
+}
+
+/// Rejects an operation or query parameter that is not in [`OPERATIONS`].
+pub(crate) fn check(operation: &str, uri: &Uri) -> S3Result<()> {
+    let is_requested = |(input, _): &&(&str, _)| input.strip_suffix("Input") == Some(operation);
+    let Some((_, known)) = OPERATIONS.iter().find(is_requested) else {
+        let message = format!("{operation} is not implemented");
+        return Err(error_with_message(S3ErrorCode::NotImplemented, message));
+    };
+    check_parameters(operation, known, uri)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(operation: &str, target: &str) -> bool {
+        check(operation, &target.parse().unwrap()).is_err()
+    }
+
+    #[test]
+    fn unsupported_operations_and_parameters_are_rejected() {
+        for (operation, target) in [
+            ("PutObject", "/b/k"),
+            ("PutObject", "/b/k?x-id=PutObject"),
+            ("PutObject", "/b/k?X-Amz-Signature=0&x-amz-meta-a=b"),
+            ("GetObject", "/b/k?versionId=null&response-expires=x"),
+            ("UploadPart", "/b/k?partNumber=1&uploadId=x"),
+            ("ListObjectsV2", "/b?list-type=2&fetch-owner=true&prefix=a"),
+            ("GetBucketLocation", "/b?location"),
+            ("DeleteBucket", "/b"),
+        ] {
+            assert!(!refused(operation, target), "{operation} {target}");
+        }
+        for (operation, target) in [
+            ("PutObject", "/b/k?partNumber=1"),
+            ("PutObject", "/b/k?uploadId=x"),
+            ("PutObject", "/b/k?versionId=abc"),
+            ("PutObject", "/b/k?%61ppend"),
+            ("PutObject", "/b/k?x-amz-meta-a=b"),
+            ("DeleteBucket", "/b?metadataConfiguration"),
+            ("DeleteObject", "/b/k?annotation"),
+            ("GetObject", "/b/k?prefix=a"),
+            ("PutBucketCors", "/b?cors"),
+            ("", "/b"),
+        ] {
+            assert!(refused(operation, target), "{operation} {target}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Routes the requests that `s3s` does not parse.
+
+use http::{Extensions, HeaderMap, Method, Uri};
+use s3s::route::S3Route;
+use s3s::{Body, S3Request, S3Response, S3Result};
+
+use crate::auth::unsigned::unsigned;
+use crate::gateway::Gateway;
+use crate::http::allowed_headers;
+use crate::http::uri::{bucket_and_key, is_sts, parameters};
+use crate::server::operations;
+use crate::subresource::unconfigured;
+
+/// Query parameters that select a subresource instead of the object.
+const SUBRESOURCES: [&str; 7] = [
+    "acl",
+    "attributes",
+    "legal-hold",
+    "retention",
+    "tagging",
+    "torrent",
+    "uploadId",
+];
+
+/// The custom route for GetObject, HeadObject, AssumeRole and [`unconfigured`] subresources.
+pub(crate) struct CustomRoute(pub(crate) Gateway);
+
+#[async_trait::async_trait]
+impl S3Route for CustomRoute {
+    fn is_match(&self, method: &Method, uri: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
+        if unconfigured::is_match(method, uri) || is_sts(method, uri) {
+            return true;
+        }
+        let query = parameters(uri.query().unwrap_or_default());
+        let other = || {
+            query
+                .iter()
+                .any(|(name, _)| SUBRESOURCES.contains(&name.as_str()))
+        };
+        let reads = *method == Method::HEAD || (*method == Method::GET && !other());
+        reads && bucket_and_key(uri.path()).is_some()
+    }
+
+    /// The OM decides about unsigned reads.
+    async fn check_access(&self, request: &mut S3Request<Body>) -> S3Result<()> {
+        match request.credentials.is_none() && unconfigured::is_match(&request.method, &request.uri)
+        {
+            true => Err(unsigned()),
+            false => Ok(()),
+        }
+    }
+
+    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        if is_sts(&request.method, &request.uri) {
+            return self.0.sts(request).await;
+        }
+        if unconfigured::is_match(&request.method, &request.uri) {
+            return self.0.unconfigured(&request).await;
+        }
+        let operation = match request.method == Method::HEAD {
+            true => "HeadObject",
+            false => "GetObject",
+        };
+        operations::check(operation, &request.uri)?;
+        allowed_headers::check(operation, &request.method, &request.headers)?;
+        self.0.object_read(&request).await
+    }
+}
