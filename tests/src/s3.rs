@@ -8,6 +8,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use hmac::{Hmac, KeyInit, Mac};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 use time::macros::format_description;
@@ -139,7 +140,7 @@ impl S3 {
 
     /// Adds an `Authorization` header that also covers the body. Returns the signature.
     pub fn sign(&self, request: &mut Request) -> String {
-        let payload = hex(&Sha256::digest(&request.body));
+        let payload = hex::encode(Sha256::digest(&request.body));
         self.sign_at(request, &payload, OffsetDateTime::now_utc())
     }
 
@@ -182,7 +183,7 @@ impl S3 {
             request.path,
             query(&request.query)
         );
-        let hash = hex(&Sha256::digest(canonical));
+        let hash = hex::encode(Sha256::digest(canonical));
         self.sign_text(
             &format!(
                 "AWS4-HMAC-SHA256\n{}\n{}\n{hash}",
@@ -195,8 +196,8 @@ impl S3 {
 
     /// Returns the signature of a streamed chunk, chained to the previous signature `before`.
     pub fn sign_chunk(&self, before: &str, data: &[u8], when: OffsetDateTime) -> String {
-        let (date, empty) = (dates(when).0, hex(&Sha256::digest("")));
-        let data = hex(&Sha256::digest(data));
+        let (date, empty) = (dates(when).0, hex::encode(Sha256::digest("")));
+        let data = hex::encode(Sha256::digest(data));
         let text = format!(
             "AWS4-HMAC-SHA256-PAYLOAD\n{date}\n{}\n{before}\n{empty}\n{data}",
             scope(when)
@@ -211,7 +212,7 @@ impl S3 {
         let key = parts
             .iter()
             .fold(secret.into_bytes(), |key, part| mac(&key, part.as_bytes()));
-        hex(&mac(&key, text.as_bytes()))
+        hex::encode(mac(&key, text.as_bytes()))
     }
 
     /// Sends a request unmodified.
@@ -340,21 +341,16 @@ fn query(pairs: &[(String, String)]) -> String {
 }
 
 fn escape(text: &str) -> String {
-    let byte = |byte: u8| match byte {
-        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-            (byte as char).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(byte).collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 fn mac(key: &[u8], data: &[u8]) -> Vec<u8> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key of any length");
     mac.update(data);
     mac.finalize().into_bytes().to_vec()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

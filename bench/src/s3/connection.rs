@@ -22,10 +22,8 @@ pub(crate) struct Content {
 
 impl Content {
     pub(crate) fn new(bytes: Vec<u8>) -> Self {
-        let digest = Sha256::digest(&bytes);
-        let digest = digest.iter().map(|byte| format!("{byte:02x}"));
         Self {
-            digest: digest.collect(),
+            digest: hex::encode(Sha256::digest(&bytes)),
             bytes: bytes.into(),
         }
     }

@@ -146,15 +146,10 @@ fn replica_json(node: &DatanodeDetailsProto, block: &GetBlockResponseProto) -> V
 
 fn chunk_json(chunk: &ChunkInfo) -> Value {
     let sums = &chunk.checksum_data;
-    let hex = |sum: &[u8]| {
-        sum.iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect::<String>()
-    };
     json!({
         "offset": chunk.offset,
         "len": chunk.len,
-        "checksums": sums.checksums.iter().map(|sum| hex(sum)).collect::<Value>(),
+        "checksums": sums.checksums.iter().map(hex::encode).collect::<Value>(),
         "checksumType": sums.r#type().as_str_name(),
         "bytesPerChecksum": sums.bytes_per_checksum,
     })

@@ -93,7 +93,7 @@ pub(super) async fn checksum(run: &mut Run<'_>, words: Vec<String>) -> Result<()
         };
         let path = cluster.path(&item.path).map_err(failed)?;
         let sum = cluster.ofs.checksum(&path).await.map_err(failed)?;
-        let hex: String = sum.bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(sum.bytes);
         let block = match verbose {
             true => format!("\tBlockSize={}", item.status()?.block_size),
             false => String::new(),

@@ -429,8 +429,7 @@ fn snapshots_in(path: &OfsPath) -> Result<BucketName<'_>> {
 
 /// Returns the bucket name for a user's `/tmp`. The 32 hex digits are a valid name for any user.
 fn tmp_bucket_of(user: &str) -> String {
-    let digest = Md5::digest(user.as_bytes());
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Md5::digest(user.as_bytes()))
 }
 
 #[cfg(test)]

@@ -209,9 +209,8 @@ mod tests {
             bytes: b"Jefe".to_vec(),
         };
         let mac = key.sign(b"what do ya want for nothing?");
-        let hex: String = mac.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
-            hex,
+            hex::encode(&mac),
             "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
         );
         assert!(key.verify(b"what do ya want for nothing?", &mac));

@@ -123,7 +123,7 @@ impl Digests {
         add_trailers(declared)?;
         check(&mut declared.checksum, &mut checksum)?;
         Ok(Received {
-            etag: hex(&digest),
+            etag: hex::encode(digest),
             checksum,
         })
     }
@@ -268,10 +268,4 @@ fn stream_error(error: &(dyn std::error::Error + 'static)) -> S3Error {
         _ => S3ErrorCode::IncompleteBody,
     };
     error_with_message(code, format!("the body could not be read: {text}"))
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
 }

@@ -1,17 +1,18 @@
 //! Decodes the path and the query of a request.
 
 use http::{Method, Uri};
+use percent_encoding::percent_decode_str;
 
 /// Returns the decoded bucket and key, or `None` if the path has no key.
 pub(crate) fn bucket_and_key(path: &str) -> Option<(String, String)> {
-    let path = decode(path, false);
+    let path = decode(path);
     let (bucket, key) = path.strip_prefix('/')?.split_once('/')?;
     (!key.is_empty()).then(|| (bucket.to_owned(), key.to_owned()))
 }
 
 /// Returns the decoded bucket name; empty for the root.
 pub(crate) fn bucket_of(path: &str) -> String {
-    let path = decode(path, false);
+    let path = decode(path);
     let bucket = path.strip_prefix('/').unwrap_or(&path).split('/').next();
     bucket.unwrap_or_default().to_owned()
 }
@@ -27,40 +28,18 @@ pub(crate) fn parameters(query: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Percent-decodes a query or form value.
+/// Percent-decodes a query or form value, in which `+` is a space.
 pub(crate) fn unescape(text: &str) -> String {
-    decode(text, true)
-}
-
-/// Percent-decodes `text`. With `plus`, `+` becomes a space, as in queries but not in paths.
-fn decode(text: &str, plus: bool) -> String {
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        let code = (bytes[at] == b'%')
-            .then(|| text.get(at + 1..at + 3))
-            .flatten()
-            // `from_str_radix` would accept a leading `+`.
-            .filter(|code| code.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        match code.and_then(|code| u8::from_str_radix(code, 16).ok()) {
-            Some(byte) => {
-                out.push(byte);
-                at += 3;
-            }
-            None => {
-                let space = plus && bytes[at] == b'+';
-                out.push(if space { b' ' } else { bytes[at] });
-                at += 1;
-            }
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
+    decode(&text.replace('+', " "))
 }
 
 /// Whether the request is for the Security Token Service: S3 has no POST to the root.
 pub(crate) fn is_sts(method: &Method, uri: &Uri) -> bool {
     *method == Method::POST && uri.path() == "/"
+}
+
+fn decode(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]
@@ -79,10 +58,10 @@ mod tests {
 
     #[test]
     fn an_escape_requires_two_hex_digits() {
-        assert_eq!(decode("%4a%4A", false), "JJ");
+        assert_eq!(decode("%4a%4A"), "JJ");
         for literal in ["%+A", "%-1", "%4", "%4g", "%ü"] {
-            assert_eq!(decode(literal, false), literal);
+            assert_eq!(decode(literal), literal);
         }
-        assert_eq!(decode("%+A", true), "% A");
+        assert_eq!(unescape("%+A"), "% A");
     }
 }

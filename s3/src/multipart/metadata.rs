@@ -8,7 +8,6 @@ use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::CompleteMultipartUploadInput;
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
-use crate::body::upload::hex;
 use crate::error::{error_with_message, to_s3_error};
 
 /// Parts per OM request.
@@ -18,17 +17,9 @@ const PAGE_SIZE: u32 = 1000;
 pub(crate) fn etag(parts: &[(u32, String)]) -> String {
     let mut digest = Md5::new();
     for (_, etag) in parts {
-        digest.update(&from_hex(etag).unwrap_or_else(|| etag.as_bytes().to_vec()));
+        digest.update(&hex::decode(etag).unwrap_or_else(|_| etag.as_bytes().to_vec()));
     }
-    format!("{}-{}", hex(&digest.finalize()), parts.len())
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    match text.len() % 2 {
-        0 => (0..text.len()).step_by(2).map(byte).collect(),
-        _ => None,
-    }
+    format!("{}-{}", hex::encode(digest.finalize()), parts.len())
 }
 
 /// Rejects whole-object checksums: verifying one would require reading all parts again.
@@ -81,9 +72,9 @@ mod tests {
     #[test]
     fn the_etag_is_the_digest_of_the_part_digests() {
         // S3's ETag for two parts that both contain "a".
-        let part = hex(&Md5::checksum(b"a"));
+        let part = hex::encode(Md5::checksum(b"a"));
         let twice = [Md5::checksum(b"a"), Md5::checksum(b"a")].concat();
-        let wanted = format!("{}-2", hex(&Md5::checksum(&twice)));
+        let wanted = format!("{}-2", hex::encode(Md5::checksum(&twice)));
         assert_eq!(etag(&[(1, part.clone()), (2, part)]), wanted);
     }
 }

@@ -10,7 +10,7 @@ use s3s::dto::*;
 use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 
 use crate::auth::grants::Holder;
-use crate::body::upload::{self, Declared, hex};
+use crate::body::upload::{self, Declared};
 use crate::body::xml_digests;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
@@ -26,7 +26,7 @@ const MAX_PAGE: i32 = 1000;
 
 /// Derives the ETag of a copied part from the source ETag and range, because the copy never reads the data.
 fn copied_part_etag(etag: &str, range: Option<&std::ops::Range<u64>>) -> String {
-    hex(&Md5::checksum(format!("{etag} {range:?}").as_bytes()))
+    hex::encode(Md5::checksum(format!("{etag} {range:?}").as_bytes()))
 }
 
 pub(crate) fn page_size(requested: Option<i32>) -> S3Result<u32> {

@@ -83,10 +83,7 @@ async fn md5_md5_crc(content: &mut Content, block_size: u64) -> Result<(String, 
         .collect();
     // Hadoop digests its whole buffer, with the unused part.
     digests.resize(digests.len().next_power_of_two().max(MIN_BUFFER), 0);
-    let digest: String = Md5::digest(digests)
-        .iter()
-        .map(|byte| format!("{byte:02X}"))
-        .collect();
+    let digest = hex::encode_upper(Md5::digest(digests));
     let window = if crcs.is_empty() { 0 } else { WINDOW };
     Ok((
         format!("MD5-of-0MD5-of-{window}CRC32"),

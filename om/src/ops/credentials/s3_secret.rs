@@ -1,8 +1,6 @@
 //! S3 secrets, with which users sign requests. The leader generates a secret and stores it in the command, so that all
 //! replicas agree.
 
-use std::fmt::Write;
-
 use ozone_proto::namespace::S3SecretRow;
 use ozone_proto::om::{
     GetS3SecretRequest, GetS3SecretResponse, LookupS3SecretRequest, LookupS3SecretResponse,
@@ -143,11 +141,7 @@ pub fn prepare(request: &mut GetS3SecretRequest, leader: &Leader) {
 pub(super) fn random_hex<const N: usize>(rng: &dyn ozone_common::rng::Rng) -> String {
     let mut bytes = [0; N];
     rng.fill(&mut bytes);
-    bytes.iter().fold(String::new(), |mut hex, byte| {
-        // Writing to a string does not fail.
-        let _ = write!(hex, "{byte:02x}");
-        hex
-    })
+    hex::encode(bytes)
 }
 
 /// Creates and returns a user's secret. An existing secret is never returned: that fails with

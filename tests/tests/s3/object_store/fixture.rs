@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use ozone_tests::s3::{Request, Response, S3};
 use ozone_tests::shell::run;
 use ozone_tests::{Cluster, ClusterOptions};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub(crate) struct Fixture {
     pub(crate) cluster: Cluster,
@@ -71,13 +72,13 @@ impl Fixture {
 }
 
 fn escape(key: &str) -> String {
-    let byte = |byte: u8| match byte {
-        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' | b'/' => {
-            (byte as char).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    };
-    key.bytes().map(byte).collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'~')
+        .remove(b'/');
+    utf8_percent_encode(key, ESCAPED).to_string()
 }
 
 /// Returns all paths under `dir`. Directories have a trailing slash.
