@@ -1,9 +1,9 @@
 //! `-mkdir`, `-touchz`, `-touch`.
 
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 use ozone_client::ofs::Times;
-use time::{Date, Month, PrimitiveDateTime, Time};
 
-use super::display::local_offset;
 use super::error::{BackendError, FsError, Result};
 use super::item::Item;
 use super::location::parent_of;
@@ -116,20 +116,14 @@ fn now_ms() -> u64 {
 
 /// Parses `yyyyMMdd:HHmmss` in local time into milliseconds since the epoch.
 fn parse_time(text: &str) -> Option<u64> {
-    let (day, clock) = text.split_once(':')?;
-    let all_digits = |text: &str| text.bytes().all(|b| b.is_ascii_digit());
-    if day.len() != 8 || clock.len() != 6 || !all_digits(day) || !all_digits(clock) {
+    const FORMAT: &str = "%Y%m%d:%H%M%S";
+    let local = DateTime::strptime(FORMAT, text).ok()?;
+    // The parser also accepts short fields, spaces and leap seconds.
+    if local.strftime(FORMAT).to_string() != text {
         return None;
     }
-    let two = |text: &str, at: usize| text[at..at + 2].parse::<u8>().ok();
-    let month = Month::try_from(two(day, 4)?).ok()?;
-    let date = Date::from_calendar_date(day[..4].parse().ok()?, month, two(day, 6)?).ok()?;
-    let time = Time::from_hms(two(clock, 0)?, two(clock, 2)?, two(clock, 4)?).ok()?;
-    let at = PrimitiveDateTime::new(date, time);
-    let offset = local_offset(at.assume_utc().unix_timestamp());
-    u64::try_from(at.assume_offset(offset).unix_timestamp())
-        .ok()?
-        .checked_mul(1000)
+    let at = TimeZone::system().to_timestamp(local).ok()?;
+    u64::try_from(at.as_millisecond()).ok()
 }
 
 #[cfg(test)]
@@ -141,7 +135,14 @@ mod tests {
     fn timestamps_are_parsed_in_local_time() {
         let at = parse_time("20240131:120559").unwrap_or_default();
         assert_eq!(local_minute(at), "2024-01-31 12:05");
-        for text in ["20240131", "20240132:000000", "2024013:1120559", "x"] {
+        for text in [
+            "20240131",
+            "20240132:000000",
+            "2024013:1120559",
+            "20240131:12055",
+            "20240131:120560",
+            "x",
+        ] {
             assert_eq!(parse_time(text), None, "{text}");
         }
     }

@@ -1,6 +1,7 @@
 //! Formats times and permissions.
 
-use time::{OffsetDateTime, UtcOffset};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 /// Formats a mode as `rwxr-xr-t`.
 pub(super) fn permission(mode: u32) -> String {
@@ -20,35 +21,20 @@ pub(super) fn permission(mode: u32) -> String {
 
 /// Formats milliseconds since the epoch as `2024-01-31 12:05`, in local time.
 pub(super) fn local_minute(ms: u64) -> String {
-    let at = at(ms);
-    let at = at.to_offset(local_offset(at.unix_timestamp()));
-    format!("{} {:02}:{:02}", at.date(), at.hour(), at.minute())
+    TimeZone::system()
+        .to_datetime(at(ms))
+        .strftime("%F %R")
+        .to_string()
 }
 
 /// Formats milliseconds since the epoch as `2024-01-31 12:05:59`, in UTC.
 pub(super) fn utc_second(ms: u64) -> String {
-    let at = at(ms);
-    let (hour, minute, second) = at.to_hms();
-    format!("{} {hour:02}:{minute:02}:{second:02}", at.date())
+    at(ms).strftime("%F %T").to_string()
 }
 
-fn at(ms: u64) -> OffsetDateTime {
+fn at(ms: u64) -> Timestamp {
     let seconds = i64::try_from(ms / 1000).unwrap_or(0);
-    OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH)
-}
-
-/// Returns the local UTC offset at the given Unix time, or zero if it is unknown.
-#[allow(unsafe_code)]
-pub(super) fn local_offset(seconds: i64) -> UtcOffset {
-    let mut parts = std::mem::MaybeUninit::<libc::tm>::zeroed();
-    // SAFETY: both pointers are valid for the call, an all-zero `tm` is valid, and this process never modifies the
-    // environment that the call reads.
-    let parts = unsafe {
-        libc::localtime_r(&raw const seconds, parts.as_mut_ptr());
-        parts.assume_init()
-    };
-    let offset = i32::try_from(parts.tm_gmtoff).unwrap_or(0);
-    UtcOffset::from_whole_seconds(offset).unwrap_or(UtcOffset::UTC)
+    Timestamp::from_second(seconds).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 #[cfg(test)]
