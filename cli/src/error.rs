@@ -62,6 +62,8 @@ pub(crate) enum CliError {
     /// Some operations of a load test failed. Their errors are already on stderr.
     #[error("One or more freon test is failed.")]
     LoadTest,
+    #[error("cannot record latencies: {0}")]
+    Histogram(#[from] hdrhistogram::CreationError),
     #[error(transparent)]
     Replicas(#[from] ComparisonError),
     #[error("a worker panicked")]

@@ -148,7 +148,7 @@ impl RandomKeys {
 
     /// Returns Apache Ozone's summary. Its averages are per worker, and a single worker creates the volumes and buckets.
     fn summary(&self, report: &Report, revision: &str, times: &Times, elapsed: Duration) -> String {
-        let (volumes, keys) = (u32::from(self.num_of_volumes), report.successes() as u64);
+        let (volumes, keys) = (u32::from(self.num_of_volumes), report.successes());
         let average = |phase, total: &Total, workers| {
             format!(
                 "Average Time spent in {phase}: {}",

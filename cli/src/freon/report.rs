@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use hdrhistogram::Histogram;
+
 use crate::error::{CliError, Result};
 use crate::output::print_stderr;
 
@@ -16,43 +18,45 @@ const QUANTILES: [(f64, &str); 6] = [
     (0.999, "99.9% <="),
 ];
 
+/// Keeps microseconds exact up to 262 ms in 2 MiB. Each doubling of the longest latency takes another MiB.
+const SIGNIFICANT_DIGITS: u8 = 5;
+
 /// The results of a load test.
 pub(super) struct Report {
     timer: &'static str,
-    /// The latency of each successful operation, in milliseconds. Sorted by `finish`.
-    times: Vec<f64>,
+    /// The latency of each successful operation, in microseconds.
+    times: Histogram<u64>,
     failures: u64,
     elapsed: Duration,
     bytes: u64,
 }
 
 impl Report {
-    pub(super) fn new(timer: &'static str) -> Self {
-        Self {
+    pub(super) fn new(timer: &'static str) -> Result<Self> {
+        Ok(Self {
             timer,
-            times: Vec::new(),
+            times: Histogram::new(SIGNIFICANT_DIGITS)?,
             failures: 0,
             elapsed: Duration::ZERO,
             bytes: 0,
-        }
+        })
     }
 
-    /// Adds the results of one worker.
-    pub(super) fn add(&mut self, times: Vec<Duration>, failures: u64) {
-        let milliseconds = times.iter().map(|time| time.as_secs_f64() * 1e3);
-        self.times.extend(milliseconds);
-        self.failures += failures;
+    pub(super) fn add_success(&mut self, latency: Duration, bytes: u64) {
+        self.times += latency.as_micros() as u64;
+        self.bytes += bytes;
     }
 
-    /// Records the elapsed time and the bytes transferred, and sorts the latencies.
-    pub(super) fn finish(mut self, elapsed: Duration, bytes: u64) -> Self {
-        self.times.sort_by(f64::total_cmp);
-        self.elapsed = elapsed;
-        self.bytes = bytes;
-        self
+    pub(super) fn add_failure(&mut self) {
+        self.failures += 1;
     }
 
-    pub(super) fn successes(&self) -> usize {
+    /// Records the duration of the whole test.
+    pub(super) fn finish(self, elapsed: Duration) -> Self {
+        Self { elapsed, ..self }
+    }
+
+    pub(super) fn successes(&self) -> u64 {
         self.times.len()
     }
 
@@ -72,25 +76,12 @@ impl Report {
 
     /// Returns the nearest-rank latency quantile, in milliseconds.
     fn quantile(&self, fraction: f64) -> f64 {
-        let rank = (fraction * self.times.len() as f64).ceil() as usize;
-        let at = rank.clamp(1, self.times.len().max(1)) - 1;
-        self.times.get(at).copied().unwrap_or_default()
-    }
-
-    fn mean(&self) -> f64 {
-        self.times.iter().sum::<f64>() / self.times.len().max(1) as f64
-    }
-
-    fn deviation(&self) -> f64 {
-        let mean = self.mean();
-        let squares: f64 = self.times.iter().map(|time| (time - mean).powi(2)).sum();
-        (squares / self.times.len().max(1) as f64).sqrt()
+        self.times.value_at_quantile(fraction) as f64 / 1e3
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        debug_assert!(self.times.is_sorted(), "quantiles need sorted latencies");
         let seconds = self.elapsed.as_secs_f64();
         writeln!(f, "-- Timers {:-<70}\n{}", "", self.timer)?;
         writeln!(f, "{:>20} {}", "count =", self.times.len())?;
@@ -103,8 +94,8 @@ impl fmt::Display for Report {
         line("throughput =", mebibytes, "MB/second")?;
         line("min =", self.quantile(0.0), "milliseconds")?;
         line("max =", self.quantile(1.0), "milliseconds")?;
-        line("mean =", self.mean(), "milliseconds")?;
-        line("stddev =", self.deviation(), "milliseconds")?;
+        line("mean =", self.times.mean() / 1e3, "milliseconds")?;
+        line("stddev =", self.times.stdev() / 1e3, "milliseconds")?;
         for (fraction, name) in QUANTILES {
             line(name, self.quantile(fraction), "milliseconds")?;
         }
@@ -120,10 +111,14 @@ mod tests {
 
     #[test]
     fn the_summary_has_ozones_lines() {
-        let mut report = Report::new("key-create");
-        let times = (1..=100).rev().map(Duration::from_millis);
-        report.add(times.collect(), 0);
-        let text = report.finish(Duration::from_secs(2), 10 << 20).to_string();
+        let mut report = Report::new("key-create").unwrap();
+        for ms in (1..=100).rev() {
+            report.add_success(
+                Duration::from_millis(ms),
+                if ms <= 10 { 1 << 20 } else { 0 },
+            );
+        }
+        let text = report.finish(Duration::from_secs(2)).to_string();
         for line in [
             "-- Timers ----------------------------------------------------------------------",
             "key-create",
@@ -147,9 +142,9 @@ mod tests {
 
     #[test]
     fn a_run_without_success_has_a_summary_too() {
-        let mut report = Report::new("key-create");
-        report.add(Vec::new(), 3);
-        let report = report.finish(Duration::ZERO, 0);
+        let mut report = Report::new("key-create").unwrap();
+        (0..3).for_each(|_| report.add_failure());
+        let report = report.finish(Duration::ZERO);
         let text = report.to_string();
         assert!(
             text.contains("Failures: 3\nSuccessful executions: 0"),

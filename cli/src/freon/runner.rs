@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use ozone_common::rng::{OsRng, Rng};
 use ozone_common::units::parse_duration;
+use parking_lot::Mutex;
 
 use super::report::Report;
 use crate::error::{CliError, Result};
@@ -54,12 +55,6 @@ impl Queue {
     }
 }
 
-#[derive(Default)]
-struct WorkerResult {
-    times: Vec<Duration>,
-    failures: u64,
-}
-
 pub(super) fn random_name() -> String {
     let letter = |_| {
         let at = OsRng.below(PREFIX_LETTERS.len() as u64);
@@ -94,6 +89,7 @@ impl RunOptions {
         T: Fn(u64) -> F + Send + Sync + 'static,
         F: Future<Output = Result<u64>> + Send,
     {
+        let report = Arc::new(Mutex::new(Report::new(timer)?));
         let started = Instant::now();
         let queue = Arc::new(Queue {
             next: AtomicU64::new(0),
@@ -105,44 +101,38 @@ impl RunOptions {
             stopped: AtomicBool::new(false),
         });
         let task = Arc::new(task);
-        let bytes = Arc::new(AtomicU64::new(0));
         let mut workers = Vec::new();
         for _ in 0..self.threads {
-            let (queue, task, bytes) = (queue.clone(), task.clone(), bytes.clone());
+            let (queue, task, report) = (queue.clone(), task.clone(), report.clone());
             let fail_at_end = self.fail_at_end;
             workers.push(tokio::spawn(async move {
-                let mut done = WorkerResult::default();
                 while let Some(number) = queue.take() {
                     let start = Instant::now();
                     match task(number).await {
                         Ok(moved) => {
-                            done.times.push(start.elapsed());
-                            bytes.fetch_add(moved, Ordering::Relaxed);
+                            let latency = start.elapsed();
+                            report.lock().add_success(latency, moved);
                         }
                         Err(error) => {
                             print_stderr(&format!("{timer} {number} failed: {}", error.report()));
-                            done.failures += 1;
+                            report.lock().add_failure();
                             queue.stopped.fetch_or(!fail_at_end, Ordering::Relaxed);
                         }
                     }
                 }
-                done
             }));
         }
-        let mut report = Report::new(timer);
         for worker in workers {
-            let done = worker.await.map_err(|_| CliError::Panicked)?;
-            report.add(done.times, done.failures);
+            worker.await.map_err(|_| CliError::Panicked)?;
         }
-        Ok(report.finish(started.elapsed(), bytes.load(Ordering::Relaxed)))
+        let report = Arc::into_inner(report).ok_or(CliError::Panicked)?;
+        Ok(report.into_inner().finish(started.elapsed()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-
-    use std::sync::Mutex;
 
     use super::*;
 
@@ -161,13 +151,13 @@ mod tests {
             .run("work", move |number| {
                 let seen = seen.clone();
                 async move {
-                    seen.lock().unwrap().push(number);
+                    seen.lock().push(number);
                     Ok(2)
                 }
             })
             .await
             .unwrap();
-        let seen = recorded.lock().unwrap();
+        let seen = recorded.lock();
         assert_eq!(seen.len(), 100);
         assert_eq!(seen.iter().copied().collect::<BTreeSet<_>>().len(), 100);
         assert!(report.to_string().contains("Successful executions: 100"));
