@@ -1,8 +1,29 @@
-//! The filesystem result table.
+//! Result tables.
+
+use comfy_table::{CellAlignment, Table, presets};
 
 use crate::args::Replication;
 use crate::measure::{Results, Row};
 use crate::targets::TargetKind;
+
+/// Aligns `rows` under `header`: the first column to the left, the others to the right.
+pub(crate) fn align(
+    header: impl Into<comfy_table::Row>,
+    rows: impl IntoIterator<Item = Vec<String>>,
+) -> String {
+    let mut table = Table::new();
+    table
+        .load_style(presets::NOTHING)
+        .set_header(header)
+        .add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
+        if column.index > 0 {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+    table.trim_fmt()
+}
 
 /// Returns the `goal` and `met` columns. Goals apply only to replication ONE.
 fn verdict(row: &Row, replication: Replication) -> (String, &'static str) {
@@ -15,25 +36,27 @@ fn verdict(row: &Row, replication: Replication) -> (String, &'static str) {
     }
 }
 
-fn line(row: &Row, replication: Replication) -> String {
+fn cells(row: &Row, replication: Replication) -> Vec<String> {
     let (goal, met) = verdict(row, replication);
     let (min, max) = row.range(TargetKind::Raw);
-    format!(
-        "{:<28} {:>8} {:>10.1} {:>10.1} {:>10.1} {:>10.3} {:>13} {:>12.3} {goal:>5} {met:>4}",
-        row.workload.name,
-        row.workload.unit,
-        row.rate(TargetKind::Raw),
-        row.rate(TargetKind::Mount),
-        row.rate(TargetKind::Floor),
-        row.ratio(TargetKind::Raw),
+    let rate = |kind| format!("{:.1}", row.rate(kind));
+    let ratio = |kind| format!("{:.3}", row.ratio(kind));
+    vec![
+        row.workload.name.to_owned(),
+        row.workload.unit.to_owned(),
+        rate(TargetKind::Raw),
+        rate(TargetKind::Mount),
+        rate(TargetKind::Floor),
+        ratio(TargetKind::Raw),
         format!("{min:.2}-{max:.2}"),
-        row.ratio(TargetKind::Floor),
-    )
+        ratio(TargetKind::Floor),
+        goal,
+        met.to_owned(),
+    ]
 }
 
 pub(crate) fn render(results: &Results, replication: Replication) -> String {
-    let mut lines = vec![format!(
-        "{:<28} {:>8} {:>10} {:>10} {:>10} {:>10} {:>13} {:>12} {:>5} {:>4}",
+    let header = [
         "workload",
         "",
         "raw",
@@ -43,28 +66,38 @@ pub(crate) fn render(results: &Results, replication: Replication) -> String {
         "least-most",
         "mount/floor",
         "goal",
-        "met"
-    )];
-    lines.extend(results.rows.iter().map(|row| line(row, replication)));
-    lines.join("\n")
+        "met",
+    ];
+    align(
+        header,
+        results.rows.iter().map(|row| cells(row, replication)),
+    )
 }
 
 /// Renders the mount's requests for each file or crate. Each batch is one write of the OM's log.
 pub(crate) fn render_requests(results: &Results) -> String {
-    let mut lines = vec![format!(
-        "{:<30} {:>8} {:>8} {:>8} {:>17}",
-        "requests for each item", "FUSE", "OM", "batches", "log fsyncs/batch"
-    )];
+    let header = [
+        "requests for each item",
+        "FUSE",
+        "OM",
+        "batches",
+        "log fsyncs/batch",
+    ];
+    let mut rows = Vec::new();
     for (name, [fuse, om, batches, fsyncs]) in &results.requests {
         let each = match *batches > 0.0 {
             true => format!("{:.2}", fsyncs / batches),
             false => "-".to_owned(),
         };
-        lines.push(format!(
-            "  {name:<28} {fuse:>8.2} {om:>8.3} {batches:>8.3} {each:>17}"
-        ));
+        rows.push(vec![
+            format!("  {name}"),
+            format!("{fuse:.2}"),
+            format!("{om:.3}"),
+            format!("{batches:.3}"),
+            each,
+        ]);
     }
-    lines.join("\n")
+    align(header, rows)
 }
 
 #[cfg(test)]

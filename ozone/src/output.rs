@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::io::Write;
 
+use comfy_table::{CellAlignment, Table, presets};
+
 /// Prints a line.
 pub(crate) fn line(text: impl Display) -> Result<(), String> {
     write_line(&mut std::io::stdout().lock(), text)
@@ -30,28 +32,18 @@ pub(crate) fn table<const N: usize>(
     let rows = rows
         .into_iter()
         .map(|row| row.map(|cell| ozone_recon::doctor::printable(&cell)));
-    let rows: Vec<_> = [header.map(str::to_owned)]
-        .into_iter()
-        .chain(rows)
-        .collect();
-    let widths: [usize; N] = std::array::from_fn(|at| {
-        rows.iter()
-            .map(|row| row[at].chars().count())
-            .max()
-            .unwrap_or(0)
-    });
-    let line = |row: &[String; N]| {
-        let cells = row
-            .iter()
-            .zip(widths)
-            .enumerate()
-            .map(|(at, (cell, width))| match at < numbers {
-                true => format!("{cell:>width$}"),
-                false => format!("{cell:<width$}"),
-            });
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    };
-    rows.iter().map(line).collect::<Vec<_>>().join("\n")
+    let mut table = Table::new();
+    table
+        .load_style(presets::NOTHING)
+        .set_header(header)
+        .add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
+        if column.index < numbers {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+    table.trim_fmt()
 }
 
 fn write_line(out: &mut impl Write, text: impl Display) -> Result<(), String> {
@@ -64,6 +56,15 @@ mod tests {
     use std::fs::File;
 
     use super::*;
+
+    #[test]
+    fn numbers_align_to_the_right_and_names_to_the_left() {
+        let rows = [["7", "a"], ["1000", "longer"]].map(|row| row.map(str::to_owned));
+        assert_eq!(
+            table(["N", "NAME"], 1, rows),
+            "   N  NAME\n   7  a\n1000  longer"
+        );
+    }
 
     #[test]
     fn output_that_cannot_be_written_is_an_error() {

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::measure::median;
+use crate::table::align;
 
 /// The target that is compared with all others.
 const OURS: &str = "ozone";
@@ -62,25 +63,28 @@ impl fmt::Display for Table {
             return Ok(());
         };
         let others: Vec<usize> = (0..self.targets.len()).filter(|at| *at != ours).collect();
-        write!(f, "{:<28}", "S3")?;
-        for target in &self.targets {
-            write!(f, " {target:>10}")?;
-        }
+        let mut header = vec!["S3".to_owned()];
+        header.extend(self.targets.iter().map(|name| (*name).to_owned()));
         for other in &others {
-            let title = format!("{OURS}/{}", self.targets[*other]);
-            write!(f, " {title:>12} {:>13}", "least-most")?;
+            header.extend([
+                format!("{OURS}/{}", self.targets[*other]),
+                "least-most".to_owned(),
+            ]);
         }
-        for row in &self.rows {
-            write!(f, "\n{:<28}", row.name)?;
-            for rates in &row.rates {
-                write!(f, " {:>10.1}", median(rates))?;
-            }
+        let rows = self.rows.iter().map(|row| {
+            let mut cells = vec![row.name.to_owned()];
+            cells.extend(
+                row.rates
+                    .iter()
+                    .map(|rates| format!("{:.1}", median(rates))),
+            );
             for other in &others {
                 let (middle, min, max) = row.ratio(ours, *other);
-                write!(f, " {middle:>12.3} {:>13}", format!("{min:.2}-{max:.2}"))?;
+                cells.extend([format!("{middle:.3}"), format!("{min:.2}-{max:.2}")]);
             }
-        }
-        Ok(())
+            cells
+        });
+        f.write_str(&align(header, rows))
     }
 }
 

@@ -96,15 +96,7 @@ pub fn format_size(bytes: u64) -> String {
 
 /// Formats a size for people, with at most one decimal: `1.5 GiB`, `12 B`.
 pub fn rounded_size(bytes: u64) -> String {
-    const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    match bytes.checked_ilog2().unwrap_or(0) / 10 {
-        0 => format!("{bytes} B"),
-        unit => format!(
-            "{:.1} {}",
-            bytes as f64 / (1u64 << (10 * unit)) as f64,
-            UNITS[unit as usize]
-        ),
-    }
+    bytesize::ByteSize(bytes).display().iec().to_string()
 }
 
 /// Formats a duration for people, in whole units: `3 s`, `12 min`, `5 days`.
