@@ -77,7 +77,8 @@ impl Results {
         &mut self,
         workload: Workload,
         kind: TargetKind,
-        (amount, time): (f64, Duration),
+        amount: f64,
+        time: Duration,
     ) {
         let rate = amount / time.as_secs_f64();
         let unit = workload.unit;
@@ -139,8 +140,8 @@ mod tests {
         let second = Duration::from_secs(1);
         // In the third round, the disk runs at half speed for both targets.
         for (raw, mount) in [(100.0, 50.0), (100.0, 40.0), (50.0, 25.0)] {
-            results.record(workload, TargetKind::Raw, (raw, second));
-            results.record(workload, TargetKind::Mount, (mount, second));
+            results.record(workload, TargetKind::Raw, raw, second);
+            results.record(workload, TargetKind::Mount, mount, second);
         }
         let row = &results.rows[0];
         assert_eq!(row.rate(TargetKind::Raw), 100.0);

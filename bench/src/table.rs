@@ -119,7 +119,7 @@ mod tests {
             (TargetKind::Mount, mount),
             (TargetKind::Floor, 2000.0),
         ] {
-            results.record(workload, kind, (rate, Duration::from_secs(1)));
+            results.record(workload, kind, rate, Duration::from_secs(1));
         }
         results
     }

@@ -82,12 +82,12 @@ impl Scenario for BigFile {
         let path = at.dir.join("large");
         let mib = self.blocks as f64;
         let ((), time) = timed(|| self.write(&path))?;
-        results.record(WRITE, at.kind, (mib, time));
+        results.record(WRITE, at.kind, mib, time);
         targets.evict_caches(at.kind, &path)?;
         let ((), time) = timed(|| self.read(&path))?;
-        results.record(COLD, at.kind, (mib, time));
+        results.record(COLD, at.kind, mib, time);
         let ((), time) = timed(|| (0..CACHED_READS).try_for_each(|_| self.read(&path)))?;
-        results.record(CACHED, at.kind, (mib * f64::from(CACHED_READS), time));
+        results.record(CACHED, at.kind, mib * f64::from(CACHED_READS), time);
         Ok(())
     }
 }

@@ -90,6 +90,6 @@ impl Scenario for Builds {
         })?;
         write_workspace(&workspace)?;
         let build = ["build", "--offline", "--quiet", "--target-dir", "target"];
-        step.run(CARGO, CRATES, &workspace, ("cargo", &build))
+        step.run(CARGO, CRATES, &workspace, "cargo", &build)
     }
 }

@@ -66,8 +66,7 @@ impl Steps<'_> {
         self.targets.sync_disk()?;
         let before = self.targets.requests();
         let ((), time) = timed(work)?;
-        self.results
-            .record(workload, self.kind, (count as f64, time));
+        self.results.record(workload, self.kind, count as f64, time);
         if self.kind == TargetKind::Mount {
             self.targets.sync_disk()?;
             let after = self.targets.requests();
@@ -83,7 +82,8 @@ impl Steps<'_> {
         workload: Workload,
         count: usize,
         dir: &Path,
-        (program, args): (&str, &[&str]),
+        program: &str,
+        args: &[&str],
     ) -> Result<()> {
         self.measure(workload, count, || {
             ozone_tests::shell::run(dir, program, args);

@@ -130,17 +130,17 @@ impl Scenario for SourceTree {
         let [archive, repository] =
             [&self.archive, &self.repository].map(|path| path.to_string_lossy().into_owned());
         let (files, mut step) = (self.files, at.steps(targets, results));
-        step.run(TAR, files, &unpacked, ("tar", &["xf", &archive]))?;
+        step.run(TAR, files, &unpacked, "tar", &["xf", &archive])?;
         // Use the transfer protocol. A local clone would only create hard links where it can.
         let clone = ["clone", "-q", "--no-local", &repository, "clone"];
-        step.run(CLONE, files, &at.dir, ("git", &clone))?;
+        step.run(CLONE, files, &at.dir, "git", &clone)?;
         let clone = at.dir.join("clone");
         // Git reads all files again while they are as new as its index, by the second.
         std::thread::sleep(Duration::from_secs(1));
         for (workload, program, args) in WALKS {
             run(&clone, program, args);
-            step.run(workload, files, &clone, (program, args))?;
+            step.run(workload, files, &clone, program, args)?;
         }
-        step.run(REMOVE, files, &at.dir, ("rm", &["-rf", "unpacked"]))
+        step.run(REMOVE, files, &at.dir, "rm", &["-rf", "unpacked"])
     }
 }

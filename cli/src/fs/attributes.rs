@@ -75,7 +75,7 @@ pub(super) async fn chown(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
             "invalid user: {owner}. For a user without an account on this host, add -byName"
         )));
     }
-    change_owner(run, &args.arguments[1..], args.has("R"), (owner, group)).await
+    change_owner(run, &args.arguments[1..], args.has("R"), owner, group).await
 }
 
 pub(super) async fn chgrp(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
@@ -85,15 +85,22 @@ pub(super) async fn chgrp(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
         let text = format!("'{group}' does not match expected pattern for group");
         return Err(FsError::Argument(text));
     }
-    let names = (String::new(), group);
-    change_owner(run, &args.arguments[1..], args.has("R"), names).await
+    change_owner(
+        run,
+        &args.arguments[1..],
+        args.has("R"),
+        String::new(),
+        group,
+    )
+    .await
 }
 
 async fn change_owner(
     run: &mut Run<'_>,
     arguments: &[String],
     recursive: bool,
-    (owner, group): (String, String),
+    owner: String,
+    group: String,
 ) -> Result<()> {
     let some = |name: &String| Some(name.clone()).filter(|name| !name.is_empty());
     let (owner, group) = (some(&owner), some(&group));

@@ -110,7 +110,8 @@ async fn read_policy(file: PathBuf) -> Result<String> {
 
 async fn set_acl(
     client: &Client,
-    (volume, bucket): (&str, &str),
+    volume: &str,
+    bucket: &str,
     key: Option<&str>,
     acl: &str,
 ) -> Result<()> {
@@ -185,7 +186,8 @@ impl AccessCommand {
                 .delete_s3_key(&user.name(client), &access_id)
                 .await?),
             Self::SetAcl { bucket, acl, key } => {
-                set_acl(client, bucket.names(s3_volume), key.as_deref(), &acl).await
+                let (volume, name) = bucket.names(s3_volume);
+                set_acl(client, volume, name, key.as_deref(), &acl).await
             }
             Self::SetPolicy { bucket, file } => {
                 let (volume, name) = bucket.names(s3_volume);

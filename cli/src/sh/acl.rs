@@ -83,7 +83,13 @@ impl AclCommand {
         let (change, adds) = match self {
             Self::Getacl {
                 no_json, source, ..
-            } => return show(objects, target, (no_json, source)).await,
+            } => {
+                let options = ShowOptions {
+                    as_text: no_json,
+                    of_source: source,
+                };
+                return show(objects, target, options).await;
+            }
             Self::Setacl(change) => {
                 objects.edit_acl(target, AclEdit::Set(&change.acls)).await?;
                 return print_line("ACLs set successfully.").await;
@@ -109,10 +115,16 @@ impl AclCommand {
     }
 }
 
+struct ShowOptions {
+    as_text: bool,
+    /// Whether a bucket link stands for its source.
+    of_source: bool,
+}
+
 async fn show(
     objects: &ozone_client::Objects,
     target: AclTarget<'_>,
-    (as_text, of_source): (bool, bool),
+    ShowOptions { as_text, of_source }: ShowOptions,
 ) -> Result<()> {
     let (mut volume, mut bucket) = (target.name.volume.to_owned(), target.name.bucket.to_owned());
     if of_source && target.kind == ObjectType::Bucket {

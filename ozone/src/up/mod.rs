@@ -128,7 +128,8 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<(), String> {
     let mut cluster = start::start(
         &plan.dir,
         &config,
-        (&plan.ports, plan.counts),
+        &plan.ports,
+        plan.counts,
         !args.no_local_calls,
     )
     .await?;

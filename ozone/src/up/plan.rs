@@ -40,9 +40,9 @@ pub(super) fn plan(args: &UpArgs) -> Result<Plan, String> {
         }
     }
     let counts = Counts {
-        oms: count(&dir, ("oms", args.oms), existing.oms)?.unwrap_or(1),
-        scms: count(&dir, ("scms", args.scms), existing.scms)?.unwrap_or(1),
-        datanodes: count(&dir, ("datanodes", args.datanodes), existing.datanodes)?
+        oms: count(&dir, "oms", args.oms, existing.oms)?.unwrap_or(1),
+        scms: count(&dir, "scms", args.scms, existing.scms)?.unwrap_or(1),
+        datanodes: count(&dir, "datanodes", args.datanodes, existing.datanodes)?
             .unwrap_or(DEFAULT_DATANODES),
     };
     check_server_dirs(&dir, existing.datanodes)?;
@@ -64,7 +64,8 @@ pub(super) fn plan(args: &UpArgs) -> Result<Plan, String> {
 /// would become unreachable.
 fn count(
     dir: &Path,
-    (option, requested): (&str, Option<u16>),
+    option: &str,
+    requested: Option<u16>,
     existing: u16,
 ) -> Result<Option<u16>, String> {
     match requested {
@@ -206,8 +207,7 @@ mod tests {
 
     #[test]
     fn reducing_the_datanode_count_is_rejected() {
-        let count =
-            |requested, existing| count(Path::new("/c"), ("datanodes", requested), existing);
+        let count = |requested, existing| count(Path::new("/c"), "datanodes", requested, existing);
         assert_eq!(count(None, 0), Ok(None));
         assert_eq!(count(None, 1), Ok(Some(1)));
         assert_eq!(count(Some(4), 3), Ok(Some(4)));

@@ -58,7 +58,8 @@ impl Servers {
         &mut self,
         dir: &Path,
         config: &Config,
-        (ports, counts): (&Ports, Counts),
+        ports: &Ports,
+        counts: Counts,
     ) -> Result<Config, String> {
         // New SCMs need a certificate to join, and issuing it needs a quorum of the existing ones.
         let mut new = Vec::new();
@@ -92,13 +93,14 @@ impl Servers {
 pub(super) async fn start(
     dir: &Path,
     config: &Config,
-    nodes: (&Ports, Counts),
+    ports: &Ports,
+    counts: Counts,
     local_calls: bool,
 ) -> Result<Cluster, String> {
     check_om_layout(dir, config).await?;
     let mut servers = Servers::default();
     let started = async {
-        let config = servers.start(dir, config, nodes).await?;
+        let config = servers.start(dir, config, ports, counts).await?;
         write_site_file(dir, &config).await?;
         Ok((
             start_gateway(&config, &servers.oms, local_calls).await?,
@@ -176,7 +178,8 @@ pub(super) async fn start_recon(dir: &Path, config: &Config) -> Result<ReconServ
 fn member_config(
     dir: &Path,
     config: &Config,
-    (kind, node): (&str, u16),
+    kind: &str,
+    node: u16,
     keys: &[(&str, &str)],
 ) -> Result<Config, String> {
     let name = member_dir(kind, node);
@@ -205,7 +208,7 @@ fn scm_config(dir: &Path, config: &Config, node: u16) -> Result<Config, String> 
         ("ozone.metadata.dirs", "ozone-metadata"),
         ("ozone.scm.ratis.storage.dir", "scm-ha"),
     ];
-    member_config(dir, config, ("scm", node), &keys)
+    member_config(dir, config, "scm", node, &keys)
 }
 
 /// With security enabled, issues a join certificate and a client certificate for the current user, at every start.
@@ -292,7 +295,7 @@ fn om_config(dir: &Path, config: &Config, node: u16) -> Result<Config, String> {
         ("ozone.metadata.dirs", "ozone-metadata"),
         ("ozone.om.ratis.storage.dir", "ratis"),
     ];
-    member_config(dir, config, ("om", node), &keys)
+    member_config(dir, config, "om", node, &keys)
 }
 
 /// The OM starts last, but an older layout must be refused before SCM and the datanodes modify their data.

@@ -134,7 +134,8 @@ impl Digests {
 pub(crate) async fn receive(
     body: Option<StreamingBlob>,
     mut declared: Declared,
-    (upload, reservation): (&mut Upload, &mut UploadReservation),
+    upload: &mut Upload,
+    reservation: &mut UploadReservation,
 ) -> S3Result<Received> {
     // Reject a malformed digest before writing any data.
     declared.md5.as_deref().map(parse_md5).transpose()?;

@@ -68,6 +68,10 @@ struct ListParams<'a> {
     delimiter: Option<&'a String>,
     after: String,
     limit: u32,
+    encoding: &'a Encoding,
+    /// Whether each entry names its owner.
+    fetch_owner: bool,
+    expected_bucket_owner: Option<&'a String>,
 }
 
 struct Listing {
@@ -82,10 +86,9 @@ impl Gateway {
         &self,
         request: &S3Request<T>,
         requested: ListParams<'_>,
-        (encoding, owners, expected): (&Encoding, bool, Option<&String>),
     ) -> S3Result<Listing> {
         let objects = self
-            .objects_for_bucket(request, requested.bucket, expected)
+            .objects_for_bucket(request, requested.bucket, requested.expected_bucket_owner)
             .await?;
         let list = ListRequest {
             prefix: requested.prefix.cloned().unwrap_or_default(),
@@ -109,7 +112,7 @@ impl Gateway {
                 prefixes: Vec::new(),
                 next: None,
             },
-            _ => listed(page, encoding, owners),
+            _ => listed(page, requested.encoding, requested.fetch_owner),
         })
     }
 
@@ -126,11 +129,11 @@ impl Gateway {
             delimiter: input.delimiter.as_ref(),
             after: input.marker.clone().unwrap_or_default(),
             limit,
+            encoding: &encoding,
+            fetch_owner: true,
+            expected_bucket_owner: input.expected_bucket_owner.as_ref(),
         };
-        let expected = input.expected_bucket_owner.as_ref();
-        let listed = self
-            .list(&request, requested, (&encoding, true, expected))
-            .await?;
+        let listed = self.list(&request, requested).await?;
         let input = request.input;
         Ok(S3Response::new(ListObjectsOutput {
             name: Some(input.bucket),
@@ -164,12 +167,11 @@ impl Gateway {
             delimiter: input.delimiter.as_ref(),
             after,
             limit,
+            encoding: &encoding,
+            fetch_owner: input.fetch_owner == Some(true),
+            expected_bucket_owner: input.expected_bucket_owner.as_ref(),
         };
-        let owners = input.fetch_owner == Some(true);
-        let expected = input.expected_bucket_owner.as_ref();
-        let listed = self
-            .list(&request, requested, (&encoding, owners, expected))
-            .await?;
+        let listed = self.list(&request, requested).await?;
         let input = request.input;
         let count = listed.contents.len() + listed.prefixes.len();
         Ok(S3Response::new(ListObjectsV2Output {

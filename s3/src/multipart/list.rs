@@ -99,7 +99,8 @@ impl Gateway {
     async fn plain_page(
         &self,
         objects: &Objects,
-        (bucket, page): (&str, UploadsPage),
+        bucket: &str,
+        page: UploadsPage,
     ) -> S3Result<Page> {
         let found = objects.list_multipart(&self.volume, bucket, page).await;
         let found = found.map_err(to_s3_error)?;
@@ -117,7 +118,8 @@ impl Gateway {
     async fn grouped_page(
         &self,
         objects: &Objects,
-        (bucket, page): (&str, UploadsPage),
+        bucket: &str,
+        page: UploadsPage,
         delimiter: &str,
     ) -> S3Result<Page> {
         let mut groups = Groups {
@@ -135,7 +137,7 @@ impl Gateway {
                 id_marker: after.1,
                 limit: SCAN_PAGE_SIZE,
             };
-            let read = self.plain_page(objects, (bucket, next)).await?;
+            let read = self.plain_page(objects, bucket, next).await?;
             read.uploads
                 .into_iter()
                 .for_each(|upload| groups.add(upload));
@@ -163,11 +165,13 @@ impl Gateway {
             id_marker: input.upload_id_marker.clone().unwrap_or_default(),
             limit,
         };
-        let of = (input.bucket.as_str(), wanted);
         let delimiter = input.delimiter.as_deref().filter(|text| !text.is_empty());
         let page = match delimiter {
-            Some(delimiter) => self.grouped_page(&objects, of, delimiter).await?,
-            None => self.plain_page(&objects, of).await?,
+            Some(delimiter) => {
+                self.grouped_page(&objects, &input.bucket, wanted, delimiter)
+                    .await?
+            }
+            None => self.plain_page(&objects, &input.bucket, wanted).await?,
         };
         let page = match limit {
             0 => Page::default(),

@@ -42,7 +42,9 @@ pub(crate) fn reject_checksums(input: &CompleteMultipartUploadInput) -> S3Result
 pub(crate) async fn check_size(
     objects: &Objects,
     name: KeyName<'_>,
-    (id, parts, size): (&str, &[(u32, String)], i64),
+    id: &str,
+    parts: &[(u32, String)],
+    size: i64,
 ) -> S3Result<()> {
     let wanted: HashSet<u32> = parts.iter().map(|(number, _)| *number).collect();
     let (mut after, mut found) = (0, 0);

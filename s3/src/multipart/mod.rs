@@ -17,7 +17,7 @@ use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::{initiator, owner, part_number, timestamp};
 use crate::object::attributes::{headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
-use crate::object::copy::{source, source_conditions};
+use crate::object::copy::{Source, source, source_conditions};
 use crate::object::names;
 use crate::object::write::{declared, stored};
 
@@ -115,8 +115,8 @@ impl Gateway {
         let number = part_number(input.part_number)?;
         let mut upload = objects.upload(name, None);
         let mut reservation = self.memory.upload_reservation();
-        let to = (&mut upload, &mut reservation);
-        let received = upload::receive(input.body.take(), declared, to).await?;
+        let received =
+            upload::receive(input.body.take(), declared, &mut upload, &mut reservation).await?;
         let stored = upload
             .put_part(&input.upload_id, number, &received.etag)
             .await;
@@ -138,10 +138,13 @@ impl Gateway {
         let from = self.name(&objects, bucket, key).await?;
         let to = self.name(&objects, &input.bucket, &input.key).await?;
         let conditions = source_conditions!(input);
-        let owner = input.expected_source_bucket_owner.as_ref();
-        let found = self
-            .source_key(&objects, (from, &input.copy_source), (&conditions, owner))
-            .await?;
+        let source = Source {
+            name: from,
+            header: &input.copy_source,
+            conditions: &conditions,
+            expected_bucket_owner: input.expected_source_bucket_owner.as_ref(),
+        };
+        let found = self.source_key(&objects, source).await?;
         let range = copied_range(input.copy_source_range.as_ref(), found.size())?;
         let etag = copied_part_etag(&found.etag, range.as_ref());
         let copy = CopyFrom {
@@ -193,8 +196,7 @@ impl Gateway {
             return Err(s3_error!(MalformedXML, "The list of parts is empty"));
         }
         if let Some(size) = input.mpu_object_size {
-            let of = (input.upload_id.as_str(), parts.as_slice(), size);
-            match metadata::check_size(&objects, name, of).await {
+            match metadata::check_size(&objects, name, &input.upload_id, &parts, size).await {
                 // This may be a retry of a completed upload. Completion is idempotent, so let the OM decide.
                 Err(error) if error.code() == &S3ErrorCode::NoSuchUpload => {}
                 checked => checked?,

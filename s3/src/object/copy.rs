@@ -59,17 +59,22 @@ pub(crate) fn source(source: &CopySource) -> S3Result<(&str, &str)> {
     }
 }
 
+/// The source of a copy, and the requirements of the request for it.
+pub(crate) struct Source<'a> {
+    pub(crate) name: KeyName<'a>,
+    pub(crate) header: &'a CopySource,
+    pub(crate) conditions: &'a Conditions,
+    pub(crate) expected_bucket_owner: Option<&'a String>,
+}
+
 impl Gateway {
     /// Looks up a copy source, and checks its bucket owner and preconditions.
-    pub(crate) async fn source_key(
-        &self,
-        objects: &Objects,
-        (name, source): (KeyName<'_>, &CopySource),
-        (conditions, owner): (&Conditions, Option<&String>),
-    ) -> S3Result<Key> {
-        self.check_owner(objects, name.bucket, owner).await?;
+    pub(crate) async fn source_key(&self, objects: &Objects, source: Source<'_>) -> S3Result<Key> {
+        let name = source.name;
+        self.check_owner(objects, name.bucket, source.expected_bucket_owner)
+            .await?;
         let objects = objects.for_s3_version(matches!(
-            source,
+            source.header,
             CopySource::Bucket {
                 version_id: Some(_),
                 ..
@@ -77,7 +82,7 @@ impl Gateway {
         ));
         let info = objects.head_object(name).await.map_err(to_s3_error)?;
         let key = Key::new(info, name.key)?;
-        conditions.check_source(&key.state())?;
+        source.conditions.check_source(&key.state())?;
         Ok(key)
     }
 
@@ -120,10 +125,13 @@ impl Gateway {
             ));
         }
         let conditions = source_conditions!(input);
-        let owner = input.expected_source_bucket_owner.as_ref();
-        let found = self
-            .source_key(&objects, (from, &input.copy_source), (&conditions, owner))
-            .await?;
+        let source = Source {
+            name: from,
+            header: &input.copy_source,
+            conditions: &conditions,
+            expected_bucket_owner: input.expected_source_bucket_owner.as_ref(),
+        };
+        let found = self.source_key(&objects, source).await?;
         let mut new = S3Key {
             metadata: new_metadata,
             tags: tags_from_header(input.tagging.as_deref())?,

@@ -143,7 +143,8 @@ impl Key {
 
     fn response_headers(
         &self,
-        (range, modified): (Option<&Bytes<u64>>, String),
+        range: Option<&Bytes<u64>>,
+        modified: String,
     ) -> S3Result<HeaderMap> {
         let mut headers = response_headers::stored(self.headers())?;
         let size = self.size();
@@ -208,7 +209,7 @@ impl Gateway {
             Some(number) => key.part(number)?,
             None => key.range(requested.range(&key.etag, &modified))?,
         };
-        let mut headers = key.response_headers((range.as_ref(), modified))?;
+        let mut headers = key.response_headers(range.as_ref(), modified)?;
         let parts: u32 = key.parts().iter().map(|run| run.count).sum();
         if requested.part.is_some() && parts > 0 {
             headers.insert("x-amz-mp-parts-count", parts.into());

@@ -82,8 +82,8 @@ impl Gateway {
         let tags = tags_from_header(input.tagging.as_deref())?;
         let mut upload = objects.upload(name, None);
         let mut reservation = self.memory.upload_reservation();
-        let to = (&mut upload, &mut reservation);
-        let received = upload::receive(input.body.take(), declared, to).await?;
+        let received =
+            upload::receive(input.body.take(), declared, &mut upload, &mut reservation).await?;
         let key = S3Key {
             etag: Some(received.etag.clone()),
             metadata,
@@ -107,7 +107,7 @@ impl Gateway {
             .objects_for_bucket(&request, &input.bucket, owner)
             .await?;
         let if_match = conditions::for_write(input.if_match.as_ref(), None)?.1;
-        self.delete(&objects, (&input.bucket, &input.key), if_match)
+        self.delete(&objects, &input.bucket, &input.key, if_match)
             .await?;
         Ok(S3Response::new(DeleteObjectOutput::default()))
     }
@@ -116,7 +116,8 @@ impl Gateway {
     async fn delete(
         &self,
         objects: &Objects,
-        (bucket, key): (&str, &str),
+        bucket: &str,
+        key: &str,
         if_match: Option<String>,
     ) -> S3Result<()> {
         let name = names::key(objects, &self.volume, bucket, key).await?;
@@ -172,7 +173,7 @@ impl Gateway {
             let objects = objects.for_s3_version(item.version_id.is_some());
             async move {
                 refused.map_err(|error| (key.clone(), error))?;
-                let deleted = self.delete(&objects, (&input.bucket, &key), etag).await;
+                let deleted = self.delete(&objects, &input.bucket, &key, etag).await;
                 deleted.map(|()| key.clone()).map_err(|error| (key, error))
             }
         };

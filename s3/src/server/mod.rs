@@ -114,7 +114,7 @@ impl S3Server {
             let layout = BucketLayoutProto::from_str_name(layout.map_err(start_error)?);
             let layout = layout.unwrap_or(BucketLayoutProto::ObjectStore);
             let memory = Memory::new(config.get_size("ozone.s3g.memory").map_err(start_error)?);
-            let service = service(client, (volume.to_owned(), layout), memory.clone());
+            let service = service(client, volume.to_owned(), layout, memory.clone());
             let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
             let connections = TaskTracker::new();
             let audit = AuditLog::open(config, ("s3g", "S3GAudit"), address.port()).await;
@@ -160,11 +160,7 @@ impl S3Server {
     }
 }
 
-fn service(
-    client: Client,
-    (volume, layout): (String, BucketLayoutProto),
-    memory: Memory,
-) -> S3Service {
+fn service(client: Client, volume: String, layout: BucketLayoutProto, memory: Memory) -> S3Service {
     let users = Users::new(client);
     let gateway = Gateway {
         users: users.clone(),

@@ -19,12 +19,28 @@ use crate::object::names;
 struct Target<'a> {
     objects: Objects,
     holder: Holder,
-    acl: AclTarget<'a>,
+    kind: ObjectType,
+    volume: String,
+    bucket: String,
+    /// Empty for a bucket.
+    key: &'a str,
 }
 
 impl Target<'_> {
+    fn acl(&self) -> AclTarget<'_> {
+        let name = KeyName {
+            volume: &self.volume,
+            bucket: &self.bucket,
+            key: self.key,
+        };
+        AclTarget {
+            kind: self.kind,
+            name,
+        }
+    }
+
     async fn get(&self) -> S3Result<(Option<Grants>, Option<Owner>)> {
-        let (entries, name) = self.objects.acl(self.acl).await.map_err(to_s3_error)?;
+        let (entries, name) = self.objects.acl(self.acl()).await.map_err(to_s3_error)?;
         Ok((Some(self.holder.grants(&entries)), Some(owner(&name))))
     }
 
@@ -49,7 +65,7 @@ impl Target<'_> {
             }
         };
         if let Some(named) = body.and_then(|body| body.owner.as_ref()?.id.as_ref()) {
-            let found = self.objects.as_process().acl(self.acl).await;
+            let found = self.objects.as_process().acl(self.acl()).await;
             if found.map_err(to_s3_error)?.1 != *named {
                 return Err(s3_error!(
                     AccessDenied,
@@ -58,7 +74,10 @@ impl Target<'_> {
             }
         }
         let is_canned = headers.contains_key("x-amz-acl");
-        let changed = self.objects.set_grants(self.acl, entries, is_canned).await;
+        let changed = self
+            .objects
+            .set_grants(self.acl(), entries, is_canned)
+            .await;
         changed.map_err(to_s3_error)
     }
 }
@@ -68,36 +87,38 @@ impl Gateway {
     async fn acl_target<'a, T>(
         &self,
         request: &S3Request<T>,
-        (names, key): (&'a mut (String, String), Option<&'a str>),
-        (bucket, expected_owner): (&str, Option<&String>),
+        bucket: &str,
+        key: Option<&'a str>,
+        expected_owner: Option<&String>,
     ) -> S3Result<Target<'a>> {
         let objects = self
             .objects_for_bucket(request, bucket, expected_owner)
             .await?;
-        *names = (self.volume.clone(), bucket.to_owned());
-        let (holder, kind) = match key {
+        let (holder, kind, (volume, bucket)) = match key {
             Some(key) => {
                 names::key(&objects, &self.volume, bucket, key).await?;
-                (Holder::Key, ObjectType::Key)
+                (
+                    Holder::Key,
+                    ObjectType::Key,
+                    (self.volume.clone(), bucket.to_owned()),
+                )
             }
             None => {
-                *names = objects
+                let source = objects
                     .as_process()
                     .resolve_bucket(&self.volume, bucket)
                     .await
                     .map_err(to_s3_error)?;
-                (Holder::Bucket, ObjectType::Bucket)
+                (Holder::Bucket, ObjectType::Bucket, source)
             }
-        };
-        let name = KeyName {
-            volume: &names.0,
-            bucket: &names.1,
-            key: key.unwrap_or_default(),
         };
         Ok(Target {
             objects,
             holder,
-            acl: AclTarget { kind, name },
+            kind,
+            volume,
+            bucket,
+            key: key.unwrap_or_default(),
         })
     }
 
@@ -105,10 +126,10 @@ impl Gateway {
         &self,
         request: S3Request<GetBucketAclInput>,
     ) -> HandlerResult<GetBucketAclOutput> {
-        let (input, names) = (&request.input, &mut Default::default());
-        let bucket = (&*input.bucket, input.expected_bucket_owner.as_ref());
+        let input = &request.input;
+        let expected_owner = input.expected_bucket_owner.as_ref();
         let (grants, owner) = self
-            .acl_target(&request, (names, None), bucket)
+            .acl_target(&request, &input.bucket, None, expected_owner)
             .await?
             .get()
             .await?;
@@ -120,9 +141,11 @@ impl Gateway {
         request: S3Request<PutBucketAclInput>,
     ) -> HandlerResult<PutBucketAclOutput> {
         xml_digests::verify(&request)?;
-        let (input, names) = (&request.input, &mut Default::default());
-        let bucket = (&*input.bucket, input.expected_bucket_owner.as_ref());
-        let target = self.acl_target(&request, (names, None), bucket).await?;
+        let input = &request.input;
+        let expected_owner = input.expected_bucket_owner.as_ref();
+        let target = self
+            .acl_target(&request, &input.bucket, None, expected_owner)
+            .await?;
         target
             .put(&request.headers, input.access_control_policy.as_ref())
             .await?;
@@ -133,11 +156,11 @@ impl Gateway {
         &self,
         request: S3Request<GetObjectAclInput>,
     ) -> HandlerResult<GetObjectAclOutput> {
-        let (input, names) = (&request.input, &mut Default::default());
+        let input = &request.input;
         reject_versions(input.version_id.as_ref())?;
-        let bucket = (&*input.bucket, input.expected_bucket_owner.as_ref());
+        let expected_owner = input.expected_bucket_owner.as_ref();
         let (grants, owner) = self
-            .acl_target(&request, (names, Some(&input.key)), bucket)
+            .acl_target(&request, &input.bucket, Some(&input.key), expected_owner)
             .await?
             .get()
             .await?;
@@ -153,11 +176,11 @@ impl Gateway {
         request: S3Request<PutObjectAclInput>,
     ) -> HandlerResult<PutObjectAclOutput> {
         xml_digests::verify(&request)?;
-        let (input, names) = (&request.input, &mut Default::default());
+        let input = &request.input;
         reject_versions(input.version_id.as_ref())?;
-        let bucket = (&*input.bucket, input.expected_bucket_owner.as_ref());
+        let expected_owner = input.expected_bucket_owner.as_ref();
         let target = self
-            .acl_target(&request, (names, Some(&input.key)), bucket)
+            .acl_target(&request, &input.bucket, Some(&input.key), expected_owner)
             .await?;
         target
             .put(&request.headers, input.access_control_policy.as_ref())

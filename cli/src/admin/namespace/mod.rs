@@ -110,7 +110,8 @@ async fn run(command: AdminNamespaceCommand, shell: &Shell<'_>) -> Result<()> {
             owners::print(
                 client,
                 path,
-                (Owner::User, it.name.as_deref()),
+                Owner::User,
+                it.name.as_deref(),
                 it.target.json,
             )
             .await
@@ -119,7 +120,8 @@ async fn run(command: AdminNamespaceCommand, shell: &Shell<'_>) -> Result<()> {
             owners::print(
                 client,
                 path,
-                (Owner::Group, it.name.as_deref()),
+                Owner::Group,
+                it.name.as_deref(),
                 it.target.json,
             )
             .await

@@ -24,7 +24,8 @@ pub(super) enum Owner {
 pub(super) async fn print(
     client: &Client,
     path: KeyName<'_>,
-    (by, only): (Owner, Option<&str>),
+    by: Owner,
+    only: Option<&str>,
     as_json: bool,
 ) -> Result<()> {
     if !path.key.is_empty() {
