@@ -5,10 +5,11 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
+use anyhow::{Error, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use ozone_common::config::{Config, ServiceNode, om_nodes, scm_nodes};
 
-use crate::daemon::text;
+use crate::error::{FAILED, describe};
 use crate::output;
 
 const TEMPLATE: &str = "\
@@ -50,11 +51,13 @@ pub(crate) fn run(args: &GetconfArgs, config: &Config) -> ExitCode {
     let printed = match &args.command {
         GetconfCommand::ConfKey { key } => match config.get(key) {
             Some(value) => output::line(value),
-            None => Err(format!("Configuration {key} is missing.")),
+            None => Err(anyhow!("Configuration {key} is missing.")),
         },
-        GetconfCommand::OzoneManagers => om_nodes(config).map_err(text).and_then(print_hosts),
+        GetconfCommand::OzoneManagers => {
+            om_nodes(config).map_err(Error::from).and_then(print_hosts)
+        }
         GetconfCommand::StorageContainerManagers => {
-            scm_nodes(config).map_err(text).and_then(print_hosts)
+            scm_nodes(config).map_err(Error::from).and_then(print_hosts)
         }
         GetconfCommand::List => config
             .iter()
@@ -63,19 +66,19 @@ pub(crate) fn run(args: &GetconfArgs, config: &Config) -> ExitCode {
     match printed {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{error}");
-            ExitCode::from(crate::FAILED)
+            eprintln!("{}", describe(&error));
+            ExitCode::from(FAILED)
         }
     }
 }
 
-fn print_hosts(nodes: Vec<ServiceNode>) -> Result<(), String> {
+fn print_hosts(nodes: Vec<ServiceNode>) -> Result<()> {
     let hosts: Vec<_> = nodes.into_iter().map(|node| node.address.host).collect();
     output::line(hosts.join(" "))
 }
 
 /// Writes [`TEMPLATE`] to `dir`, unless the directory has a configuration.
-pub(crate) fn generate(dir: &Path) -> Result<(), String> {
+pub(crate) fn generate(dir: &Path) -> Result<()> {
     let created = File::create_new(dir.join("ozone-site.xml"));
     let dir = dir.display();
     match created.and_then(|mut file| file.write_all(TEMPLATE.as_bytes())) {
@@ -83,6 +86,6 @@ pub(crate) fn generate(dir: &Path) -> Result<(), String> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => output::line(format_args!(
             "ozone-site.xml already exists at {dir} and will not be overwritten"
         )),
-        Err(error) => Err(format!("cannot write {dir}/ozone-site.xml: {error}")),
+        Err(error) => bail!("cannot write {dir}/ozone-site.xml: {error}"),
     }
 }

@@ -1,5 +1,6 @@
 //! Standalone servers: `ozone scm`, `ozone om`, `ozone datanode` and `ozone s3g`.
 
+use anyhow::{Result, anyhow};
 use clap::Args;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::clock::SystemClock;
@@ -55,10 +56,6 @@ pub(crate) fn om_options(config: Config) -> OmOptions {
     }
 }
 
-pub(crate) fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}
-
 /// The configuration key with the SCM address that the OM uses.
 const SCM_KEY: &str = "ozone.scm.block.client.address";
 /// How long a command waits for a server before it prints a notice.
@@ -80,35 +77,35 @@ pub(crate) async fn with_wait_notice<T>(
 /// Runs `work` on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, String> {
-    tokio::task::spawn_blocking(work).await.map_err(text)
+) -> Result<T> {
+    Ok(tokio::task::spawn_blocking(work).await?)
 }
 
 /// `ozone scm`.
-pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<(), String> {
+pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<()> {
     let options = ScmOptions::new(config);
     if args.init {
         let initialized = ozone_scm::init_if_primary(&options, args.clusterid).await;
-        return report_format("initialization", initialized.map_err(text)?);
+        return report_format("initialization", initialized?);
     }
     if args.bootstrap {
         let announce =
             || eprintln!("ozone: waiting for the other SCMs ({SCM_KEY}): is the primary running?");
         let bootstrapped =
             with_wait_notice(ozone_scm::bootstrap_unless_primary(&options), announce).await;
-        return report_format("bootstrap", bootstrapped.map_err(text)?);
+        return report_format("bootstrap", bootstrapped?);
     }
-    let server = ScmServer::start(options).await.map_err(text)?;
+    let server = ScmServer::start(options).await?;
     let result = tokio::select! {
         result = signals::stop() => result,
-        error = server.fatal_error() => Err(text(error)),
+        error = server.fatal_error() => Err(error.into()),
     };
     server.shutdown().await;
     result
 }
 
 /// Prints the outcome of `--init` or `--bootstrap`.
-fn report_format(step: &str, identity: Option<ozone_scm::Identity>) -> Result<(), String> {
+fn report_format(step: &str, identity: Option<ozone_scm::Identity>) -> Result<()> {
     output::line(match identity {
         Some(identity) => format!(
             "SCM {step} succeeded. Current cluster id: {}",
@@ -119,7 +116,7 @@ fn report_format(step: &str, identity: Option<ozone_scm::Identity>) -> Result<()
 }
 
 /// `ozone om`.
-pub(crate) async fn om(args: OmArgs, config: Config) -> Result<(), String> {
+pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
     let options = om_options(config);
     if args.init {
         let cluster = init_om(&options).await?;
@@ -134,28 +131,28 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<(), String> {
         }
         false => OmServer::start(options),
     };
-    let server = server.await.map_err(text)?;
+    let server = server.await?;
     let result = tokio::select! {
         result = signals::stop() => result,
-        error = server.fatal_error() => Err(text(error)),
+        error = server.fatal_error() => Err(error.into()),
     };
     server.shutdown().await;
     result
 }
 
 /// Initializes the OM's storage and returns the cluster id. Prints a notice while SCM is unreachable.
-async fn init_om(options: &OmOptions) -> Result<String, String> {
-    let scm = scm_addresses(&options.config, SCM_KEY).map_err(text)?;
+async fn init_om(options: &OmOptions) -> Result<String> {
+    let scm = scm_addresses(&options.config, SCM_KEY)?;
     let announce = || {
         let scm = scm.join(", ");
         eprintln!("ozone: waiting for SCM at {scm} ({SCM_KEY}): is it running there?");
     };
     let cluster = with_wait_notice(ozone_om::server::init(options), announce).await;
     cluster.map_err(|error| match error {
-        OmError::Scm(_) => format!(
+        OmError::Scm(_) => anyhow!(
             "{error}: SCM must be running to initialize an OM: start `ozone scm`, or correct {SCM_KEY}"
         ),
-        other => other.to_string(),
+        other => other.into(),
     })
 }
 
@@ -167,13 +164,11 @@ pub(crate) fn datanode_options(config: Config) -> DatanodeOptions {
 }
 
 /// `ozone datanode`.
-pub(crate) async fn datanode(config: Config) -> Result<(), String> {
-    let server = DatanodeServer::start(datanode_options(config))
-        .await
-        .map_err(text)?;
+pub(crate) async fn datanode(config: Config) -> Result<()> {
+    let server = DatanodeServer::start(datanode_options(config)).await?;
     let registered = server.wait_registered();
     tokio::select! {
-        registered = registered => registered.map_err(text)?,
+        registered = registered => registered?,
         stopped = signals::stop() => {
             stopped?;
             server.shutdown().await;
@@ -186,11 +181,11 @@ pub(crate) async fn datanode(config: Config) -> Result<(), String> {
 }
 
 /// `ozone s3g`.
-pub(crate) async fn s3g(config: Config) -> Result<(), String> {
-    let client = ClientConfig::from_config(&config).map_err(text)?;
-    let client = Client::connect(client).await.map_err(text)?;
+pub(crate) async fn s3g(config: Config) -> Result<()> {
+    let client = ClientConfig::from_config(&config)?;
+    let client = Client::connect(client).await?;
     let started = S3Server::start(&config, &*TcpNet::shared(), client.clone()).await;
-    let server = started.map_err(text)?;
+    let server = started?;
     tracing::info!(address = %server.address(), "S3 gateway is listening");
     signals::stop().await?;
     server.shutdown().await;
@@ -199,11 +194,9 @@ pub(crate) async fn s3g(config: Config) -> Result<(), String> {
 }
 
 /// `ozone recon`.
-pub(crate) async fn recon(config: Config) -> Result<(), String> {
+pub(crate) async fn recon(config: Config) -> Result<()> {
     let mut signals = signals::StopSignals::watch()?;
-    let server = ozone_recon::ReconServer::start(config)
-        .await
-        .map_err(text)?;
+    let server = ozone_recon::ReconServer::start(config).await?;
     tracing::info!(address = %server.address(), "Recon is listening");
     signals.recv().await;
     server.shutdown().await;

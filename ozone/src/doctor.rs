@@ -1,15 +1,16 @@
 //! `ozone doctor`: asks the OMs and SCMs for their reports, and prints the findings. It needs no Recon.
 
-use std::fmt::Display;
 use std::process::ExitCode;
 
+use anyhow::{Result, bail};
 use clap::Args;
 use ozone_client::ClientConfig;
 use ozone_common::config::Config;
 use ozone_recon::cluster::{Freshness, Observation, Probe};
 use ozone_recon::doctor::{Diagnosis, Finding, Severity};
 
-use crate::daemon::{blocking, text};
+use crate::daemon::blocking;
+use crate::error::describe;
 use crate::output;
 
 /// The exit codes of the Monitoring Plugins' guidelines, which Nagios and Icinga read.
@@ -34,19 +35,19 @@ pub(crate) struct DoctorArgs {
 }
 
 /// Returns a probe of the configured cluster.
-pub(crate) async fn probe(config: Config) -> Result<Probe, String> {
+pub(crate) async fn probe(config: Config) -> Result<Probe> {
     let reading = config.clone();
     let client = blocking(move || ClientConfig::from_config(&reading)).await?;
-    Probe::new(&config, &client.map_err(text)?).map_err(text)
+    Ok(Probe::new(&config, &client?)?)
 }
 
 /// Fails if the servers refuse the caller.
-pub(crate) async fn observe(probe: &Probe, freshness: Freshness) -> Result<Observation, String> {
+pub(crate) async fn observe(probe: &Probe, freshness: Freshness) -> Result<Observation> {
     let seen = probe.examine(freshness).await;
     match seen.denial() {
-        Some(denial) => Err(format!(
+        Some(denial) => bail!(
             "the servers refuse this caller, which needs the security settings of the cluster and an administrator's certificate: {denial}"
-        )),
+        ),
         None => Ok(seen),
     }
 }
@@ -58,8 +59,8 @@ pub(crate) fn usage_error(error: &clap::Error) -> ExitCode {
 }
 
 /// Reports that the state of the cluster could not be found out.
-pub(crate) fn unknown(error: impl Display) -> ExitCode {
-    eprintln!("ozone: {error}");
+pub(crate) fn unknown(error: impl Into<anyhow::Error>) -> ExitCode {
+    eprintln!("ozone: {}", describe(&error.into()));
     ExitCode::from(UNKNOWN)
 }
 
@@ -94,7 +95,7 @@ pub(crate) async fn run(args: &DoctorArgs, config: Config) -> ExitCode {
             diagnosis.to_json(),
             format_args!("{}\n{}{findings}", diagnosis.summary, diagnosis.tolerance),
         )?;
-        Ok::<_, String>(diagnosis.severity())
+        anyhow::Ok(diagnosis.severity())
     };
     match diagnosed.await {
         Ok(None | Some(Severity::Notice)) => ExitCode::SUCCESS,

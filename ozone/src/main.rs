@@ -4,6 +4,7 @@ mod admin;
 mod conf;
 mod daemon;
 mod doctor;
+mod error;
 mod generate_docs;
 mod mount;
 mod mount_helper;
@@ -20,6 +21,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::{Error, Result};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use ozone_cli::{DebugArgs, FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs, TenantArgs};
@@ -27,12 +29,12 @@ use ozone_common::config::{Config, ConfigSources};
 use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
 use ozone_common::trace;
 
+use crate::error::{FAILED, fail};
+
 /// Large copies allocate and free many MiB-sized buffers, which glibc's allocator does not return to the system.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Exit code of a failed command, as in Apache Ozone.
-const FAILED: u8 = 255;
 /// Exit code for a missing or unknown top-level command, as in Apache Ozone.
 const NO_COMMAND: u8 = 1;
 
@@ -166,7 +168,7 @@ fn main() -> ExitCode {
         .build()
     {
         Ok(runtime) => runtime,
-        Err(error) => return fail(format_args!("cannot start threads: {error}")),
+        Err(error) => return fail(Error::new(error).context("cannot start threads")),
     };
     let outcome = runtime.block_on(run(args));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
@@ -222,7 +224,7 @@ fn exit_now(code: ExitCode) -> ! {
     unsafe { nix::libc::_exit(status) }
 }
 
-async fn run(mut args: Args) -> Result<ExitCode, String> {
+async fn run(mut args: Args) -> Result<ExitCode> {
     let Some(mut command) = args.command else {
         eprint!("{}", Args::command().render_help());
         return Ok(ExitCode::from(NO_COMMAND));
@@ -249,7 +251,7 @@ async fn run(mut args: Args) -> Result<ExitCode, String> {
         Err(error) if matches!(&command, Command::Admin(admin) if admin.is_check()) => {
             return Ok(doctor::unknown(error));
         }
-        Err(error) => return Err(error.to_string()),
+        Err(error) => return Err(error.into()),
     };
     if matches!(
         command,
@@ -260,9 +262,7 @@ async fn run(mut args: Args) -> Result<ExitCode, String> {
             | Command::S3g
             | Command::Recon
     ) {
-        config
-            .check_for_server()
-            .map_err(|error| error.to_string())?;
+        config.check_for_server()?;
     }
     // Scripts take any output of these on stderr for a failure.
     let is_quiet =
@@ -282,7 +282,7 @@ async fn run(mut args: Args) -> Result<ExitCode, String> {
     outcome
 }
 
-async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result<ExitCode, String> {
+async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result<ExitCode> {
     let log = |file| {
         init_logging(&LogOptions {
             format,
@@ -326,15 +326,10 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
                 Command::Mount(mount) => mount::run(mount, config).await,
                 _ => Ok(()),
             },
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         },
     };
     outcome.map(|()| ExitCode::SUCCESS)
-}
-
-fn fail(error: impl std::fmt::Display) -> ExitCode {
-    eprintln!("ozone: {error}");
-    ExitCode::from(FAILED)
 }
 
 #[cfg(test)]

@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
+use anyhow::{Error, Result, bail};
 use clap::Args;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::{Config, HostPort, om_nodes};
 use ozone_fs::MountOptions;
 use tokio::time::timeout;
 
-use crate::daemon::{text, with_wait_notice};
+use crate::daemon::with_wait_notice;
 use crate::{mount_helper, signals};
 
 /// How long a mount in progress gets to complete after a stop signal.
@@ -38,8 +39,8 @@ pub(crate) fn options_help() -> String {
 }
 
 /// Mounts the filesystem and serves it until a stop signal or an unmount.
-pub(crate) async fn run(args: MountArgs, config: Config) -> Result<(), String> {
-    let mut client = ClientConfig::from_config(&config).map_err(|e| e.to_string())?;
+pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
+    let mut client = ClientConfig::from_config(&config)?;
     client.om = om_addresses(&args.om, &config)?;
     let mut options = MountOptions {
         source: args.om.clone(),
@@ -47,7 +48,7 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<(), String> {
         ..MountOptions::default()
     };
     for list in &args.options {
-        options.apply(list).map_err(|e| e.to_string())?;
+        options.apply(list)?;
     }
     client.om_deadline = options.om_deadline();
     client.follower_reads = options.follower_reads.unwrap_or(client.follower_reads);
@@ -59,10 +60,10 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<(), String> {
         mounted = &mut mounting => (mounted, false),
         () = signals.recv() => match timeout(MOUNT_GRACE, mounting).await {
             Ok(mounted) => (mounted, true),
-            Err(_) => return Err("interrupted before the mount completed".to_owned()),
+            Err(_) => bail!("interrupted before the mount completed"),
         },
     };
-    let mounted = mounted.map_err(|e| e.to_string())?;
+    let mounted = mounted?;
     let stop_requested = stop_requested || !mount_helper::report_mounted();
     let stop = async {
         if !stop_requested {
@@ -70,7 +71,7 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<(), String> {
         }
     };
     let ended = tokio::select! {
-        ended = mounted.wait() => ended.map_err(|e| e.to_string()),
+        ended = mounted.wait() => ended.map_err(Error::from),
         () = stop => signals::unmount(&mounted, &mut signals).await,
     };
     client.close().await;
@@ -78,21 +79,19 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<(), String> {
 }
 
 /// Expands the id of a configured OM service, or parses a list of addresses.
-fn om_addresses(list: &str, config: &Config) -> Result<Vec<String>, String> {
-    let services = config.get_list("ozone.om.service.ids").map_err(text)?;
+fn om_addresses(list: &str, config: &Config) -> Result<Vec<String>> {
+    let services = config.get_list("ozone.om.service.ids")?;
     if services.iter().any(|service| service == list) {
-        let config = config
-            .with([("ozone.om.internal.service.id", list)])
-            .map_err(text)?;
-        let nodes = om_nodes(&config).map_err(text)?;
+        let config = config.with([("ozone.om.internal.service.id", list)])?;
+        let nodes = om_nodes(&config)?;
         return Ok(nodes.iter().map(|node| node.address.to_string()).collect());
     }
-    let parse = |om| HostPort::parse_with(om, OM_PORT).map(text).map_err(text);
+    let parse = |om| Ok(HostPort::parse_with(om, OM_PORT)?.to_string());
     list.split(',').map(parse).collect()
 }
 
 /// Connects, and prints a notice while the OM is unreachable. An OM may start later than its mounts.
-async fn connect(config: ClientConfig) -> Result<Client, String> {
+async fn connect(config: ClientConfig) -> Result<Client> {
     let (servers, limit) = (
         config.om.join(", "),
         config.om_deadline.min(config.first_deadline),
@@ -104,5 +103,5 @@ async fn connect(config: ClientConfig) -> Result<Client, String> {
         );
     };
     let connected = with_wait_notice(Client::connect(config), announce).await;
-    connected.map_err(|e| e.to_string())
+    Ok(connected?)
 }

@@ -3,19 +3,16 @@
 use std::fmt::Display;
 use std::io::Write;
 
+use anyhow::{Context, Result};
 use comfy_table::{CellAlignment, Table, presets};
 
 /// Prints a line.
-pub(crate) fn line(text: impl Display) -> Result<(), String> {
+pub(crate) fn line(text: impl Display) -> Result<()> {
     write_line(&mut std::io::stdout().lock(), text)
 }
 
 /// Prints `text`, or else `json` if `as_json`.
-pub(crate) fn either(
-    as_json: bool,
-    json: serde_json::Value,
-    text: impl Display,
-) -> Result<(), String> {
+pub(crate) fn either(as_json: bool, json: serde_json::Value, text: impl Display) -> Result<()> {
     match as_json {
         true => line(format_args!("{json:#}")),
         false => line(text),
@@ -46,9 +43,9 @@ pub(crate) fn table<const N: usize>(
     table.trim_fmt()
 }
 
-fn write_line(out: &mut impl Write, text: impl Display) -> Result<(), String> {
+fn write_line(out: &mut impl Write, text: impl Display) -> Result<()> {
     let written = writeln!(out, "{text}").and_then(|()| out.flush());
-    written.map_err(|error| format!("standard output: {error}"))
+    written.context("standard output")
 }
 
 #[cfg(test)]
@@ -69,7 +66,7 @@ mod tests {
     #[test]
     fn output_that_cannot_be_written_is_an_error() {
         let mut full = File::options().write(true).open("/dev/full").unwrap();
-        let refused = write_line(&mut full, "value").unwrap_err();
+        let refused = crate::error::describe(&write_line(&mut full, "value").unwrap_err());
         assert!(refused.contains("No space left on device"), "{refused}");
         let mut out = Vec::new();
         write_line(&mut out, "value").unwrap();

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, Result};
 use clap::Args;
 use ozone_common::units::{format_duration, parse_duration};
 use ozone_fs::profile::{ProfileLine, profile};
 use serde_json::json;
 
-use crate::daemon::text;
 use crate::output::{self, table};
 use crate::signals::StopSignals;
 
@@ -47,9 +47,9 @@ fn lines(name: &str, lines: &[ProfileLine]) -> String {
     )
 }
 
-pub(crate) async fn run(args: &ProfileArgs) -> Result<(), String> {
-    let path = std::path::absolute(&args.mount)
-        .map_err(|error| format!("{}: {error}", args.mount.display()))?;
+pub(crate) async fn run(args: &ProfileArgs) -> Result<()> {
+    let path =
+        std::path::absolute(&args.mount).with_context(|| args.mount.display().to_string())?;
     let (mut signals, started) = (StopSignals::watch()?, Instant::now());
     let period = async {
         eprintln!(
@@ -58,7 +58,7 @@ pub(crate) async fn run(args: &ProfileArgs) -> Result<(), String> {
         );
         let _ = tokio::time::timeout(args.duration, signals.recv()).await;
     };
-    let found = profile(&path, period).await.map_err(text)?;
+    let found = profile(&path, period).await?;
     let (calls, seconds) = (
         found.calls.iter().map(|line| line.calls).sum::<u64>(),
         started.elapsed().as_secs_f64(),

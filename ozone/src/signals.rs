@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context, Error, Result};
 use ozone_fs::{MountError, MountedFs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
@@ -21,8 +22,8 @@ pub(crate) struct StopSignals {
 }
 
 impl StopSignals {
-    pub(crate) fn watch() -> Result<Self, String> {
-        let watch = |kind| signal(kind).map_err(|e| format!("cannot install signal handlers: {e}"));
+    pub(crate) fn watch() -> Result<Self> {
+        let watch = |kind| signal(kind).context("cannot install signal handlers");
         Ok(Self {
             interrupt: watch(SignalKind::interrupt())?,
             terminate: watch(SignalKind::terminate())?,
@@ -39,7 +40,7 @@ impl StopSignals {
 }
 
 /// Waits for SIGINT or SIGTERM.
-pub(crate) async fn stop() -> Result<(), String> {
+pub(crate) async fn stop() -> Result<()> {
     StopSignals::watch()?.recv().await;
     Ok(())
 }
@@ -59,7 +60,7 @@ async fn unmount_when_idle(mounted: &MountedFs) -> Result<(), MountError> {
 }
 
 /// Unmounts, and waits while the filesystem is busy. A second signal triggers [`force_unmount`].
-pub(crate) async fn unmount(mounted: &MountedFs, signals: &mut StopSignals) -> Result<(), String> {
+pub(crate) async fn unmount(mounted: &MountedFs, signals: &mut StopSignals) -> Result<()> {
     let unmounted = async {
         match mounted.unmount().await {
             Err(error) if !matches!(error, MountError::Lost(_)) => {
@@ -72,17 +73,17 @@ pub(crate) async fn unmount(mounted: &MountedFs, signals: &mut StopSignals) -> R
         }
     };
     tokio::select! {
-        ended = unmounted => ended.map_err(|error| error.to_string()),
+        ended = unmounted => ended.map_err(Error::from),
         () = signals.recv() => force_unmount(mounted).await,
     }
 }
 
 /// Commits buffered data and detaches a busy mount. Fails if any data could not be committed.
-pub(crate) async fn force_unmount(mounted: &MountedFs) -> Result<(), String> {
+pub(crate) async fn force_unmount(mounted: &MountedFs) -> Result<()> {
     // A timeout is harmless here: the data is committed again after the last close.
     let _ = timeout(SYNC_TIMEOUT, mounted.sync()).await;
     if let Ok(ended) = timeout(DETACH_TIMEOUT, mounted.detach()).await {
-        return ended.map_err(|error| error.to_string());
+        return ended.map_err(Error::from);
     }
     // Commit the writes that arrived since the first sync.
     let committed = timeout(SYNC_TIMEOUT, mounted.sync()).await.unwrap_or(false);
@@ -95,6 +96,6 @@ pub(crate) async fn force_unmount(mounted: &MountedFs) -> Result<(), String> {
             );
             Ok(())
         }
-        false => Err(MountError::Lost(path.to_owned()).to_string()),
+        false => Err(MountError::Lost(path.to_owned()).into()),
     }
 }

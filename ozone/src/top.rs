@@ -3,6 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use anyhow::Result;
 use clap::Args;
 use ozone_common::config::Config;
 use ozone_common::units::{parse_duration, rounded_duration, rounded_size};
@@ -138,7 +139,7 @@ fn frame(seen: &Observation, rates: &Rates) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
 }
 
-pub(crate) async fn run(args: &TopArgs, config: Config) -> Result<(), String> {
+pub(crate) async fn run(args: &TopArgs, config: Config) -> Result<()> {
     let (probe, mut meter) = (probe(config).await?, Meter::default());
     meter.update(&observe(&probe, Freshness::Recent).await?);
     let clear = if std::io::stdout().is_terminal() {

@@ -1,11 +1,13 @@
 //! `ozone version`.
 
+use anyhow::Result;
+
 use crate::output;
 
 pub(crate) const REVISION: &str = env!("OZONE_REVISION");
 
 /// Prints the version and build information.
-pub(crate) fn print() -> Result<(), String> {
+pub(crate) fn print() -> Result<()> {
     output::line(format_args!(
         "Ozone (Rust) {}\nRevision: {}\nLayout versions: OM {}\nPlatform: {}-{}\nDebug assertions: {}",
         env!("CARGO_PKG_VERSION"),

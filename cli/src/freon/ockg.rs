@@ -31,11 +31,11 @@ pub(super) struct Ockg {
     replication: Option<String>,
 }
 
-fn buffer_size(text: &str) -> std::result::Result<usize, String> {
-    let size = parse_size(text).map_err(|e| e.to_string())?;
+fn buffer_size(text: &str) -> anyhow::Result<usize> {
+    let size = parse_size(text)?;
     match usize::try_from(size) {
         Ok(size) if size > 0 => Ok(size),
-        _ => Err("the buffer size must be at least 1 byte".to_owned()),
+        _ => anyhow::bail!("the buffer size must be at least 1 byte"),
     }
 }
 

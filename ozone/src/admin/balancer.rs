@@ -1,5 +1,6 @@
 //! `ozone admin containerbalancer` and `ozone admin replicationmanager`. Options and output are those of Apache Ozone.
 
+use anyhow::{Error, Result};
 use clap::{Args, Subcommand};
 use ozone_cli::json::Instant;
 use ozone_common::units::parse_size;
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::target::{Admin, call};
 use super::view::size;
-use crate::daemon::text;
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -25,10 +25,7 @@ pub(super) enum ReplicationCommand {
     Stop,
 }
 
-pub(super) async fn run_replication(
-    command: ReplicationCommand,
-    admin: &Admin,
-) -> Result<(), String> {
+pub(super) async fn run_replication(command: ReplicationCommand, admin: &Admin) -> Result<()> {
     let (stopped, message) = match command {
         ReplicationCommand::Status => {
             let status = admin.status().await?;
@@ -52,7 +49,7 @@ fn state_line(name: &str, is_running: bool) -> String {
     format!("{name} is {}Running.", if is_running { "" } else { "Not " })
 }
 
-fn print_state(name: &str, is_running: bool, admin: &Admin) -> Result<(), String> {
+fn print_state(name: &str, is_running: bool, admin: &Admin) -> Result<()> {
     admin.print(
         json!({ "running": is_running }),
         [state_line(name, is_running)],
@@ -119,14 +116,14 @@ fn parse_iterations(count: &str) -> Result<u32, &'static str> {
     }
 }
 
-fn parse_gigabytes(size: &str) -> Result<u64, String> {
+fn parse_gigabytes(size: &str) -> Result<u64> {
     match size.ends_with(char::is_numeric) {
-        true => parse_size(&format!("{size}GB")).map_err(text),
-        false => parse_size(size).map_err(text),
+        true => parse_size(&format!("{size}GB")).map_err(Error::from),
+        false => parse_size(size).map_err(Error::from),
     }
 }
 
-pub(super) async fn run(command: Command, admin: &Admin) -> Result<(), String> {
+pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
     match command {
         Command::Start(args) => start(args, admin).await,
         Command::Stop => {
@@ -142,7 +139,7 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<(), String> {
     }
 }
 
-async fn start(args: StartArgs, admin: &Admin) -> Result<(), String> {
+async fn start(args: StartArgs, admin: &Admin) -> Result<()> {
     let config = Some(BalancerConfig {
         threshold: args.threshold,
         iterations: args.iterations,

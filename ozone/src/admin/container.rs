@@ -1,5 +1,6 @@
 //! `ozone admin container`. Options and output are those of Apache Ozone.
 
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use ozone_cli::json::Instant;
 use ozone_proto::hdds::{ContainerInfoProto, LifeCycleState};
@@ -118,7 +119,7 @@ pub(super) struct ListArgs {
     replication: ReplicationArgs,
 }
 
-pub(super) async fn run(command: Command, admin: &Admin) -> Result<(), String> {
+pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
     match command {
         Command::List(args) => list(args, admin).await,
         Command::Info { ids, verbose } => info(or_stdin(ids).await?, verbose, admin).await,
@@ -176,7 +177,7 @@ fn to_json(container: &ContainerInfoProto) -> Value {
     })
 }
 
-async fn list(args: ListArgs, admin: &Admin) -> Result<(), String> {
+async fn list(args: ListArgs, admin: &Admin) -> Result<()> {
     let (mut start, mut found) = (args.start, Vec::new());
     let limit = if args.all { usize::MAX } else { args.count };
     let matches = |it: &&ContainerInfoProto| {
@@ -291,7 +292,7 @@ fn info_text(info: &GetContainerResponse, verbose: bool) -> String {
     .join("\n")
 }
 
-async fn info(ids: Vec<String>, verbose: bool, admin: &Admin) -> Result<(), String> {
+async fn info(ids: Vec<String>, verbose: bool, admin: &Admin) -> Result<()> {
     let parse = |text: &String| text.parse::<i64>().ok().filter(|id| *id > 0);
     let invalid: Vec<_> = ids
         .iter()
@@ -299,10 +300,10 @@ async fn info(ids: Vec<String>, verbose: bool, admin: &Admin) -> Result<(), Stri
         .cloned()
         .collect();
     if !invalid.is_empty() {
-        return Err(format!(
+        bail!(
             "Container IDs must be positive integers. Invalid container IDs: {}",
             invalid.join(" ")
-        ));
+        );
     }
     let mut all = Vec::new();
     for container_id in ids.iter().filter_map(parse) {
@@ -318,7 +319,7 @@ async fn info(ids: Vec<String>, verbose: bool, admin: &Admin) -> Result<(), Stri
     admin.print(json, [texts.join("\n\n")])
 }
 
-async fn report(admin: &Admin) -> Result<(), String> {
+async fn report(admin: &Admin) -> Result<()> {
     let report = call!(admin.get_container_report(GetContainerReportRequest {}))?;
     let group = |name: &'static str| -> (&str, ContainerSample) {
         let found = report.groups.iter().find(|group| group.name == name);

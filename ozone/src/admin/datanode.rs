@@ -1,5 +1,6 @@
 //! `ozone admin datanode` and `ozone admin printTopology`. Options and output are those of Apache Ozone.
 
+use anyhow::Result;
 use clap::{Args, Subcommand};
 use ozone_common::config::Config;
 use ozone_proto::hdds::{DatanodeDetailsProto, NodeOperationalState as State, Pipeline};
@@ -233,7 +234,7 @@ impl Node {
     }
 }
 
-pub(super) async fn run(command: Command, admin: &Admin) -> Result<(), String> {
+pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
     match command {
         Command::List(args) => list(args, admin).await,
         Command::Usageinfo(args) => usage::run(args, admin).await,
@@ -251,7 +252,7 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<(), String> {
     }
 }
 
-async fn list(args: ListArgs, admin: &Admin) -> Result<(), String> {
+async fn list(args: ListArgs, admin: &Admin) -> Result<()> {
     let mut nodes: Vec<_> = Node::all(admin.status().await?).collect();
     nodes.retain(|node| args.selection.matches(&node.details) && args.states.matches(node));
     nodes.retain(|node| !args.nodes_with_failed_volumes || !node.failed_volumes().is_empty());
@@ -289,7 +290,7 @@ pub(super) async fn print_topology(
     args: TopologyArgs,
     target: &Target,
     config: Config,
-) -> Result<(), String> {
+) -> Result<()> {
     let admin = target.admin(config, args.json).await?;
     let all = Node::all(admin.status().await?);
     let nodes: Vec<_> = all.filter(|node| args.states.matches(node)).collect();

@@ -1,5 +1,6 @@
 //! `ozone admin datanode decommission|maintenance|recommission|status`.
 
+use anyhow::{Context, Result};
 use clap::Args;
 use ozone_cli::json::Instant;
 use ozone_proto::hdds::NodeOperationalState as State;
@@ -25,12 +26,12 @@ pub(super) struct DrainArgs {
 }
 
 /// Converts hours to milliseconds.
-pub(super) fn parse_hours(text: &str) -> Result<u64, &'static str> {
+pub(super) fn parse_hours(text: &str) -> Result<u64> {
     let hours = text
         .parse::<f64>()
         .ok()
         .filter(|hours| (0.0..1e6).contains(hours));
-    let hours = hours.ok_or("expected a number of hours, such as 8 or 0.5")?;
+    let hours = hours.context("expected a number of hours, such as 8 or 0.5")?;
     Ok((hours * 3_600_000.0).ceil() as u64)
 }
 
@@ -86,7 +87,7 @@ pub(super) async fn start(
     state: State,
     duration_ms: u64,
     admin: &Admin,
-) -> Result<(), String> {
+) -> Result<()> {
     let request = SetOperationalStateRequest {
         datanodes: or_stdin(args.hosts).await?,
         state: state.into(),
@@ -112,7 +113,7 @@ pub(super) async fn start(
     )
 }
 
-pub(super) async fn recommission(hosts: Vec<String>, admin: &Admin) -> Result<(), String> {
+pub(super) async fn recommission(hosts: Vec<String>, admin: &Admin) -> Result<()> {
     let request = SetOperationalStateRequest {
         datanodes: or_stdin(hosts).await?,
         state: State::InService.into(),
@@ -126,7 +127,7 @@ pub(super) async fn recommission(hosts: Vec<String>, admin: &Admin) -> Result<()
 }
 
 /// Returns the reason why no drain can proceed, if it is one that all share.
-async fn obstacle(admin: &Admin) -> Result<Option<&'static str>, String> {
+async fn obstacle(admin: &Admin) -> Result<Option<&'static str>> {
     let status = admin.status().await?;
     let (safe_mode, stopped) = (status.safe_mode, status.replication_stopped);
     let is_writable = |node: &Node| {
@@ -144,11 +145,7 @@ async fn obstacle(admin: &Admin) -> Result<Option<&'static str>, String> {
     })
 }
 
-pub(super) async fn status(
-    state: State,
-    selection: &Selection,
-    admin: &Admin,
-) -> Result<(), String> {
+pub(super) async fn status(state: State, selection: &Selection, admin: &Admin) -> Result<()> {
     let mut work = call!(admin.get_drain_progress(GetDrainProgressRequest {}))?.datanodes;
     work.retain(|it| {
         it.datanode

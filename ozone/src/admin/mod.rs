@@ -1,7 +1,7 @@
-//! `ozone admin`. The `cert` commands issue certificates for users and joining servers. They run on an SCM host: read
-//! access to the CA key there allows issuing a certificate for any identity.
+//! `ozone admin`. The commands here need SCM's crate, which `ozone-cli` may not use. That crate has the others.
 
 mod balancer;
+mod cert;
 mod container;
 mod datanode;
 mod drain;
@@ -15,18 +15,14 @@ mod target;
 mod usage;
 mod view;
 
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use anyhow::Result;
+use clap::{Args, Subcommand};
 use ozone_common::config::Config;
-use ozone_common::units::parse_duration;
-use ozone_scm::{CertificateFor, ScmOptions};
 
 use self::target::{Admin, Target};
-use crate::daemon::text;
-use crate::output;
+use crate::error::fail;
 
 /// Arguments of `ozone admin`.
 #[derive(Args)]
@@ -46,7 +42,7 @@ impl AdminArgs {
 enum AdminCommand {
     /// Issues certificates. Run this on the host of a running SCM.
     #[command(subcommand)]
-    Cert(CertCommand),
+    Cert(cert::Command),
     /// Lists, inspects, creates and closes containers.
     Container(OnScm<container::Command>),
     /// Evens out the utilization of datanodes.
@@ -105,58 +101,15 @@ impl<C: Subcommand> OnScm<C> {
     async fn run(
         self,
         config: Config,
-        run: impl AsyncFnOnce(C, &Admin) -> Result<(), String>,
-    ) -> Result<(), String> {
+        run: impl AsyncFnOnce(C, &Admin) -> Result<()>,
+    ) -> Result<()> {
         run(self.command, &self.target.admin(config, self.json).await?).await
-    }
-}
-
-#[derive(Subcommand)]
-enum CertCommand {
-    /// Issues a user certificate, for ozone.security.client.certificate.file.
-    Client {
-        /// User name. A mount that serves several users needs root, which may act as any user.
-        user: String,
-        /// Output file. It contains the private key, so only the user should be able to read it.
-        file: PathBuf,
-        /// Validity period, such as 30d. Default: hdds.x509.default.duration.
-        #[arg(long, value_parser = parse_duration)]
-        valid: Option<Duration>,
-    },
-    /// Issues a certificate with which new servers enroll, for ozone.security.join.certificate.file.
-    Join {
-        /// Output file. Keep it secret: its private key lets any host join the cluster as a server.
-        file: PathBuf,
-        /// Server roles that may enroll, separated by commas.
-        #[arg(long = "as", value_delimiter = ',', default_values_t = [ServerRole::Om, ServerRole::Datanode])]
-        kinds: Vec<ServerRole>,
-        /// Validity period, such as 12h.
-        #[arg(long, value_parser = parse_duration, default_value = "1d")]
-        valid: Duration,
-    },
-}
-
-/// The role of a joining server.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum ServerRole {
-    Om,
-    Datanode,
-    Scm,
-}
-
-impl std::fmt::Display for ServerRole {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Om => "om",
-            Self::Datanode => "datanode",
-            Self::Scm => "scm",
-        })
     }
 }
 
 pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
     let done = match args.command {
-        AdminCommand::Cert(cert) => run_cert(cert, config).await,
+        AdminCommand::Cert(cert) => cert::run(cert, config).await,
         AdminCommand::Container(args) => args.run(config, container::run).await,
         AdminCommand::ContainerBalancer(args) => args.run(config, balancer::run).await,
         AdminCommand::Datanode(OnScm {
@@ -184,42 +137,12 @@ pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
         AdminCommand::Fsck(args) => return fsck::run(args, config).await,
         AdminCommand::Scm(args) => scm::run(args, config).await,
         AdminCommand::Safemode(args) => {
-            return safemode::run(args, config)
-                .await
-                .unwrap_or_else(crate::fail);
+            return safemode::run(args, config).await.unwrap_or_else(fail);
         }
         AdminCommand::Namespace(command) => {
             return ozone_cli::run_admin_namespace(command, &config).await;
         }
         AdminCommand::Om(command) => return ozone_cli::run_admin_om(command, &config).await,
     };
-    done.map_or_else(crate::fail, |()| ExitCode::SUCCESS)
-}
-
-async fn run_cert(cert: CertCommand, config: Config) -> Result<(), String> {
-    let options = ScmOptions::new(config);
-    let (subject, valid, file) = match cert {
-        CertCommand::Client { user, file, valid } => (CertificateFor::User(user), valid, file),
-        CertCommand::Join { file, kinds, valid } => {
-            let kinds = kinds.iter().map(|kind| kind.to_string().to_uppercase());
-            (CertificateFor::Servers(kinds.collect()), Some(valid), file)
-        }
-    };
-    issue(&options, subject, valid, &file).await?;
-    output::line(format_args!(
-        "wrote {}: it contains a private key, keep it secret",
-        file.display()
-    ))
-}
-
-/// Requests a certificate from the running SCM and writes the bundle to `file`.
-pub(crate) async fn issue(
-    options: &ScmOptions,
-    subject: CertificateFor,
-    valid: Option<Duration>,
-    file: &Path,
-) -> Result<(), String> {
-    ozone_scm::issue(options, subject, valid, file)
-        .await
-        .map_err(text)
+    done.map_or_else(fail, |()| ExitCode::SUCCESS)
 }

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use anyhow::Result;
 use clap::Args;
 use ozone_common::config::Config;
 use ozone_proto::scm::{Survey, SurveyRequest};
@@ -32,7 +33,7 @@ pub(super) async fn run(
     checked.await.unwrap_or_else(crate::doctor::unknown)
 }
 
-async fn check(stopping: Vec<String>, admin: &Admin) -> Result<ExitCode, String> {
+async fn check(stopping: Vec<String>, admin: &Admin) -> Result<ExitCode> {
     let names = stopping.join(", ");
     let survey = call!(admin.run_survey(SurveyRequest {
         allow_recent: false,

@@ -1,5 +1,6 @@
 //! `ozone admin pipeline`. Options and output are those of Apache Ozone.
 
+use anyhow::Result;
 use clap::{Args, Subcommand};
 use ozone_proto::hdds::{Pipeline, PipelineState};
 use ozone_proto::scm::{CreatePipelineRequest, SetPipelineStateRequest};
@@ -46,7 +47,7 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    async fn pipelines(&self, admin: &Admin) -> Result<Vec<Pipeline>, String> {
+    async fn pipelines(&self, admin: &Admin) -> Result<Vec<Pipeline>> {
         let mut all = admin.status().await?.pipelines;
         all.retain(|it| self.replication.matches(it.factor()));
         all.retain(|it| {
@@ -58,12 +59,12 @@ impl Filter {
     }
 }
 
-async fn set_state(pipeline_id: String, state: PipelineState, admin: &Admin) -> Result<(), String> {
+async fn set_state(pipeline_id: String, state: PipelineState, admin: &Admin) -> Result<()> {
     let state = state.into();
     call!(admin.set_pipeline_state(SetPipelineStateRequest { pipeline_id, state })).map(drop)
 }
 
-pub(super) async fn run(command: Command, admin: &Admin) -> Result<(), String> {
+pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
     match command {
         Command::List(filter) => {
             let all = filter.pipelines(admin).await?;

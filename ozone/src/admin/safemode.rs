@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use anyhow::Result;
 use clap::{Args, Subcommand};
 use ozone_common::config::{Config, scm_addresses, scm_nodes};
 use ozone_proto::scm::GetSafeModeResponse;
@@ -10,7 +11,6 @@ use ozone_scm::AdminError;
 use serde_json::{Value, json};
 
 use super::target::{DEADLINE, Target, connect};
-use crate::daemon::text;
 use crate::output;
 
 const IN: &str = "SCM is in safe mode.";
@@ -55,7 +55,7 @@ enum Command {
     Enter,
 }
 
-pub(super) async fn run(args: SafeModeArgs, config: Config) -> Result<ExitCode, String> {
+pub(super) async fn run(args: SafeModeArgs, config: Config) -> Result<ExitCode> {
     let config = args.target.select(config)?;
     let address = args.target.scm.as_deref();
     let client = || connect(&config, address, DEADLINE);
@@ -64,11 +64,7 @@ pub(super) async fn run(args: SafeModeArgs, config: Config) -> Result<ExitCode, 
             status_of_all(&config, verbose, args.json).await?
         }
         Command::Status { verbose, .. } => {
-            let status = client()
-                .await?
-                .safe_mode(address.is_some())
-                .await
-                .map_err(text)?;
+            let status = client().await?.safe_mode(address.is_some()).await?;
             let state = if status.on { IN } else { OUT };
             output::either(
                 args.json,
@@ -87,7 +83,7 @@ pub(super) async fn run(args: SafeModeArgs, config: Config) -> Result<ExitCode, 
         }
         Command::Exit | Command::Enter => {
             let on = matches!(args.command, Command::Enter);
-            client().await?.set_safe_mode(on).await.map_err(text)?;
+            client().await?.set_safe_mode(on).await?;
             let done = if on {
                 IN
             } else {
@@ -112,10 +108,10 @@ fn with_rules(state: &str, status: &GetSafeModeResponse, verbose: bool) -> Strin
     std::iter::once(state.to_owned()).chain(rules).collect()
 }
 
-async fn status_of_all(config: &Config, verbose: bool, as_json: bool) -> Result<(), String> {
-    let addresses = scm_addresses(config, "ozone.scm.client.address").map_err(text)?;
+async fn status_of_all(config: &Config, verbose: bool, as_json: bool) -> Result<()> {
+    let addresses = scm_addresses(config, "ozone.scm.client.address")?;
     let (mut views, mut lines) = (serde_json::Map::new(), Vec::new());
-    for (node, address) in scm_nodes(config).map_err(text)?.iter().zip(addresses) {
+    for (node, address) in scm_nodes(config)?.iter().zip(addresses) {
         let client = connect(config, Some(&address), SHORT_DEADLINE).await?;
         let (view, state) = match client.safe_mode(true).await {
             Ok(status) => {
@@ -130,7 +126,7 @@ async fn status_of_all(config: &Config, verbose: bool, as_json: bool) -> Result<
                 json!({ "error": error.to_string() }),
                 format!("ERROR: {error}"),
             ),
-            Err(error) => return Err(text(error)),
+            Err(error) => return Err(error.into()),
         };
         lines.push(format!("{address} [{}]: {state}", node.id));
         views.insert(address, view);
@@ -143,7 +139,7 @@ async fn wait(
     address: Option<&str>,
     timeout: Duration,
     as_json: bool,
-) -> Result<ExitCode, String> {
+) -> Result<ExitCode> {
     let end = Instant::now() + timeout;
     let client = connect(
         config,
@@ -160,7 +156,7 @@ async fn wait(
             Err(error @ AdminError::Unavailable(_)) => {
                 format!("SCM is not available (yet?). Error is {error}.")
             }
-            Err(error) => return Err(text(error)),
+            Err(error) => return Err(error.into()),
         };
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
 use ozone_cli::{ReplicaReport, ReplicaSummary, TableSummary, format_table};
 use ozone_common::config::{Config, HostPort};
@@ -10,7 +11,7 @@ use ozone_scm::AdminClient;
 use serde_json::{Value, json};
 
 use super::target::{DEADLINE, Target, connect};
-use crate::daemon::{blocking, text};
+use crate::daemon::blocking;
 use crate::output;
 
 /// How long `checksum` waits. Every SCM scans its whole database.
@@ -56,7 +57,7 @@ enum Command {
     Checksum,
 }
 
-pub(super) async fn run(args: ScmAdminArgs, config: Config) -> Result<(), String> {
+pub(super) async fn run(args: ScmAdminArgs, config: Config) -> Result<()> {
     let config = args.target.select(config)?;
     let deadline = match args.command {
         Command::Checksum => CHECKSUM_DEADLINE,
@@ -65,14 +66,13 @@ pub(super) async fn run(args: ScmAdminArgs, config: Config) -> Result<(), String
     let client = connect(&config, args.target.scm.as_deref(), deadline).await?;
     match args.command {
         Command::Roles { table } => {
-            let members = client.roles().await.map_err(text)?;
+            let members = client.roles().await?;
             output::line(blocking(move || roles(&members, args.json, table)).await?)
         }
         Command::Transfer { new_leader_id, .. } => {
             client
                 .transfer(new_leader_id.as_deref().unwrap_or_default())
-                .await
-                .map_err(text)?;
+                .await?;
             let to = new_leader_id.as_deref().unwrap_or("random node");
             output::either(
                 args.json,
@@ -82,7 +82,7 @@ pub(super) async fn run(args: ScmAdminArgs, config: Config) -> Result<(), String
         }
         Command::Decommission { nodeid } => {
             let done = client.decommission(&nodeid).await;
-            done.map_err(|error| format!("Error decommissioning Scm {nodeid}, {error}"))?;
+            done.map_err(|error| anyhow!("Error decommissioning Scm {nodeid}, {error}"))?;
             output::either(
                 args.json,
                 json!({ "decommissioned": nodeid }),
@@ -142,8 +142,8 @@ fn roles(members: &[ScmMember], json: bool, table: bool) -> String {
     format!("{:#}", Value::Object(members.iter().map(entry).collect()))
 }
 
-async fn checksum(client: &AdminClient) -> Result<(), String> {
-    let reply = client.compare_replicas().await.map_err(text)?;
+async fn checksum(client: &AdminClient) -> Result<()> {
+    let reply = client.compare_replicas().await?;
     let table = |ScmTableChecksum { name, rows, crc32c }| TableSummary { name, rows, crc32c };
     let replica = |replica: ScmReplica| {
         let member = replica.member.unwrap_or_default();
@@ -162,5 +162,5 @@ async fn checksum(client: &AdminClient) -> Result<(), String> {
         replicas: reply.replicas.into_iter().map(replica).collect(),
     };
     output::line(format_args!("{:#}", report.to_json()))?;
-    report.check().map_err(text)
+    Ok(report.check()?)
 }

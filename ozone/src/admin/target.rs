@@ -3,13 +3,14 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use anyhow::{Context, Error, Result, anyhow};
 use clap::Args;
 use ozone_common::config::{Config, HostPort};
 use ozone_proto::scm::{StatusRequest, StatusResponse};
 use ozone_scm::{AdminClient, ScmOptions};
 use serde_json::{Value, json};
 
-use crate::daemon::{blocking, text};
+use crate::daemon::blocking;
 use crate::output;
 
 /// How long a command waits for a leader's reply.
@@ -30,16 +31,16 @@ pub(super) struct Target {
 
 impl Target {
     /// Returns `config` with the selected service.
-    pub(super) fn select(&self, config: Config) -> Result<Config, String> {
+    pub(super) fn select(&self, config: Config) -> Result<Config> {
         match &self.service_id {
             Some(id) => config
                 .with([("ozone.scm.default.service.id", id.as_str())])
-                .map_err(text),
+                .map_err(Error::from),
             None => Ok(config),
         }
     }
 
-    pub(super) async fn admin(&self, config: Config, json: bool) -> Result<Admin, String> {
+    pub(super) async fn admin(&self, config: Config, json: bool) -> Result<Admin> {
         let client = connect(&self.select(config)?, self.scm.as_deref(), DEADLINE).await?;
         Ok(Admin { client, json })
     }
@@ -50,16 +51,17 @@ pub(super) async fn connect(
     config: &Config,
     address: Option<&str>,
     deadline: Duration,
-) -> Result<AdminClient, String> {
+) -> Result<AdminClient> {
     let parse = |address| {
         HostPort::parse_with(address, CLIENT_PORT)
-            .map_err(|_| format!("--scm is {address:?}: expected host:port"))
+            .map_err(|_| anyhow!("--scm is {address:?}: expected host:port"))
     };
-    let address = address.map(parse).transpose()?.map(text);
+    let address = address
+        .map(parse)
+        .transpose()?
+        .map(|address| address.to_string());
     let options = ScmOptions::new(config.clone());
-    blocking(move || AdminClient::new(&options, address, deadline))
-        .await?
-        .map_err(text)
+    Ok(blocking(move || AdminClient::new(&options, address, deadline)).await??)
 }
 
 /// Calls a method of `ScmAdminService` at the leader: `call!(admin.method(request))`.
@@ -69,7 +71,7 @@ macro_rules! call {
         let sent = $admin
             .client
             .call(|mut scm| async move { scm.$method(Clone::clone(request)).await });
-        sent.await.map_err(crate::daemon::text)
+        sent.await.map_err(anyhow::Error::from)
     }};
 }
 pub(super) use call;
@@ -81,16 +83,12 @@ pub(super) struct Admin {
 }
 
 impl Admin {
-    pub(super) async fn status(&self) -> Result<StatusResponse, String> {
+    pub(super) async fn status(&self) -> Result<StatusResponse> {
         call!(self.status(StatusRequest { leader_only: true }))
     }
 
     /// Prints either `json` or the `lines`.
-    pub(super) fn print(
-        &self,
-        json: Value,
-        lines: impl IntoIterator<Item: Display>,
-    ) -> Result<(), String> {
+    pub(super) fn print(&self, json: Value, lines: impl IntoIterator<Item: Display>) -> Result<()> {
         match self.json {
             true => print_json(&json),
             false => lines.into_iter().try_for_each(output::line),
@@ -98,23 +96,21 @@ impl Admin {
     }
 
     /// Confirms a change.
-    pub(super) fn confirm(&self, message: &str) -> Result<(), String> {
+    pub(super) fn confirm(&self, message: &str) -> Result<()> {
         self.print(json!({ "message": message }), [message])
     }
 }
 
-pub(super) fn print_json(value: &Value) -> Result<(), String> {
-    output::line(String::from_utf8_lossy(
-        &ozone_cli::json::pretty(value).map_err(text)?,
-    ))
+pub(super) fn print_json(value: &Value) -> Result<()> {
+    output::line(String::from_utf8_lossy(&ozone_cli::json::pretty(value)?))
 }
 
 /// Returns the arguments, or the words of standard input if the only argument is `-`.
-pub(super) async fn or_stdin(words: Vec<String>) -> Result<Vec<String>, String> {
+pub(super) async fn or_stdin(words: Vec<String>) -> Result<Vec<String>> {
     if words != ["-"] {
         return Ok(words);
     }
     let input = blocking(|| std::io::read_to_string(std::io::stdin())).await?;
-    let input = input.map_err(|error| format!("standard input: {error}"))?;
+    let input = input.context("standard input")?;
     Ok(input.split_whitespace().map(str::to_owned).collect())
 }

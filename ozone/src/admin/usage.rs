@@ -1,5 +1,6 @@
 //! `ozone admin datanode usageinfo`.
 
+use anyhow::{Result, bail};
 use clap::Args;
 use ozone_proto::space::Space;
 use serde_json::{Value, json};
@@ -138,7 +139,7 @@ fn to_text(node: &Node) -> String {
         + &bytes_row("Reserved", reserved(space))
 }
 
-pub(super) async fn run(args: UsageArgs, admin: &Admin) -> Result<(), String> {
+pub(super) async fn run(args: UsageArgs, admin: &Admin) -> Result<()> {
     let all = Node::all(admin.status().await?);
     let mut nodes: Vec<_> = all
         .filter(|node| args.selection.matches(&node.details))
@@ -148,10 +149,7 @@ pub(super) async fn run(args: UsageArgs, admin: &Admin) -> Result<(), String> {
         nodes.retain(|node| node.usage.health != "DEAD");
         nodes.truncate(args.count as usize);
     } else if nodes.is_empty() {
-        return Err(
-            "No datanode matches: `ozone admin datanode list` shows their ids and addresses"
-                .to_owned(),
-        );
+        bail!("No datanode matches: `ozone admin datanode list` shows their ids and addresses");
     }
     let title = format!("Usage Information ({} Datanodes)\n", nodes.len());
     admin.print(

@@ -11,6 +11,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use anyhow::{Error, Result, anyhow, bail};
 use clap::{Args, ValueEnum};
 use ozone_client::Client;
 use ozone_common::config::Config;
@@ -23,6 +24,7 @@ use ozone_s3::S3Server;
 use self::plan::{Plan, plan, shared_config};
 use self::probe::Readiness;
 use crate::daemon::blocking;
+use crate::error::describe;
 use crate::{output, signals};
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -70,30 +72,31 @@ pub(crate) struct UpArgs {
 }
 
 /// Creates the cluster directory if it is missing.
-pub(crate) fn prepare_dir(dir: &Path) -> Result<(), String> {
+pub(crate) fn prepare_dir(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir)
-        .map_err(|e| format!("{}: {e}: --dir must be a writable directory", dir.display()))
+        .map_err(|e| anyhow!("{}: {e}: --dir must be a writable directory", dir.display()))
 }
 
 /// Formats a logging error, with a remedy if the log file cannot be opened.
-pub(crate) fn explain_log_error(error: &TelemetryError) -> String {
+pub(crate) fn explain_log_error(error: &TelemetryError) -> Error {
     match error {
         TelemetryError::LogFile { source, .. } if source.kind() != ErrorKind::StorageFull => {
-            format!("{error}: --dir must be a writable directory")
+            anyhow!("{error}: --dir must be a writable directory")
         }
-        other => other.to_string(),
+        other => anyhow!("{other}"),
     }
 }
 
 /// Appends a remedy if `error` reports a full disk.
-pub(crate) fn explain(dir: &Path, error: String) -> String {
-    match error.contains("No space left on device") {
-        true => format!(
-            "{error}: the disk of {} is full: free some space and start again",
-            dir.display()
-        ),
-        false => error,
+pub(crate) fn explain(dir: &Path, error: Error) -> Error {
+    let text = describe(&error);
+    if !text.contains("No space left on device") {
+        return error;
     }
+    anyhow!(
+        "{text}: the disk of {} is full: free some space and start again",
+        dir.display()
+    )
 }
 
 struct Cluster {
@@ -101,7 +104,7 @@ struct Cluster {
     client: Client,
     s3: S3Server,
     /// `None` with `--no-recon`. The cluster also runs if Recon has failed to start.
-    recon: Option<Result<ReconServer, String>>,
+    recon: Option<Result<ReconServer>>,
     om_address: String,
     /// Shared by the servers and the client.
     config: Config,
@@ -116,7 +119,7 @@ struct ReadyState {
 }
 
 /// Runs the cluster until a stop signal, an unmount or a fatal error.
-pub(crate) async fn run(args: UpArgs, config: Config) -> Result<(), String> {
+pub(crate) async fn run(args: UpArgs, config: Config) -> Result<()> {
     let started = Instant::now();
     let requested = args.clone();
     let plan = blocking(move || plan(&requested)).await??;
@@ -160,7 +163,7 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<(), String> {
 async fn until_stopped(
     mounted: Option<&MountedFs>,
     signals: &mut signals::StopSignals,
-) -> Result<(), String> {
+) -> Result<()> {
     let Some(mounted) = mounted else {
         signals.recv().await;
         return Ok(());
@@ -168,32 +171,32 @@ async fn until_stopped(
     tokio::select! {
         ended = mounted.wait() => {
             print_status("unmounted: stopping");
-            ended.map_err(|error| error.to_string())
+            ended.map_err(Error::from)
         }
         () = signals.recv() => signals::unmount(mounted, signals).await,
     }
 }
 
 /// Forces an unmount after a fatal error. Prints the reason first, because the shutdown may be slow.
-async fn unmount_after_failure(reason: &str, mounted: Option<&MountedFs>) -> String {
+async fn unmount_after_failure(reason: &str, mounted: Option<&MountedFs>) -> Error {
     eprintln!("ozone: {reason}");
     if let Some(mounted) = mounted
         && let Err(lost) = signals::force_unmount(mounted).await
     {
-        eprintln!("ozone: {lost}");
+        eprintln!("ozone: {}", describe(&lost));
     }
-    "the cluster stopped after a fatal error".to_owned()
+    anyhow!("the cluster stopped after a fatal error")
 }
 
 /// Prints a status line. A broken stdout must not stop the cluster.
 fn print_status(text: impl std::fmt::Display) {
     if let Err(error) = output::line(text) {
-        tracing::warn!(error);
+        tracing::warn!(error = describe(&error));
     }
 }
 
 /// Waits until the cluster is usable. A full disk is a warning for an existing cluster, and an error for a new one.
-async fn ready(cluster: &Cluster, plan: &Plan) -> Result<Option<String>, String> {
+async fn ready(cluster: &Cluster, plan: &Plan) -> Result<Option<String>> {
     let list_failures = || {
         let nodes = cluster.servers.datanodes.iter().zip(1..);
         let of_node = |(node, n): (&DatanodeServer, u32)| {
@@ -210,11 +213,11 @@ async fn ready(cluster: &Cluster, plan: &Plan) -> Result<Option<String>, String>
     let (dir, config) = (plan.dir.clone(), cluster.config.clone());
     let space_to_free = blocking(move || summary::space_to_free(&dir, &config)).await?;
     match plan.recorded.is_empty() {
-        true => Err(format!(
+        true => bail!(
             "no space left for a new cluster: {} is on a disk that is nearly full: free {space_to_free} and \
              start again ({refused})",
             plan.dir.display()
-        )),
+        ),
         false => Ok(Some(format!(
             "the disk of {} is nearly full: writes are refused until {space_to_free} are freed \
              (hdds.datanode.volume.min.free.space is reserved); reading and deleting work",
@@ -224,20 +227,20 @@ async fn ready(cluster: &Cluster, plan: &Plan) -> Result<Option<String>, String>
 }
 
 /// Validates the mount point and options, before any server starts.
-async fn check_mount(args: &UpArgs) -> Result<Option<(PathBuf, MountOptions)>, String> {
+async fn check_mount(args: &UpArgs) -> Result<Option<(PathBuf, MountOptions)>> {
     let mut options = MountOptions {
         source: "ozone".to_owned(),
         guard: std::env::current_exe().ok(),
         ..MountOptions::default()
     };
     for list in &args.options {
-        options.apply(list).map_err(|e| e.to_string())?;
+        options.apply(list)?;
     }
     let Some(path) = args.mount.clone() else {
         return Ok(None);
     };
     let checked = ozone_fs::check(&path, &options).await;
-    checked.map_err(|e| e.to_string())?;
+    checked?;
     Ok(Some((path, options)))
 }
 
@@ -246,7 +249,7 @@ async fn bring_up(
     cluster: &Cluster,
     plan: &Plan,
     mount_target: Option<(PathBuf, MountOptions)>,
-) -> Result<ReadyState, String> {
+) -> Result<ReadyState> {
     let warning = ready(cluster, plan).await?;
     if plan.ports != plan.recorded {
         let (dir, ports) = (plan.dir.clone(), plan.ports.clone());
@@ -257,7 +260,7 @@ async fn bring_up(
     let mounted = match mount_target {
         Some((path, options)) => {
             let mounted = ozone_fs::mount(cluster.client.clone(), &path, options).await;
-            Some(mounted.map_err(|e| e.to_string())?)
+            Some(mounted?)
         }
         None => None,
     };

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, Result, anyhow, bail};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use ozone_common::config::Config;
@@ -28,9 +29,9 @@ pub(super) struct Plan {
 }
 
 /// Locks and inspects the directory, and chooses the ports. Blocks.
-pub(super) fn plan(args: &UpArgs) -> Result<Plan, String> {
+pub(super) fn plan(args: &UpArgs) -> Result<Plan> {
     let lock = lock(&args.dir)?;
-    let dir = std::path::absolute(&args.dir).map_err(|e| format!("{}: {e}", args.dir.display()))?;
+    let dir = std::path::absolute(&args.dir).with_context(|| args.dir.display().to_string())?;
     let recorded = ports::recorded(&dir)?;
     let mut existing = ports::counts(&recorded);
     // A start that failed has recorded no ports, but its new members may have joined.
@@ -62,26 +63,21 @@ pub(super) fn plan(args: &UpArgs) -> Result<Plan, String> {
 
 /// Returns the number of servers of one kind to run, or `None` for the default. Rejects fewer than exist, because data
 /// would become unreachable.
-fn count(
-    dir: &Path,
-    option: &str,
-    requested: Option<u16>,
-    existing: u16,
-) -> Result<Option<u16>, String> {
+fn count(dir: &Path, option: &str, requested: Option<u16>, existing: u16) -> Result<Option<u16>> {
     match requested {
         None => Ok((existing > 0).then_some(existing)),
-        Some(requested) if requested < existing => Err(format!(
+        Some(requested) if requested < existing => bail!(
             "{} has {existing} {option}, so --{option} {requested} could make data \
              unreachable: use --{option} {existing} or omit the option",
             dir.display()
-        )),
+        ),
         Some(_) => Ok(requested),
     }
 }
 
 /// Fails if a server directory of an existing cluster is missing or empty. Its disk may just be unmounted, so it must
 /// not be formatted again. Blocks.
-fn check_server_dirs(dir: &Path, datanodes: u16) -> Result<(), String> {
+fn check_server_dirs(dir: &Path, datanodes: u16) -> Result<()> {
     let is_missing = |name: &String| match std::fs::read_dir(dir.join(name)) {
         // A fresh filesystem that has only `lost+found` counts as empty.
         Ok(entries) => {
@@ -94,38 +90,38 @@ fn check_server_dirs(dir: &Path, datanodes: u16) -> Result<(), String> {
     let servers = ["scm", "om"].map(str::to_owned).into_iter();
     let missing = servers.filter(|_| datanodes > 0).find(is_missing);
     if let Some(name) = missing {
-        return Err(format!(
+        bail!(
             "{} is missing or empty, but should hold the cluster's metadata: mount its disk or restore a backup",
             dir.join(name).display()
-        ));
+        );
     }
     let Some(name) = (0..datanodes).map(start::datanode_dir).find(is_missing) else {
         return Ok(());
     };
     let path = dir.join(name);
     let path = path.display();
-    Err(format!(
+    bail!(
         "{path} is missing or empty, but should hold a datanode's blocks: mount its disk or restore it; if it \
          is permanently lost, run `mkdir -p {path}/data` to start an empty datanode"
-    ))
+    )
 }
 
 /// Locks the directory against other `ozone up` processes. Blocks.
-fn lock(dir: &Path) -> Result<Flock<File>, String> {
+fn lock(dir: &Path) -> Result<Flock<File>> {
     let path = dir.join("up.lock");
     let file = File::options()
         .create(true)
         .truncate(false)
         .write(true)
         .open(&path)
-        .map_err(|e| format!("{}: {e}", path.display()))?;
+        .with_context(|| path.display().to_string())?;
     let mut lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| {
         if errno != Errno::EWOULDBLOCK {
-            return format!("{}: cannot be locked: {}", path.display(), errno.desc());
+            return anyhow!("{}: cannot be locked: {}", path.display(), errno.desc());
         }
         let holder = std::fs::read_to_string(&path).unwrap_or_default();
         let dir = dir.display();
-        format!(
+        anyhow!(
             "{dir} is in use by another `ozone up` (process {}): stop it or use another --dir",
             holder.trim()
         )
@@ -136,14 +132,14 @@ fn lock(dir: &Path) -> Result<Flock<File>, String> {
     match written {
         // The pid is only informational.
         Err(full) if full.kind() == ErrorKind::StorageFull => Ok(lock),
-        Err(e) => Err(format!("{}: {e}", path.display())),
+        Err(e) => bail!("{}: {e}", path.display()),
         Ok(()) => Ok(lock),
     }
 }
 
-pub(super) fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Result<Config, String> {
+pub(super) fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Result<Config> {
     if args.replication == Some(ReplicationFactor::Three) && plan.counts.datanodes < 3 {
-        return Err("--replication THREE needs --datanodes 3 or more".to_owned());
+        bail!("--replication THREE needs --datanodes 3 or more");
     }
     let replication = args.replication.unwrap_or(match plan.counts.datanodes {
         ..3 => ReplicationFactor::One,
@@ -181,7 +177,7 @@ pub(super) fn shared_config(args: &UpArgs, config: &Config, plan: &Plan) -> Resu
     }
     // The user's settings take precedence.
     pairs.retain(|(key, _)| !config.is_set(key));
-    config.with(pairs).map_err(|e| e.to_string())
+    Ok(config.with(pairs)?)
 }
 
 #[cfg(test)]
@@ -192,26 +188,26 @@ mod tests {
     fn missing_server_directories_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let check = |datanodes| check_server_dirs(dir.path(), datanodes);
-        assert_eq!(check(0), Ok(()));
+        check(0).unwrap();
         for name in ["scm", "om", "datanode-1", "datanode-2"] {
             let path = dir.path().join(name);
-            let refused = check(2).unwrap_err();
+            let refused = check(2).unwrap_err().to_string();
             assert!(refused.contains(&path.display().to_string()), "{refused}");
             // Like the mount point of an unmounted disk.
             std::fs::create_dir(&path).unwrap();
-            assert_eq!(check(2).unwrap_err(), refused);
+            assert_eq!(check(2).unwrap_err().to_string(), refused);
             std::fs::create_dir(path.join("data")).unwrap();
         }
-        assert_eq!(check(2), Ok(()));
+        check(2).unwrap();
     }
 
     #[test]
     fn reducing_the_datanode_count_is_rejected() {
         let count = |requested, existing| count(Path::new("/c"), "datanodes", requested, existing);
-        assert_eq!(count(None, 0), Ok(None));
-        assert_eq!(count(None, 1), Ok(Some(1)));
-        assert_eq!(count(Some(4), 3), Ok(Some(4)));
-        let refused = count(Some(1), 3).unwrap_err();
+        assert_eq!(count(None, 0).unwrap(), None);
+        assert_eq!(count(None, 1).unwrap(), Some(1));
+        assert_eq!(count(Some(4), 3).unwrap(), Some(4));
+        let refused = count(Some(1), 3).unwrap_err().to_string();
         for words in ["/c", "3 datanodes", "--datanodes 1", "--datanodes 3"] {
             assert!(refused.contains(words), "{refused}");
         }

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::Path;
 
+use anyhow::{Context, Result, anyhow, bail};
 use ozone_common::config::{Config, listener_hint};
 use ozone_common::disk::{RealDisk, replace_file};
 use ozone_common::rng::{OsRng, Rng};
@@ -49,17 +50,17 @@ const RANGE_SIZE: u16 = 64;
 const MAX_ATTEMPTS: usize = 10_000;
 
 /// Reads the ports of the last successful start. Empty for a new cluster. Blocks.
-pub(super) fn recorded(dir: &Path) -> Result<Ports, String> {
+pub(super) fn recorded(dir: &Path) -> Result<Ports> {
     let file = dir.join(FILE);
     let text = match std::fs::read_to_string(&file) {
         Ok(text) => text,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Ports::new()),
-        Err(e) => return Err(format!("{}: {e}", file.display())),
+        Err(e) => bail!("{}: {e}", file.display()),
     };
     text.lines()
         .filter(|line| !line.trim().is_empty())
         .map(|line| {
-            let bad = || format!("{}: {line:?} should be key=port", file.display());
+            let bad = || anyhow!("{}: {line:?} should be key=port", file.display());
             let (key, port) = line.split_once('=').ok_or_else(bad)?;
             Ok((key.to_owned(), port.trim().parse().map_err(|_| bad())?))
         })
@@ -67,13 +68,13 @@ pub(super) fn recorded(dir: &Path) -> Result<Ports, String> {
 }
 
 /// Records the ports of a cluster that is up. Blocks.
-pub(super) fn record(dir: &Path, ports: &Ports) -> Result<(), String> {
+pub(super) fn record(dir: &Path, ports: &Ports) -> Result<()> {
     let text: String = ports
         .iter()
         .map(|(key, port)| format!("{key}={port}\n"))
         .collect();
     let file = dir.join(FILE);
-    replace_file(&RealDisk, &file, text.as_bytes()).map_err(|e| format!("{}: {e}", file.display()))
+    replace_file(&RealDisk, &file, text.as_bytes()).with_context(|| file.display().to_string())
 }
 
 /// The numbers of servers in a cluster.
@@ -145,7 +146,7 @@ fn defaults(counts: Counts) -> impl Iterator<Item = (String, u16)> {
 }
 
 /// Picks free ports, preferring the recorded ones. They stay reserved until the returned range is dropped. Blocks.
-pub(super) fn free(recorded: &Ports, counts: Counts) -> Result<(Ports, PortRange), String> {
+pub(super) fn free(recorded: &Ports, counts: Counts) -> Result<(Ports, PortRange)> {
     let range = PortRange::reserve(recorded)?;
     // Held until all are chosen, so that none is picked twice.
     let mut held = Vec::new();
@@ -165,7 +166,7 @@ pub(super) fn free(recorded: &Ports, counts: Counts) -> Result<(Ports, PortRange
 }
 
 /// Fails if a port is in use. Skips the shared listeners that `config` overrides, and Recon's, which is optional.
-pub(super) fn check_free(ports: &Ports, config: &Config) -> Result<(), String> {
+pub(super) fn check_free(ports: &Ports, config: &Config) -> Result<()> {
     for (key, port) in ports {
         let name = key.split_once('/').map_or(key.as_str(), |(_, name)| name);
         let ours = key.contains('/') || !(config.is_set(name) || name == RECON);
@@ -174,9 +175,7 @@ pub(super) fn check_free(ports: &Ports, config: &Config) -> Result<(), String> {
         };
         if ours && error.kind() == ErrorKind::AddrInUse {
             let hint = listener_hint(name, &error);
-            return Err(format!(
-                "cannot listen on 127.0.0.1:{port}: {error}: {hint}"
-            ));
+            bail!("cannot listen on 127.0.0.1:{port}: {error}: {hint}");
         }
     }
     Ok(())
@@ -196,7 +195,7 @@ pub(super) struct PortRange {
 
 impl PortRange {
     /// Reserves the range of the recorded ports if it is free, or else another one.
-    fn reserve(recorded: &Ports) -> Result<Self, String> {
+    fn reserve(recorded: &Ports) -> Result<Self> {
         let ranges = (AUTO_PORTS.end - AUTO_PORTS.start) / RANGE_SIZE;
         let previous = recorded.values().find(|port| AUTO_PORTS.contains(port));
         let own = match previous {
@@ -212,7 +211,7 @@ impl PortRange {
                     _guard: guard,
                 })
             })
-            .ok_or_else(|| {
+            .with_context(|| {
                 format!("cannot reserve {RANGE_SIZE} consecutive ports in {AUTO_PORTS:?}")
             })
     }
@@ -223,7 +222,7 @@ impl PortRange {
         own.contains(&port) || !AUTO_PORTS.contains(&port)
     }
 
-    fn pick(&self, held: &mut Vec<TcpListener>) -> Result<u16, String> {
+    fn pick(&self, held: &mut Vec<TcpListener>) -> Result<u16> {
         let random_port = || {
             AUTO_PORTS.start + (OsRng.u64() % u64::from(AUTO_PORTS.end - AUTO_PORTS.start)) as u16
         };
@@ -235,7 +234,7 @@ impl PortRange {
                 return Ok(port);
             }
         }
-        Err(format!("no free port in {AUTO_PORTS:?}"))
+        bail!("no free port in {AUTO_PORTS:?}")
     }
 }
 
@@ -318,7 +317,9 @@ mod tests {
         let port = taken.local_addr().unwrap().port();
         let key = "ozone.om.address";
         let ports = Ports::from([(key.to_owned(), port)]);
-        let refused = check_free(&ports, &Config::default()).unwrap_err();
+        let refused = check_free(&ports, &Config::default())
+            .unwrap_err()
+            .to_string();
         for words in [key, &port.to_string(), "--auto-ports"] {
             assert!(refused.contains(words), "{refused}");
         }

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::{Result, bail};
 use nix::libc;
 use ozone_client::objects::{KeyName, NewBucket, NewKey, Objects, Page};
 use ozone_client::{Client, ClientError};
@@ -50,14 +51,14 @@ impl ProbeError {
 pub(super) async fn wait_ready(
     client: &Client,
     failures: impl Fn() -> Vec<String>,
-) -> Result<Readiness, String> {
+) -> Result<Readiness> {
     let probe = Probe {
         objects: client.objects(),
         volume: format!("{PREFIX}{:016x}", OsRng.u64()),
     };
     let ready = tokio::select! {
         ready = probe.wait() => ready?,
-        reason = watch_failures(failures) => return Err(reason),
+        reason = watch_failures(failures) => bail!(reason),
     };
     probe.clean_up().await;
     Ok(ready)
@@ -89,15 +90,15 @@ struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    async fn wait(&self) -> Result<Readiness, String> {
+    async fn wait(&self) -> Result<Readiness> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
             match self.write().await {
                 Ok(()) => return Ok(Readiness::Writable),
                 Err(error) if error.is_full() => return Ok(Readiness::Full(error.to_string())),
-                Err(error @ ProbeError::ContentMismatch) => return Err(error.to_string()),
+                Err(error @ ProbeError::ContentMismatch) => return Err(error.into()),
                 Err(error) if Instant::now() > deadline => {
-                    return Err(format!("the cluster does not accept writes: {error}"));
+                    bail!("the cluster does not accept writes: {error}");
                 }
                 Err(error) => tracing::debug!(%error, "not writable yet"),
             }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::{Error, Result};
 use futures::future::{join_all, select_all, try_join_all};
 use ozone_client::{Client, ClientConfig, LocalOm};
 use ozone_common::caller::Caller;
@@ -48,9 +49,9 @@ impl Servers {
         join_all(self.scms.into_iter().map(ScmServer::shutdown)).await;
     }
 
-    async fn wait_for_scms(&self) -> Result<(), String> {
+    async fn wait_for_scms(&self) -> Result<()> {
         let ready = try_join_all(self.scms.iter().map(ScmServer::wait_ready));
-        ready.await.map(drop).map_err(|e| e.to_string())
+        ready.await.map(drop).map_err(Error::from)
     }
 
     /// Starts all servers, and returns their shared configuration.
@@ -60,7 +61,7 @@ impl Servers {
         config: &Config,
         ports: &Ports,
         counts: Counts,
-    ) -> Result<Config, String> {
+    ) -> Result<Config> {
         // New SCMs need a certificate to join, and issuing it needs a quorum of the existing ones.
         let mut new = Vec::new();
         for node in 0..counts.scms {
@@ -96,7 +97,7 @@ pub(super) async fn start(
     ports: &Ports,
     counts: Counts,
     local_calls: bool,
-) -> Result<Cluster, String> {
+) -> Result<Cluster> {
     check_om_layout(dir, config).await?;
     let mut servers = Servers::default();
     let started = async {
@@ -125,7 +126,7 @@ pub(super) async fn start(
 
 /// Writes the configuration with which commands reach this cluster. It names the first SCM's directories, which `ozone
 /// admin cert` needs.
-async fn write_site_file(dir: &Path, config: &Config) -> Result<(), String> {
+async fn write_site_file(dir: &Path, config: &Config) -> Result<()> {
     let (file, text) = (
         dir.join("conf/ozone-site.xml"),
         scm_config(dir, config, 0)?.to_site_file(),
@@ -146,8 +147,8 @@ async fn start_gateway(
     config: &Config,
     oms: &[OmServer],
     local_calls: bool,
-) -> Result<(Client, S3Server), String> {
-    let mut client = ClientConfig::from_config(config).map_err(|e| e.to_string())?;
+) -> Result<(Client, S3Server)> {
+    let mut client = ClientConfig::from_config(config)?;
     client.om = oms
         .iter()
         .map(|om| om.addresses().client.to_string())
@@ -155,23 +156,23 @@ async fn start_gateway(
     // With TLS, the client's rights follow from the certificate of its connection.
     if let [only] = oms
         && local_calls
-        && !tls_enabled(config).map_err(|e| e.to_string())?
+        && !tls_enabled(config)?
     {
         client.local_om = Some(LocalOm(only.service()));
     }
-    let client = Client::connect(client).await.map_err(|e| e.to_string())?;
+    let client = Client::connect(client).await?;
     let s3 = S3Server::start(config, &*TcpNet::shared(), client.clone()).await;
-    Ok((client, s3.map_err(|e| e.to_string())?))
+    Ok((client, s3?))
 }
 
 /// Starts Recon, with a client of its own.
-pub(super) async fn start_recon(dir: &Path, config: &Config) -> Result<ReconServer, String> {
+pub(super) async fn start_recon(dir: &Path, config: &Config) -> Result<ReconServer> {
     let keys = [
         ("ozone.recon.db.dir", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
     ];
     let config = with_dirs(config, &dir.join("recon"), &keys)?;
-    ReconServer::start(config).await.map_err(|e| e.to_string())
+    Ok(ReconServer::start(config).await?)
 }
 
 /// Returns the configuration of the OM or SCM with this zero-based index: its node id and its directories.
@@ -181,7 +182,7 @@ fn member_config(
     kind: &str,
     node: u16,
     keys: &[(&str, &str)],
-) -> Result<Config, String> {
+) -> Result<Config> {
     let name = member_dir(kind, node);
     let id = (
         format!("ozone.{kind}.node.id"),
@@ -190,19 +191,17 @@ fn member_config(
     let id = config
         .is_set(&format!("ozone.{kind}.service.ids"))
         .then_some(id);
-    with_dirs(config, &dir.join(name), keys)?
-        .with(id)
-        .map_err(|e| e.to_string())
+    Ok(with_dirs(config, &dir.join(name), keys)?.with(id)?)
 }
 
-fn with_dirs(config: &Config, base: &Path, keys: &[(&str, &str)]) -> Result<Config, String> {
+fn with_dirs(config: &Config, base: &Path, keys: &[(&str, &str)]) -> Result<Config> {
     let pairs = keys
         .iter()
         .map(|(key, name)| ((*key).to_owned(), base.join(name).display().to_string()));
-    config.with(pairs).map_err(|e| e.to_string())
+    Ok(config.with(pairs)?)
 }
 
-fn scm_config(dir: &Path, config: &Config, node: u16) -> Result<Config, String> {
+fn scm_config(dir: &Path, config: &Config, node: u16) -> Result<Config> {
     let keys = [
         ("ozone.scm.db.dirs", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
@@ -212,8 +211,8 @@ fn scm_config(dir: &Path, config: &Config, node: u16) -> Result<Config, String> 
 }
 
 /// With security enabled, issues a join certificate and a client certificate for the current user, at every start.
-async fn with_certificates(dir: &Path, config: &Config, scms_join: bool) -> Result<Config, String> {
-    if !tls_enabled(config).map_err(|e| e.to_string())? {
+async fn with_certificates(dir: &Path, config: &Config, scms_join: bool) -> Result<Config> {
+    if !tls_enabled(config)? {
         return Ok(config.clone());
     }
     let options = ScmOptions::new(scm_config(dir, config, 0)?);
@@ -234,24 +233,24 @@ async fn with_certificates(dir: &Path, config: &Config, scms_join: bool) -> Resu
     ] {
         let file = dir.join(name);
         let issued = ozone_scm::issue(&options, subject, valid, &file).await;
-        issued.map_err(|e| e.to_string())?;
+        issued?;
         if !config.is_set(key) {
             pairs.push((key, file.display().to_string()));
         }
     }
-    config.with(pairs).map_err(|e| e.to_string())
+    Ok(config.with(pairs)?)
 }
 
 /// Formats an SCM if necessary, and starts it. The first one is the primary, and must be running for the others.
-async fn start_scm(dir: &Path, config: &Config, node: u16) -> Result<ScmServer, String> {
+async fn start_scm(dir: &Path, config: &Config, node: u16) -> Result<ScmServer> {
     let options = ScmOptions::new(scm_config(dir, config, node)?);
     let config = options.config.clone();
     let formatted = match node {
         0 => blocking(move || ozone_scm::init(&config, None)).await?,
         _ => ozone_scm::bootstrap(&options).await,
     };
-    formatted.map_err(|e| e.to_string())?;
-    ScmServer::start(options).await.map_err(|e| e.to_string())
+    formatted?;
+    Ok(ScmServer::start(options).await?)
 }
 
 /// Returns the directory name of the OM or SCM with this zero-based index.
@@ -272,24 +271,20 @@ async fn start_datanode(
     config: &Config,
     ports: &Ports,
     node: u16,
-) -> Result<DatanodeServer, String> {
+) -> Result<DatanodeServer> {
     let keys = [
         ("hdds.datanode.dir", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
         ("hdds.container.ratis.datanode.storage.dir", "ratis"),
     ];
     let config = with_dirs(config, &dir.join(datanode_dir(node)), &keys)?;
-    let config = config
-        .with(ports::of_datanode(ports, node))
-        .map_err(|e| e.to_string())?;
-    let server = DatanodeServer::start(datanode_options(config))
-        .await
-        .map_err(|e| e.to_string())?;
-    server.wait_registered().await.map_err(|e| e.to_string())?;
+    let config = config.with(ports::of_datanode(ports, node))?;
+    let server = DatanodeServer::start(datanode_options(config)).await?;
+    server.wait_registered().await?;
     Ok(server)
 }
 
-fn om_config(dir: &Path, config: &Config, node: u16) -> Result<Config, String> {
+fn om_config(dir: &Path, config: &Config, node: u16) -> Result<Config> {
     let keys = [
         ("ozone.om.db.dirs", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
@@ -299,17 +294,16 @@ fn om_config(dir: &Path, config: &Config, node: u16) -> Result<Config, String> {
 }
 
 /// The OM starts last, but an older layout must be refused before SCM and the datanodes modify their data.
-async fn check_om_layout(dir: &Path, config: &Config) -> Result<(), String> {
+async fn check_om_layout(dir: &Path, config: &Config) -> Result<()> {
     let options = om_options(om_config(dir, config, 0)?);
-    blocking(move || Layout::from_config(&options.config)?.check_not_older(&*options.disk))
-        .await?
-        .map_err(|e| e.to_string())
+    Ok(
+        blocking(move || Layout::from_config(&options.config)?.check_not_older(&*options.disk))
+            .await??,
+    )
 }
 
-async fn start_om(dir: &Path, config: &Config, node: u16) -> Result<OmServer, String> {
+async fn start_om(dir: &Path, config: &Config, node: u16) -> Result<OmServer> {
     let options = om_options(om_config(dir, config, node)?);
-    ozone_om::server::init(&options)
-        .await
-        .map_err(|e| e.to_string())?;
-    OmServer::start(options).await.map_err(|e| e.to_string())
+    ozone_om::server::init(&options).await?;
+    Ok(OmServer::start(options).await?)
 }

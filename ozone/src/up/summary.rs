@@ -9,6 +9,7 @@ use ozone_om::request::disk_space::RESERVE;
 use ozone_security::settings::CLIENT_FILE;
 
 use super::{Cluster, UpArgs};
+use crate::error::describe;
 
 const MIB: u64 = 1 << 20;
 
@@ -68,7 +69,7 @@ fn servers(cluster: &Cluster) -> Vec<String> {
     lines.push(format!("  {:<11} http://{}", "S3", cluster.s3.address()));
     lines.extend(cluster.recon.as_ref().map(|recon| match recon {
         Ok(recon) => format!("  {:<11} http://{}", "console", recon.address()),
-        Err(error) => format!("  {:<11} not running: {error}", "console"),
+        Err(error) => format!("  {:<11} not running: {}", "console", describe(error)),
     }));
     lines.push(format!("  replication {}", replication.unwrap_or_default()));
     lines

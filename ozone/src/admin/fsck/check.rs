@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Result;
 use futures::future::try_join_all;
 use ozone_proto::fsck::fsck_request::Query;
 use ozone_proto::fsck::{Block, BlockUse, ListExtents, ListReferenced, MAX_ITEMS};
@@ -59,7 +60,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    pub(super) async fn run(mut self) -> Result<(), String> {
+    pub(super) async fn run(mut self) -> Result<()> {
         if self.args.path.trim_matches('/').is_empty() {
             self.check_containers().await?;
             // All damage must be known before the files are listed.
@@ -88,7 +89,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks each referenced block once, and finds the other blocks.
-    async fn check_containers(&mut self) -> Result<(), String> {
+    async fn check_containers(&mut self) -> Result<()> {
         let (mut start, mut candidates) = (0, Candidates::new(self.cluster, self.args));
         loop {
             let ids = self.cluster.container_ids(start, CONTAINERS).await?;
@@ -102,7 +103,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    async fn check_referenced(&mut self, ids: &BTreeSet<u64>) -> Result<HashSet<Block>, String> {
+    async fn check_referenced(&mut self, ids: &BTreeSet<u64>) -> Result<HashSet<Block>> {
         let first = |&container| ListReferenced {
             container,
             limit: self.page_size(),
@@ -126,7 +127,7 @@ impl<'a> Check<'a> {
         Ok(referenced)
     }
 
-    async fn check_files(&mut self, deep: bool) -> Result<(), String> {
+    async fn check_files(&mut self, deep: bool) -> Result<()> {
         let (limit, mut cursor) = (self.page_size(), None);
         loop {
             let list = ListExtents {
@@ -163,7 +164,7 @@ impl<'a> Check<'a> {
     }
 
     /// A suspected block without an extent belongs to a deleted file, or to one that renames have hidden from both sweeps.
-    async fn name_skipped_files(&mut self) -> Result<(), String> {
+    async fn name_skipped_files(&mut self) -> Result<()> {
         for block in std::mem::take(&mut self.unnamed) {
             self.rate.acquire(1).await;
             if let Some(path) = self.cluster.ask_om(Query::File(block)).await?.file {
@@ -174,7 +175,7 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    async fn check(&mut self, items: Vec<Item>) -> Result<(), String> {
+    async fn check(&mut self, items: Vec<Item>) -> Result<()> {
         for (item, _) in self.find_short(items).await? {
             if item.path.is_none() {
                 if self.unnamed.len() < MAX_REMEMBERED {
@@ -194,7 +195,7 @@ impl<'a> Check<'a> {
     }
 
     /// Returns the items that lack replicas now. Reports those that have been repaired.
-    async fn find_short(&mut self, items: Vec<Item>) -> Result<Vec<(Item, Verdict)>, String> {
+    async fn find_short(&mut self, items: Vec<Item>) -> Result<Vec<(Item, Verdict)>> {
         let needs: Vec<_> = items.iter().map(|item| item.need).collect();
         let verdicts = self
             .report
@@ -225,7 +226,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks the suspects until they are whole or unreferenced, and reports those that remain after `--settle`.
-    async fn settle(&mut self) -> Result<(), String> {
+    async fn settle(&mut self) -> Result<()> {
         let (started, mut pause) = (Instant::now(), FIRST_RECHECK);
         while !self.suspects.is_empty() {
             sleep(pause).await;

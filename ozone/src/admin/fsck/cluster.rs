@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use anyhow::{Error, Result, bail};
 use ozone_client::data::ContainerReplica;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
@@ -16,7 +17,7 @@ use ozone_proto::om::{Status, om_request, om_response};
 use ozone_proto::scm::{GetContainerResponse, ListContainersRequest, ReplicaState};
 
 use crate::admin::target::{self, Admin, DEADLINE, call};
-use crate::daemon::{blocking, text};
+use crate::daemon::blocking;
 
 /// An OM cannot open the checkpoint of a snapshot that is just being created or removed.
 const OM_RETRIES: u32 = 3;
@@ -41,15 +42,15 @@ pub(super) struct Container {
 
 impl Cluster {
     /// Fails unless the caller is an administrator, and both services belong to one cluster.
-    pub(super) async fn connect(config: Config) -> Result<Self, String> {
+    pub(super) async fn connect(config: Config) -> Result<Self> {
         let scm = Admin {
             client: target::connect(&config, None, DEADLINE).await?,
             json: false,
         };
         let config = blocking(move || ClientConfig::from_config(&config)).await?;
-        let mut config = config.map_err(text)?;
+        let mut config = config?;
         config.first_deadline = DEADLINE;
-        let client = Client::connect(config).await.map_err(text)?;
+        let client = Client::connect(config).await?;
         let cluster = Self { client, scm };
         let of_om = cluster
             .ask_om(Query::Uses(BlockList::default()))
@@ -57,15 +58,15 @@ impl Cluster {
             .cluster_id;
         let of_scm = cluster.scm.status().await?.cluster_id;
         if of_om != of_scm {
-            return Err(format!(
+            bail!(
                 "the OM belongs to cluster {of_om}, and SCM to {of_scm}: check ozone.om.address and ozone.scm.client.address"
-            ));
+            );
         }
         Ok(cluster)
     }
 
-    pub(super) async fn ask_om(&self, query: Query) -> Result<FsckResponse, String> {
-        self.call_om(query).await.map_err(text)
+    pub(super) async fn ask_om(&self, query: Query) -> Result<FsckResponse> {
+        self.call_om(query).await.map_err(Error::from)
     }
 
     async fn call_om(&self, query: Query) -> ozone_client::Result<FsckResponse> {
@@ -78,7 +79,7 @@ impl Cluster {
     }
 
     /// Returns a page of extents. Rows that stay unreadable become a fault in it.
-    pub(super) async fn extents(&self, mut list: ListExtents) -> Result<ExtentPage, String> {
+    pub(super) async fn extents(&self, mut list: ListExtents) -> Result<ExtentPage> {
         let mut retries = 0..OM_RETRIES;
         loop {
             list.skip_faults = retries.next().is_none();
@@ -88,24 +89,24 @@ impl Cluster {
                 {
                     tokio::time::sleep(OM_RETRY_DELAY).await;
                 }
-                reply => return Ok(reply.map_err(text)?.extents.unwrap_or_default()),
+                reply => return Ok(reply?.extents.unwrap_or_default()),
             }
         }
     }
 
     /// Queues blocks for deletion on all replicas.
-    pub(super) async fn delete(&self, blocks: &[Block]) -> Result<(), String> {
+    pub(super) async fn delete(&self, blocks: &[Block]) -> Result<()> {
         for some in blocks.chunks(MAX_ITEMS) {
             let blocks = some.to_vec();
             let request =
                 om_request::Body::DeleteLeakedBlocks(DeleteLeakedBlocksRequest { blocks });
-            self.client.call_om(request, Some).await.map_err(text)?;
+            self.client.call_om(request, Some).await?;
         }
         Ok(())
     }
 
     /// Returns the current use of each block, in order.
-    pub(super) async fn uses(&self, blocks: &[Block]) -> Result<Vec<BlockUse>, String> {
+    pub(super) async fn uses(&self, blocks: &[Block]) -> Result<Vec<BlockUse>> {
         let mut uses = Vec::with_capacity(blocks.len());
         for some in blocks.chunks(MAX_ITEMS) {
             let blocks = some.to_vec();
@@ -115,7 +116,7 @@ impl Cluster {
     }
 
     /// Returns a page of the blocks in their grace period.
-    pub(super) async fn freed_blocks(&self, list: ListQueued) -> Result<BlockPage, String> {
+    pub(super) async fn freed_blocks(&self, list: ListQueued) -> Result<BlockPage> {
         Ok(self
             .ask_om(Query::Freed(list))
             .await?
@@ -124,13 +125,13 @@ impl Cluster {
     }
 
     /// Returns a page of the blocks that SCM has yet to delete from some replica.
-    pub(super) async fn deleted_blocks(&self, list: ListQueued) -> Result<BlockPage, String> {
+    pub(super) async fn deleted_blocks(&self, list: ListQueued) -> Result<BlockPage> {
         let scm = &self.scm;
         call!(scm.list_deleted_blocks(list))
     }
 
     /// Whether SCM may not know all replicas yet.
-    pub(super) async fn awaits_reports(&self) -> Result<bool, String> {
+    pub(super) async fn awaits_reports(&self) -> Result<bool> {
         let datanodes = self.scm.status().await?.datanodes;
         Ok(datanodes
             .iter()
@@ -138,11 +139,7 @@ impl Cluster {
     }
 
     /// Returns the first `count` container ids from `start` on.
-    pub(super) async fn container_ids(
-        &self,
-        start: u64,
-        count: u32,
-    ) -> Result<BTreeSet<u64>, String> {
+    pub(super) async fn container_ids(&self, start: u64, count: u32) -> Result<BTreeSet<u64>> {
         let (scm, start) = (&self.scm, start.cast_signed());
         let page = call!(scm.list_containers(ListContainersRequest { start, count }))?.containers;
         Ok(page
@@ -152,10 +149,7 @@ impl Cluster {
     }
 
     /// Returns the current replicas of the containers. Leaves out those that SCM does not know.
-    pub(super) async fn locate(
-        &self,
-        ids: &BTreeSet<u64>,
-    ) -> Result<HashMap<u64, Container>, String> {
+    pub(super) async fn locate(&self, ids: &BTreeSet<u64>) -> Result<HashMap<u64, Container>> {
         let (scm, mut located) = (&self.scm, HashMap::new());
         for ids in Vec::from_iter(ids.iter().copied()).chunks(MAX_ITEMS) {
             let list = ContainerList {

@@ -10,6 +10,7 @@ mod verifier;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::{Error, Result, bail};
 use clap::Args;
 use ozone_common::config::Config;
 use ozone_common::units::{parse_duration, parse_size};
@@ -17,6 +18,7 @@ use ozone_common::units::{parse_duration, parse_size};
 use self::check::Check;
 use self::cluster::Cluster;
 use self::report::Report;
+use crate::error::describe;
 use crate::{doctor, output};
 
 /// Arguments of `ozone admin fsck`.
@@ -51,10 +53,10 @@ pub(super) struct FsckArgs {
     max_listed: usize,
 }
 
-fn parse_bandwidth(text: &str) -> Result<u64, String> {
+fn parse_bandwidth(text: &str) -> Result<u64> {
     match parse_size(text) {
-        Ok(0) => Err("expected at least one byte".to_owned()),
-        size => size.map_err(|error| error.to_string()),
+        Ok(0) => bail!("expected at least one byte"),
+        size => size.map_err(Error::from),
     }
 }
 
@@ -65,6 +67,7 @@ pub(super) async fn run(args: FsckArgs, config: Config) -> ExitCode {
         Check::new(&args, &cluster, &mut report).run().await
     };
     if let Err(error) = checked.await {
+        let error = describe(&error);
         eprintln!("ozone: {error}");
         report.set_incomplete(error);
     }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use anyhow::Result;
 use futures::{StreamExt, stream};
 use ozone_client::ClientError;
 use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListQueued};
@@ -53,7 +54,7 @@ impl<'a> Candidates<'a> {
         containers: &BTreeSet<u64>,
         referenced: &HashSet<Block>,
         report: &mut Report,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         let stored = self
             .stored(containers, |block| !referenced.contains(block), report)
             .await?;
@@ -65,7 +66,7 @@ impl<'a> Candidates<'a> {
     }
 
     /// Reports and forgets all candidates.
-    pub(super) async fn classify(&mut self, report: &mut Report) -> Result<(), String> {
+    pub(super) async fn classify(&mut self, report: &mut Report) -> Result<()> {
         let (cluster, blocks) = (self.cluster, Vec::from_iter(self.blocks.drain()));
         let uses = cluster.uses(&blocks).await?;
         let open = uses.iter().filter(|it| **it == BlockUse::Open).count();
@@ -101,7 +102,7 @@ impl<'a> Candidates<'a> {
         ids: &BTreeSet<u64>,
         wanted: impl Fn(&Block) -> bool,
         report: &mut Report,
-    ) -> Result<Vec<Unreferenced>, String> {
+    ) -> Result<Vec<Unreferenced>> {
         let containers = self.cluster.locate(ids).await?;
         let mut calls = Vec::new();
         for container in containers.values() {
@@ -163,12 +164,9 @@ impl<'a> Candidates<'a> {
     }
 }
 
-async fn remove_queued<F>(
-    blocks: &mut HashSet<Block>,
-    read: impl Fn(ListQueued) -> F,
-) -> Result<(), String>
+async fn remove_queued<F>(blocks: &mut HashSet<Block>, read: impl Fn(ListQueued) -> F) -> Result<()>
 where
-    F: Future<Output = Result<BlockPage, String>>,
+    F: Future<Output = Result<BlockPage>>,
 {
     let mut next = Some(ListQueued::default());
     while let Some(list) = next.filter(|_| !blocks.is_empty()) {

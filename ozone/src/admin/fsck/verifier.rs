@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use anyhow::Result;
 use futures::{StreamExt, stream};
 use ozone_client::ClientError;
 use ozone_client::data::ContainerReplica;
@@ -118,7 +119,7 @@ impl<'a> Verifier<'a> {
     }
 
     /// Returns a verdict for each need, in order, from the current locations.
-    pub(super) async fn check(&self, needs: &[Need]) -> Result<Vec<Verdict>, String> {
+    pub(super) async fn check(&self, needs: &[Need]) -> Result<Vec<Verdict>> {
         let mut wanted: BTreeMap<u64, Wanted> = BTreeMap::new();
         for need in needs {
             let blocks = wanted.entry(need.block.container).or_default();

@@ -1,0 +1,72 @@
+//! `ozone admin cert` issues certificates for users and joining servers. It runs on an SCM host: read access to the CA
+//! key there allows issuing a certificate for any identity.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::{Subcommand, ValueEnum};
+use ozone_common::config::Config;
+use ozone_common::units::parse_duration;
+use ozone_scm::{CertificateFor, ScmOptions};
+
+use crate::output;
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Issues a user certificate, for ozone.security.client.certificate.file.
+    Client {
+        /// User name. A mount that serves several users needs root, which may act as any user.
+        user: String,
+        /// Output file. It contains the private key, so only the user should be able to read it.
+        file: PathBuf,
+        /// Validity period, such as 30d. Default: hdds.x509.default.duration.
+        #[arg(long, value_parser = parse_duration)]
+        valid: Option<Duration>,
+    },
+    /// Issues a certificate with which new servers enroll, for ozone.security.join.certificate.file.
+    Join {
+        /// Output file. Keep it secret: its private key lets any host join the cluster as a server.
+        file: PathBuf,
+        /// Server roles that may enroll, separated by commas.
+        #[arg(long = "as", value_delimiter = ',', default_values_t = [ServerRole::Om, ServerRole::Datanode])]
+        kinds: Vec<ServerRole>,
+        /// Validity period, such as 12h.
+        #[arg(long, value_parser = parse_duration, default_value = "1d")]
+        valid: Duration,
+    },
+}
+
+/// The role of a joining server.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum ServerRole {
+    Om,
+    Datanode,
+    Scm,
+}
+
+impl std::fmt::Display for ServerRole {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Om => "om",
+            Self::Datanode => "datanode",
+            Self::Scm => "scm",
+        })
+    }
+}
+
+pub(super) async fn run(cert: Command, config: Config) -> Result<()> {
+    let options = ScmOptions::new(config);
+    let (subject, valid, file) = match cert {
+        Command::Client { user, file, valid } => (CertificateFor::User(user), valid, file),
+        Command::Join { file, kinds, valid } => {
+            let kinds = kinds.iter().map(|kind| kind.to_string().to_uppercase());
+            (CertificateFor::Servers(kinds.collect()), Some(valid), file)
+        }
+    };
+    ozone_scm::issue(&options, subject, valid, &file).await?;
+    output::line(format_args!(
+        "wrote {}: it contains a private key, keep it secret",
+        file.display()
+    ))
+}
