@@ -80,7 +80,7 @@ impl OmError {
 pub mod refuse {
     use ozone_proto::namespace::BlockSource;
 
-    use crate::{OmError, Status};
+    use super::{OmError, Status};
 
     /// The name does not exist.
     pub fn not_found(name: &[u8]) -> OmError {
