@@ -10,7 +10,7 @@ pub(crate) fn print() -> Result<(), String> {
         "Ozone (Rust) {}\nRevision: {}\nLayout versions: OM {}\nPlatform: {}-{}\nDebug assertions: {}",
         env!("CARGO_PKG_VERSION"),
         REVISION,
-        ozone_om::store::storage_dirs::LAYOUT_VERSION,
+        ozone_om::store::layout_version::LayoutVersion::CURRENT,
         std::env::consts::OS,
         std::env::consts::ARCH,
         if cfg!(debug_assertions) { "on" } else { "off" }

@@ -6,10 +6,11 @@ use ozone_proto::om::{Standing, Status};
 
 use super::place::{Depth, Place};
 use super::policy::{self, Effect, Question};
-use super::{Principal, actions, rules};
+use super::{actions, rules};
+use crate::access::rights::Right;
 use crate::error::{OmError, Result};
-use crate::ops::operation::Right;
 use crate::state::namespace;
+use crate::state::principal::Principal;
 
 /// Why a right is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,42 +13,24 @@ pub(crate) mod policy;
 mod policy_checks;
 pub(crate) mod policy_document;
 pub mod privileged_attributes;
+pub(crate) mod rights;
 pub(crate) mod rules;
 mod trash;
 pub mod users;
 mod views;
 
-use ozone_proto::namespace::{BucketRow, Policy};
-use ozone_proto::native_acl::{Identity, UNMAPPED};
-use ozone_proto::om::{OmRequest, Standing, Status};
-use prost::Message;
+use ozone_proto::namespace::BucketRow;
+use ozone_proto::om::Status;
 
 use self::decision::Ground;
 use self::place::Place;
 pub(crate) use self::views::{AsOf, Remembered, Visible};
+use crate::access::rights::{NeedVisitor, Right};
 use crate::error::{OmError, Result};
-use crate::leader::session_of;
-use crate::ops::operation::{Operation, Right, Target};
+use crate::state::principal::Principal;
+use crate::state::target::Target;
 use crate::state::{namespace, snapshots};
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::{ACCESS_LAYOUT, LAYOUT_VERSION};
-
-/// A caller whose rights are checked.
-#[derive(Debug, Clone)]
-pub struct Principal {
-    identity: Identity,
-    standing: Standing,
-    /// Whether the caller holds block tokens itself, and must not reach the bytes of other files in the same block.
-    pub(crate) is_confined: bool,
-    session_policy: Option<Policy>,
-    /// The action that a gateway names in place of the request's own.
-    s3_action: Option<String>,
-    /// Whether the request to the gateway names a version.
-    is_versioned: bool,
-    session: u64,
-    /// The layout whose rules apply. Only a logged command has an older one.
-    layout: u32,
-}
 
 /// The rows and fields that a permitted read must still not show.
 #[derive(Default)]
@@ -68,46 +50,20 @@ struct Listing {
 }
 
 impl Principal {
-    /// Returns the caller of an authenticated request, or `None` if it is not checked.
-    pub(crate) fn of(request: &OmRequest) -> Option<Self> {
-        let decided = request
-            .leader_context
-            .filter(|decided| decided.standing.is_some())?;
-        let (context, user) = (request.context.as_ref()?, request.user_info.as_ref()?);
-        let is_mapped = |id: &u32| *id != UNMAPPED;
-        // An undecodable policy allows nothing.
-        let decode = |bytes: &bytes::Bytes| Policy::decode(&**bytes).unwrap_or_default();
-        let layout = decided.layout_version.unwrap_or(LAYOUT_VERSION);
-        // Older members would apply the command without these claims.
-        let has_actions = layout >= ACCESS_LAYOUT;
-        Some(Self {
-            identity: Identity {
-                user: user.user_name().to_owned(),
-                groups: context.groups.clone(),
-                uid: context.uid.filter(is_mapped),
-                gids: context.gids.iter().copied().filter(is_mapped).collect(),
-                address: user.remote_address().parse().ok(),
-                is_anonymous: decided.standing() == Standing::Anonymous,
-            },
-            standing: decided.standing(),
-            is_confined: decided.confined(),
-            session_policy: context.session_policy.as_ref().map(decode),
-            s3_action: context.s3_action.clone().filter(|_| has_actions),
-            is_versioned: context.s3_versioned() && has_actions,
-            session: session_of(request),
-            layout,
-        })
-    }
-
-    /// Refuses with `PERMISSION_DENIED` unless the caller has all rights that `request` needs. A request for something
+    /// Refuses with `PERMISSION_DENIED` unless the caller has all rights that `needs` visits. A request for something
     /// that does not exist passes if the caller may see that, and then fails by itself.
-    pub(crate) fn check(&self, request: &impl Operation, rows: &dyn Rows) -> Result<Filter> {
+    pub(crate) fn check(
+        &self,
+        needs: impl FnOnce(NeedVisitor<'_>),
+        action: Option<&str>,
+        rows: &dyn Rows,
+    ) -> Result<Filter> {
         let mut outcome = Ok(Filter::default());
         let mut source = None;
-        request.needs(&mut |right, target| {
+        needs(&mut |right, target| {
             if outcome.is_ok() {
                 outcome = self
-                    .check_need(right, target, request.s3_action(), rows)
+                    .check_need(right, target, action, rows)
                     .and_then(|filter| {
                         self.check_checkpoint_move(right, target, &mut source, rows)?;
                         Ok(filter)
@@ -154,19 +110,6 @@ impl Principal {
             listing,
             hides_tags: self.is_denied_tags(right, &place),
         })
-    }
-
-    pub(crate) fn is_anonymous(&self) -> bool {
-        self.identity.is_anonymous
-    }
-
-    pub(crate) fn has_session_policy(&self) -> bool {
-        self.session_policy.is_some()
-    }
-
-    /// Returns false if only a session policy restricts the caller.
-    pub(crate) fn is_bound_by_acls(&self) -> bool {
-        self.standing != Standing::Exempt
     }
 
     /// Returns whether the caller may do anything in the bucket, now and after its mount has buffered the change.

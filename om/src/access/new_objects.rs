@@ -6,12 +6,12 @@ use ozone_proto::native_acl::AclEdit;
 use ozone_proto::om::{KeyArgs, OzoneAclInfo};
 
 use super::{actions, rules};
-use crate::access::privileged_attributes::SETGID;
+use crate::access::rights::{NeedVisitor, Right};
 use crate::error::{Result, refuse};
-use crate::ops::operation::{NeedVisitor, Right, Target};
 use crate::state::apply::{Apply, CommandContext};
-use crate::state::namespace;
-use crate::store::storage_dirs::{ACCESS_LAYOUT, ACL_LAYOUT, FIRST_LAYOUT};
+use crate::state::namespace::{self, SETGID};
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// Maximum number of native entries of an inode. With them, its POSIX ACL stays within its own limit.
 const MAX_ENTRIES: usize = 250;
@@ -43,18 +43,18 @@ pub(crate) fn check_count(entries: usize) -> Result<()> {
 }
 
 /// Returns the layout that a request with these entries needs.
-pub(crate) fn since_layout(entries: &[OzoneAclInfo]) -> u32 {
+pub(crate) fn since_layout(entries: &[OzoneAclInfo]) -> LayoutVersion {
     if entries.is_empty() {
-        FIRST_LAYOUT
+        LayoutVersion::FIRST
     } else {
-        ACL_LAYOUT
+        Feature::Acls.layout()
     }
 }
 
 /// Returns the layout that a request for a new key needs.
-pub(crate) fn key_layout(args: &KeyArgs) -> u32 {
+pub(crate) fn key_layout(args: &KeyArgs) -> LayoutVersion {
     if args.exact_acl() {
-        ACCESS_LAYOUT
+        Feature::ExactAcls.layout()
     } else {
         since_layout(&args.acls)
     }
@@ -91,7 +91,7 @@ pub(crate) fn check_takeover(apply: &Apply<'_>, args: &KeyArgs) -> Result<()> {
 
 fn check_action(apply: &Apply<'_>, right: Right, args: &KeyArgs, action: &str) -> Result<()> {
     if let Some(principal) = &apply.command.principal
-        && apply.command.layout >= ACCESS_LAYOUT
+        && apply.command.layout.has(Feature::PolicyActions)
     {
         principal.check_need(right, Target::key(args), Some(action), apply)?;
     }
@@ -139,14 +139,14 @@ pub(crate) fn follow_parent(apply: &Apply<'_>, row: &mut InodeRow) {
 
 /// Returns whether a POSIX default ACL alone decides about the new entries of `parent`, as it does in a mount.
 pub(crate) fn follows_default_acl(apply: &Apply<'_>, parent: &InodeRow) -> bool {
-    apply.command.layout >= ACCESS_LAYOUT
+    apply.command.layout.has(Feature::PosixInheritance)
         && !parent.acls.iter().any(|entry| entry.is_default)
         && parent.acl(acl::DEFAULT).is_some()
 }
 
 /// Gives a new key the group of its directory, if that is set-gid.
 pub(crate) fn inherit_group(apply: &Apply<'_>, row: &mut InodeRow, parent: &InodeRow) {
-    if apply.command.layout >= ACCESS_LAYOUT && parent.mode & SETGID != 0 {
+    if apply.command.layout.has(Feature::PosixInheritance) && parent.mode & SETGID != 0 {
         row.gid = parent.gid;
     }
 }

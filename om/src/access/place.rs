@@ -5,10 +5,12 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::om::Status;
 
-use super::{Principal, rules};
+use super::rules;
+use crate::access::rights::Right;
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Right, Target};
 use crate::state::namespace::{self, Level, Slot, key_path, links, locations, unlink};
+use crate::state::principal::Principal;
+use crate::state::target::Target;
 use crate::state::{limits, snapshots};
 use crate::store::rows::Rows;
 use crate::tables;

@@ -7,14 +7,15 @@ use ozone_common::trash::TRASH;
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::Status;
 
-use super::Principal;
 use super::place::Place;
 use super::policy::{self, Question};
+use crate::access::rights::Right;
 use crate::error::{OmError, Result};
-use crate::ops::operation::{Right, Target};
 use crate::state::namespace;
+use crate::state::principal::Principal;
+use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::ACCESS_LAYOUT;
 
 /// The position of a user's trash in a [`Place`]: after the volume, the bucket and `.Trash`.
 const USER_LEVEL: usize = 3;
@@ -38,7 +39,7 @@ impl Principal {
             parent_id: bucket_id,
             snapshot: 0,
         };
-        (self.layout >= ACCESS_LAYOUT && !root.is_object_store()).then_some(root)
+        (self.layout.has(Feature::PrivateTrash) && !root.is_object_store()).then_some(root)
     }
 
     /// Returns the path of `place` below `.Trash/`.

@@ -6,9 +6,10 @@ use std::collections::HashMap;
 use ozone_proto::namespace::{DirRef, InodeRow};
 use prost::Message;
 
-use super::{Filter, Principal};
+use super::Filter;
 use crate::error::Result;
 use crate::state::namespace::{self, Slot, StoredInode};
+use crate::state::principal::Principal;
 use crate::store::rows::{Row, Rows, decode};
 use crate::tables::{self, Table};
 

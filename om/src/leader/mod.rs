@@ -1,4 +1,4 @@
-//! The leader's soft state, and its access to the database and the Raft log.
+//! The leader's soft state: leases, delegations, lock waits and open files.
 
 pub(crate) mod comparisons;
 pub mod leases;
@@ -8,35 +8,27 @@ pub mod pending_unlinks;
 pub(crate) mod waits;
 pub mod write_delegation;
 
-use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use ozone_proto::namespace::{Change, DirRef, InodeRef, OpenHolders, Replication, SessionRow};
-use ozone_proto::om::{KeyArgs, LeaderContext, OmRequest, OmResponse};
+use ozone_proto::namespace::{DirRef, InodeRef, OpenHolders, Replication, SessionRow};
+use ozone_proto::om::KeyArgs;
 use ozone_raft::Tenure;
 use prost::Message;
 use tokio::sync::Notify;
 
-use crate::error::{OmError, Result};
+use crate::error::Result;
 use crate::leader::comparisons::Comparisons;
-use crate::leader::leases::{Leases, Notice};
+use crate::leader::leases::Leases;
 use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::pending_unlinks::{PendingUnlink, PendingUnlinks};
 use crate::leader::waits::Waits;
 use crate::leader::write_delegation::Delegations;
-use crate::ops::operation::WriteOperation;
 use crate::replica::Replica;
-use crate::replica::members::check_layout;
-use crate::request::revoke::Applied;
-use crate::request::state_machine;
-use crate::request::targets::RequestTargets;
 use crate::state::namespace::{self, key_path};
 use crate::store::rows::{self, Rows};
-use crate::store::storage_dirs::ACCESS_LAYOUT;
 use crate::tables;
 
 /// The OM during one tenure as the leader. All fields are soft state, which ends with the tenure.
@@ -100,96 +92,12 @@ impl Leader {
         Ok(leader)
     }
 
-    /// Proposes the request. Returns its reply once no other session caches the old state.
-    pub async fn propose(&self, mut request: OmRequest) -> Result<OmResponse> {
-        let session = session_of(&request);
-        let targets = request
-            .body
-            .as_ref()
-            .map(RequestTargets::of)
-            .unwrap_or_default();
-        let Applied {
-            mut response,
-            revoked,
-        } = self.apply_change(&mut request, &targets.buckets).await?;
-        self.send_invalidations(&mut response, session, &revoked)
-            .await;
-        Ok(response)
-    }
-
-    /// Like [`propose`](Self::propose), but returns a refusal as an error. For the OM's own requests.
-    pub async fn propose_checked(&self, request: OmRequest) -> Result<OmResponse> {
-        let response = self.propose(request).await?;
-        match response.success() {
-            true => Ok(response),
-            false => Err(OmError::refused(
-                response.status(),
-                response.message.unwrap_or_default(),
-            )),
-        }
-    }
-
-    /// Proposes the request without revoking leases. Returns the encoded reply, which still contains the invalidations
-    /// for [`send_invalidations`](Self::send_invalidations).
-    pub async fn propose_raw(&self, request: &mut OmRequest) -> Result<Bytes> {
-        let layout = self.decide(request);
-        if let Some(body) = &request.body {
-            check_layout(layout, body.since_layout())?;
-        }
-        if self.group.is_damaged() {
-            // A command that reads a corrupt row would keep this OM from applying all later ones.
-            let request = Box::new(request.clone());
-            self.read(move |store| state_machine::trial(&request, store))
-                .await?;
-        }
-        let reply = self.tenure.propose(request.encode_to_vec().into()).await?;
-        if layout < ACCESS_LAYOUT {
-            // The command may have created a bucket without counters.
-            self.recount_due.notify_one();
-        }
-        Ok(reply)
-    }
-
-    /// Adds the leader's time and defaults. Returns the layout of the command.
-    pub(crate) fn decide(&self, request: &mut OmRequest) -> u32 {
-        let layout = self.common_layout();
-        let decided = request.leader_context.unwrap_or_default();
-        request.leader_context = Some(LeaderContext {
-            time_ns: Some(self.clock.wall_ns()),
-            replication: Some(self.default_replication),
-            layout_version: Some(layout),
-            private: self.admins.enforces_acls.then_some(true),
-            ..decided
-        });
-        layout
-    }
-
-    /// Removes the invalidations from the reply, and sends them to all leaseholders except `session`. `revoked` lists
-    /// the leases that were already revoked before apply.
-    pub async fn send_invalidations(
-        &self,
-        response: &mut OmResponse,
-        session: u64,
-        revoked: &[Change],
-    ) {
-        let changes = std::mem::take(&mut response.invalidations);
-        let gone = changes.iter().filter(|change| change.unlinked);
-        let gone: Vec<u64> = gone.map(|change| change.object_id).collect();
-        let revoked = revoked.iter().map(|c| ((c.object_id, &c.name), c.content));
-        let content: HashMap<_, _> = revoked.collect();
-        let notice = |holder, change: &Change| match content.get(&(change.object_id, &change.name))
-        {
-            None => Some(Notice::Awaited),
-            // The kernel caches pages of open files without a lease, so also after the revocation.
-            Some(true) if self.open_files.may_have_open(holder, change.object_id) => {
-                Some(Notice::Awaited)
-            }
-            Some(_) => change.unlinked.then_some(Notice::Sent),
-        };
-        self.leases.announce(changes, session, notice).await;
-        if let Err(error) = self.release_unneeded_orphans(&gone).await {
-            tracing::warn!(%error, "cannot release unlinked files: they keep their space until their sessions end");
-        }
+    /// Drops the soft state of a session.
+    pub(crate) fn session_closed(&self, session: u64) {
+        self.delegations.session_ended(session, None);
+        self.open_files.session_closed(session);
+        self.leases.session_closed(session);
+        self.locks.wake_all();
     }
 
     /// Returns the object id of an entry, if it exists.
@@ -261,14 +169,4 @@ impl Leader {
         held.dedup();
         held
     }
-}
-
-/// Decodes a reply of the state machine.
-pub fn decode(response: Bytes) -> Result<OmResponse> {
-    OmResponse::decode(response).map_err(|e| OmError::Storage(format!("undecodable reply: {e}")))
-}
-
-/// Returns the caller's session, or 0.
-pub fn session_of(request: &OmRequest) -> u64 {
-    request.context.as_ref().map_or(0, |c| c.session())
 }

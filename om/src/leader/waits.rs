@@ -7,7 +7,6 @@ use std::time::Duration;
 use ozone_proto::monitor::WaitReport;
 use parking_lot::Mutex;
 
-use crate::server::monitor::millis;
 use crate::state::reads::paths::Place;
 use crate::store::rows::Rows;
 
@@ -54,7 +53,7 @@ impl Waits {
             holder: wait.holder,
             holder_pid: wait.lock_pid.unwrap_or(0),
             path: Place::Object(wait.file).path(rows),
-            waited_ms: millis(last.saturating_sub(first)),
+            waited_ms: u64::try_from(last.saturating_sub(first).as_millis()).unwrap_or(u64::MAX),
         };
         waits
             .filter(|(_, (_, last))| now < *last + ENDED_AFTER)

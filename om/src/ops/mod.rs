@@ -21,6 +21,7 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 
 use crate::error::{Result, refuse};
+use crate::ops::operation::check_rights;
 use crate::ops::operation::dispatch::registry;
 use crate::ops::operation::{Kind, ReadOperation, WriteOperation};
 use crate::state::apply::Apply;
@@ -143,7 +144,7 @@ pub fn apply(request: &OmRequest, ctx: &mut Apply<'_>) -> Result<Reply> {
     match &request.body {
         Some(body) => {
             if let Some(principal) = &ctx.command.principal {
-                principal.check(body, ctx)?;
+                check_rights(principal, body, ctx)?;
             }
             body.apply(ctx)
         }

@@ -7,7 +7,7 @@ use tonic::metadata::AsciiMetadataValue;
 
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
-use crate::store::storage_dirs::{FIRST_LAYOUT, LAYOUT_VERSION};
+use crate::store::layout_version::LayoutVersion;
 
 /// The value of [`ozone_rpc::MEMBERS_HEADER`].
 #[derive(Default)]
@@ -31,15 +31,14 @@ impl ClientAddresses {
 impl Replica {
     /// Returns the newest layout that all members can apply. During a rolling upgrade it is the old one, until the last
     /// member runs the new release. A member that has not announced its layout counts as the oldest.
-    pub(crate) fn common_layout(&self) -> u32 {
-        self.group
-            .common_layout()
-            .clamp(FIRST_LAYOUT, LAYOUT_VERSION)
+    pub(crate) fn common_layout(&self) -> LayoutVersion {
+        LayoutVersion(self.group.common_layout())
+            .clamp(LayoutVersion::FIRST, LayoutVersion::CURRENT)
     }
 }
 
 /// Refuses a command that needs a newer layout than `common`.
-pub(crate) fn check_layout(common: u32, needed: u32) -> Result<()> {
+pub(crate) fn check_layout(common: LayoutVersion, needed: LayoutVersion) -> Result<()> {
     if needed <= common {
         return Ok(());
     }
@@ -55,8 +54,11 @@ mod tests {
 
     #[test]
     fn the_oldest_member_limits_the_commands() {
-        assert!(check_layout(FIRST_LAYOUT, FIRST_LAYOUT).is_ok());
-        let refused = check_layout(FIRST_LAYOUT, FIRST_LAYOUT + 1);
+        assert!(check_layout(LayoutVersion::FIRST, LayoutVersion::FIRST).is_ok());
+        let refused = check_layout(
+            LayoutVersion::FIRST,
+            LayoutVersion(LayoutVersion::FIRST.0 + 1),
+        );
         assert!(refused.is_err_and(|error| error.message().contains("upgrade")));
     }
 }

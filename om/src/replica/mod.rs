@@ -5,6 +5,8 @@ pub mod cluster_id;
 pub mod diff_jobs;
 pub(crate) mod members;
 pub mod scm_client;
+pub mod state;
+pub(crate) mod token_periods;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,23 +14,16 @@ use std::time::Duration;
 use ozone_common::clock::Clock;
 use ozone_common::rng::Rng;
 use ozone_proto::namespace::Replication;
-use ozone_proto::om::om_request::Body;
-use ozone_proto::om::om_response::Body as Reply;
 use ozone_raft::Group;
 
 use crate::access::admins::Admins;
 use crate::access::users::Users;
-use crate::access::{Principal, Remembered, Visible};
 use crate::error::{OmError, Result};
-use crate::ops;
-use crate::ops::credentials::delegation_tokens::Periods;
-use crate::ops::operation::{Operation, ReadOperation, RowBound};
 use crate::replica::diff_jobs::Jobs;
 use crate::replica::scm_client::Blocks;
-use crate::request::activity::Activity;
-use crate::request::state_machine::OmState;
+use crate::replica::state::OmState;
+use crate::replica::token_periods::Periods;
 use crate::state::snapshots;
-use crate::state::snapshots::reads::SnapshotTarget;
 use crate::store::{Store, View};
 
 /// The database, the Raft group and the services of an OM.
@@ -46,7 +41,6 @@ pub struct Replica {
     pub rng: Arc<dyn Rng>,
     pub admins: Admins,
     pub users: Users,
-    pub(crate) activity: Activity,
     pub(crate) token_periods: Periods,
 }
 
@@ -81,44 +75,6 @@ impl Replica {
             Err(OmError::NotInMemory) => self.read(move |store| query(&store.view())).await,
             result => result,
         }
-    }
-
-    /// Serves a read from the live tables, if `principal` may make it. The caller has passed a read barrier.
-    pub(crate) async fn read_live(
-        &self,
-        body: &Body,
-        prepared: Box<Body>,
-        principal: Option<Arc<Principal>>,
-    ) -> Result<Reply> {
-        let checked = principal.clone();
-        let read = move |rows: &View<'_>| {
-            let Some(principal) = checked.as_deref() else {
-                return ops::read(&prepared, rows);
-            };
-            let rows = Remembered::new(rows);
-            let filter = principal.check(&*prepared, &rows)?;
-            ops::read(&prepared, &Visible::new(&rows, Some((principal, filter))))
-        };
-        let mut reply = match body.row_bound() {
-            RowBound::Few => self.read_cached(read).await?,
-            _ => self.read(move |store| read(&store.view())).await?,
-        };
-        body.complete(&mut reply, self, principal.as_deref())
-            .await?;
-        Ok(reply)
-    }
-
-    /// Like [`read_live`](Self::read_live), from a snapshot.
-    pub(crate) async fn read_snapshot(
-        &self,
-        body: &Body,
-        snapshot: SnapshotTarget,
-        principal: Option<Arc<Principal>>,
-    ) -> Result<Reply> {
-        let mut reply = snapshots::reads::serve(body, snapshot, self, principal.clone()).await?;
-        body.complete(&mut reply, self, principal.as_deref())
-            .await?;
-        Ok(reply)
     }
 
     /// Returns the refusal that sends a client to the leader.

@@ -18,7 +18,8 @@ use ozone_proto::hdds::block::{
     Type, UserInfo,
 };
 use ozone_proto::hdds::{BlockId, ContainerBlockId, ExcludeListProto, Pipeline};
-use ozone_proto::namespace::{BlockLocation, Extent, Replication, StatFsResponse, extent::Source};
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{BlockLocation, Extent, Replication, StatFsResponse};
 use ozone_proto::om::KeyLocation;
 use ozone_rpc::channel::{ChannelError, Channels};
 use ozone_rpc::failover::{Classify, Failover, FailoverError, Verdict};
@@ -26,10 +27,10 @@ use ozone_rpc::trust::describe;
 use ozone_security::signer::scm_policy;
 use parking_lot::Mutex;
 
-use crate::access::Principal;
 use crate::error::{OmError, Result};
 use crate::replica::block_tokens::Tokens;
 use crate::replica::cluster_id::Cluster;
+use crate::state::principal::Principal;
 
 /// How long a container's location is cached.
 const LOCATION_TTL: Duration = Duration::from_secs(30);

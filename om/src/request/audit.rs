@@ -1,14 +1,14 @@
 //! The OM's lines in the audit log.
 
-use std::net::IpAddr;
-
 use ozone_common::audit::{AuditLog, Event, Pending, shortened};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use serde_json::json;
 
 use crate::ops;
-use crate::ops::operation::{Operation, Target};
+use crate::ops::operation::Operation;
+use crate::request::peer::{Peer, Trust};
+use crate::state::target::Target;
 
 /// A request with more targets gets several lines, so that a batch omits no name.
 const TARGETS_PER_LINE: usize = 4;
@@ -28,13 +28,8 @@ fn op_name(body: &Body) -> String {
 }
 
 impl Entry {
-    /// `user` is the one of the connection's certificate, unless that may act for others. Heartbeats get no line.
-    pub(crate) fn new(
-        log: &AuditLog,
-        request: &OmRequest,
-        user: Option<&str>,
-        ip: Option<IpAddr>,
-    ) -> Self {
+    /// The lines name the claimed user only if the peer may act for others. Heartbeats get no line.
+    pub(crate) fn new(log: &AuditLog, request: &OmRequest, peer: &Peer) -> Self {
         let Some(body) = request.body.as_ref().filter(|body| !body.is_heartbeat()) else {
             return Self::default();
         };
@@ -44,11 +39,14 @@ impl Entry {
                 all.push(shortened(&target.to_string()));
             }
         });
-        let claimed = request.user_info.as_ref().map_or("", |it| it.user_name());
+        let user = match peer.trust() {
+            Trust::AnyUser => request.user_info.as_ref().map_or("", |it| it.user_name()),
+            Trust::Only(subject) => &subject.id,
+        };
         let line = |targets| {
             log.begin(Event {
-                user: shortened(user.unwrap_or(claimed)),
-                ip,
+                user: shortened(user),
+                ip: peer.address(),
                 op: op_name(body),
                 params: json!({ "targets": targets, "requestId": shortened(ozone_common::request::split(request.trace_id()).0) }),
                 failure: None,

@@ -13,15 +13,15 @@ use ozone_raft::RaftError;
 use ozone_rpc::channel::Channels;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::access::{Principal, admins};
 use crate::error::Result;
 use crate::leader::leases::LEASE_DURATION;
 use crate::ops::operation::Operation;
 use crate::replica::Replica;
 use crate::request::runner::client_body;
-use crate::request::state_machine::build_response;
 use crate::request::targets::RequestTargets;
-use crate::state::snapshots;
+use crate::request::{authorize, read};
+use crate::state::message::build_response;
+use crate::state::principal::Principal;
 
 /// Maximum number of reads in one read-index request.
 const MAX_BATCH: usize = 256;
@@ -68,15 +68,13 @@ impl Follower {
             () = replica.group.wait_applied(index) => {}
             () = replica.clock.sleep(LAG_LIMIT) => return Err(RaftError::Timeout(LAG_LIMIT).into()),
         }
-        admins::authorize(request, body.access(), replica).await?;
+        authorize::authorize(request, body.access(), replica).await?;
         let principal = Principal::of(request).map(Arc::new);
-        let reply = match snapshots::reads::target_of(body, &RequestTargets::of(body)) {
-            Some(snapshot) => Box::pin(replica.read_snapshot(body, snapshot, principal)).await,
-            None => {
-                replica
-                    .read_live(body, Box::new(body.clone()), principal)
-                    .await
+        let reply = match read::snapshot_of(body, &RequestTargets::of(body)) {
+            Some(snapshot) => {
+                Box::pin(read::read_snapshot(replica, body, snapshot, principal)).await
             }
+            None => read::read_live(replica, body, Box::new(body.clone()), principal).await,
         };
         if replica.now() > deadline || replica.group.is_damaged() {
             return Err(replica.not_leader());

@@ -2,10 +2,15 @@
 
 pub(crate) mod activity;
 pub(crate) mod audit;
+mod authorize;
 pub mod callers;
+pub mod checks;
 pub mod disk_space;
 pub(crate) mod follower;
-pub mod revoke;
+pub(crate) mod handler;
+pub(crate) mod peer;
+mod read;
 pub mod runner;
+pub(crate) mod serving;
 pub mod state_machine;
 pub(crate) mod targets;

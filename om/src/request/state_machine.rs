@@ -3,189 +3,99 @@
 //! The Raft log replaces RocksDB's write-ahead log. A batch of commands becomes one atomic write that includes the Raft
 //! position. A crash therefore loses only whole batches, which the log replays.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_common::caller::NOBODY;
-use ozone_kv::{BlockCache, DbOptions, Verifier, WriteTarget};
-use ozone_proto::namespace::{Change, SnapshotRow};
+use ozone_common::checksum::crc32c;
+use ozone_kv::{Verifier, WriteTarget};
+use ozone_proto::bucket::{GDPR, OBJECT_STORE};
+use ozone_proto::namespace::Change;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
-use parking_lot::{Mutex, RwLock};
 use prost::Message;
 
-use crate::access::Principal;
 use crate::error::{OmError, Result, refuse};
-use crate::leader::session_of;
 use crate::ops::operation::{SnapshotStep, WriteOperation};
-use crate::request::revoke;
-use crate::state::apply::{
-    Apply, BatchOverlay, Caller, CommandContext, TRIAL_INDEX, first_unused_id,
-};
-use crate::state::retry_cache::{Call, ClientId, RetryCache};
-use crate::state::snapshots;
-use crate::store::checkpoints::{self, Checkpoints};
-use crate::store::rows::Rows;
-use crate::store::storage_dirs::{ACL_LAYOUT, CHECKPOINTS, LAYOUT_VERSION};
-use crate::store::{self, Store, checksums};
+use crate::replica::state::{OmState, complete_last_snapshot};
+use crate::state::apply::{Apply, Caller, CommandContext, TRIAL_INDEX, first_unused_id};
+use crate::state::message::{build_response, call_of, client_of, session_of};
+use crate::state::principal::Principal;
+use crate::state::retry_cache::ClientId;
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::storage_dirs::CHECKPOINTS;
+use crate::store::{self, BatchOverlay, Store, checkpoints, checksums};
 use crate::{ops, tables};
 
-/// The replicated state of the OM.
-pub struct OmState {
-    /// `None` during a restore, after one that failed half-way, and if the database is too corrupt to be opened.
-    store: RwLock<Option<Arc<Store>>>,
-    dir: PathBuf,
-    /// The checkpoints share its alarm.
-    options: DbOptions,
-    feed_bytes: usize,
-    /// Locked only briefly, because requests query the cache concurrently with apply.
-    retry_cache: Mutex<RetryCache>,
-    /// The checkpoints of bucket snapshots.
-    pub checkpoints: Checkpoints,
+fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<Vec<Bytes>> {
+    let store = state.store()?;
+    debug_assert!(
+        indexes_grow(&store, commands)?,
+        "a command is applied twice or out of order"
+    );
+    let mut rows = store.overlay_for_commands();
+    let responses = commands
+        .iter()
+        .map(|command| apply_one(state, command, &mut rows))
+        .collect::<Result<Vec<_>>>()?;
+    rows.put(
+        tables::TRANSACTION_INFO.0,
+        tables::POSITION_KEY.to_vec(),
+        position.to_vec(),
+    );
+    if let Some(last) = commands.last() {
+        let index = last.index.to_be_bytes().to_vec();
+        let key = tables::LAST_COMMAND_KEY.to_vec();
+        rows.put(tables::TRANSACTION_INFO.0, key, index);
+    }
+    store.write_commands(rows, commands.last().map(|last| last.index))?;
+    match commands.last().and_then(snapshot_step) {
+        Some(SnapshotStep::Create) => complete_last_snapshot(&store, &state.checkpoints)?,
+        Some(SnapshotStep::Reclaim) => state.remove_reclaimed_checkpoints(&store)?,
+        None => {}
+    }
+    Ok(responses)
 }
 
-impl OmState {
-    /// Opens the database `om.db` in `dir`, with at most `checkpoints` of its snapshots open at a time.
-    pub fn open(dir: &Path, checkpoints: usize) -> Result<Self> {
-        Self::open_with(dir, checkpoints, (DbOptions::default().cache, 0))
+fn apply_one(state: &OmState, command: &Command, rows: &mut BatchOverlay) -> Result<Bytes> {
+    let request = OmRequest::decode(command.data.clone())
+        .map_err(|e| OmError::Storage(format!("undecodable command {}: {e}", command.index)))?;
+    let layout = request.leader_context.unwrap_or_default().layout_version();
+    if LayoutVersion(layout) > LayoutVersion::CURRENT {
+        return Err(OmError::Storage(format!(
+            "command {} needs layout {layout}, but this release supports {}: start a newer release",
+            command.index,
+            LayoutVersion::CURRENT
+        )));
     }
-
-    /// Like [`open`](Self::open), with the given block cache and size of the change feed. A corrupt database stays
-    /// closed, so that Raft can replace it.
-    pub fn open_with(
-        dir: &Path,
-        checkpoints: usize,
-        (cache, feed_bytes): (BlockCache, usize),
-    ) -> Result<Self> {
-        let options = DbOptions {
-            cache,
-            ..DbOptions::without_wal()
-        };
-        let state = Self {
-            checkpoints: Checkpoints::new(
-                &dir.join(store::NAME),
-                checkpoints,
-                options.alarm.clone(),
-            ),
-            store: RwLock::default(),
-            dir: dir.to_owned(),
-            options,
-            feed_bytes,
-            retry_cache: Mutex::default(),
-        };
-        match state.open_store() {
-            Err(error) if state.corruption().is_none() => Err(error),
-            _ => Ok(state),
+    match state.cached_reply(&request) {
+        Ok(None) => {}
+        Ok(Some(response)) => return Ok(response),
+        Err(late) => return Ok(build_response(&request, Err(late)).encode_to_vec().into()),
+    }
+    let response = apply_request(&request, &command_context(&request, command.index), rows)?;
+    let encoded = Bytes::from(response.encode_to_vec());
+    if response.mispredicted() || response.status() == Status::QuotaReserved {
+        // The leader proposes the same call again.
+        return Ok(encoded);
+    }
+    let mut cache = state.retry_cache();
+    if let Some(call) = call_of(&request) {
+        let changes = cache.insert(&call, command.index, encoded.clone());
+        for (key, value) in changes.put {
+            rows.put(tables::REPLY.0, key, value);
+        }
+        for key in changes.delete {
+            rows.delete(tables::REPLY.0, key);
         }
     }
-
-    fn open_store(&self) -> Result<()> {
-        let store = Store::open(&self.dir, self.options.clone(), self.feed_bytes)?;
-        let retry_cache = RetryCache::load(&store)?;
-        complete_last_snapshot(&store, &self.checkpoints)?;
-        self.checkpoints
-            .sweep(&snapshots::needed_checkpoints(&store)?)?;
-        *self.retry_cache.lock() = retry_cache;
-        *self.store.write() = Some(Arc::new(store));
-        Ok(())
+    if let (Some(body), Some(reply)) = (&request.body, &response.body) {
+        body.update_retry_cache(reply, client_of(&request), &mut cache);
     }
-
-    /// Returns the live database. Fails during a restore.
-    pub fn store(&self) -> Result<Arc<Store>> {
-        let store = self.store.read().clone();
-        store.ok_or_else(|| {
-            OmError::Storage("the database is closed until a checkpoint has replaced it".into())
-        })
-    }
-
-    /// Returns the request's reply from the retry cache. Refuses a call below its client's low-water mark.
-    pub fn cached_reply(&self, request: &OmRequest) -> Result<Option<Bytes>> {
-        match call_of(request) {
-            Some(call) => self.retry_cache.lock().find(&call),
-            None => Ok(None),
-        }
-    }
-
-    fn apply_all(&self, commands: &[Command], position: &[u8]) -> Result<Vec<Bytes>> {
-        let store = self.store()?;
-        debug_assert!(
-            indexes_grow(&store, commands)?,
-            "a command is applied twice or out of order"
-        );
-        let mut rows = store.overlay_for_commands();
-        let responses = commands
-            .iter()
-            .map(|command| self.apply_one(command, &mut rows))
-            .collect::<Result<Vec<_>>>()?;
-        rows.put(
-            tables::TRANSACTION_INFO.0,
-            tables::POSITION_KEY.to_vec(),
-            position.to_vec(),
-        );
-        if let Some(last) = commands.last() {
-            let index = last.index.to_be_bytes().to_vec();
-            let key = tables::LAST_COMMAND_KEY.to_vec();
-            rows.put(tables::TRANSACTION_INFO.0, key, index);
-        }
-        store.write_commands(rows, commands.last().map(|last| last.index))?;
-        match commands.last().and_then(snapshot_step) {
-            Some(SnapshotStep::Create) => complete_last_snapshot(&store, &self.checkpoints)?,
-            Some(SnapshotStep::Reclaim) => self.remove_reclaimed_checkpoints(&store)?,
-            None => {}
-        }
-        Ok(responses)
-    }
-
-    fn apply_one(&self, command: &Command, rows: &mut BatchOverlay) -> Result<Bytes> {
-        let request = OmRequest::decode(command.data.clone())
-            .map_err(|e| OmError::Storage(format!("undecodable command {}: {e}", command.index)))?;
-        let layout = request.leader_context.unwrap_or_default().layout_version();
-        if layout > LAYOUT_VERSION {
-            return Err(OmError::Storage(format!(
-                "command {} needs layout {layout}, but this release supports {LAYOUT_VERSION}: start a newer release",
-                command.index
-            )));
-        }
-        match self.cached_reply(&request) {
-            Ok(None) => {}
-            Ok(Some(response)) => return Ok(response),
-            Err(late) => return Ok(build_response(&request, Err(late)).encode_to_vec().into()),
-        }
-        let response = apply_request(&request, &command_context(&request, command.index), rows)?;
-        let encoded = Bytes::from(response.encode_to_vec());
-        if response.mispredicted() || response.status() == Status::QuotaReserved {
-            // The leader proposes the same call again.
-            return Ok(encoded);
-        }
-        let mut cache = self.retry_cache.lock();
-        if let Some(call) = call_of(&request) {
-            let changes = cache.insert(&call, command.index, encoded.clone());
-            for (key, value) in changes.put {
-                rows.put(tables::REPLY.0, key, value);
-            }
-            for key in changes.delete {
-                rows.delete(tables::REPLY.0, key);
-            }
-        }
-        if let (Some(body), Some(reply)) = (&request.body, &response.body) {
-            body.update_retry_cache(reply, client_of(&request), &mut cache);
-        }
-        Ok(encoded)
-    }
-
-    /// Removes the checkpoints of reclaimed snapshots. Flushes first, so that a crash cannot restore a snapshot without
-    /// its checkpoint.
-    fn remove_reclaimed_checkpoints(&self, store: &Store) -> Result<()> {
-        let needed = snapshots::needed_checkpoints(store)?;
-        if self.checkpoints.has_others(&needed)? {
-            store.flush()?;
-            self.checkpoints.sweep(&needed)?;
-        }
-        Ok(())
-    }
+    Ok(encoded)
 }
 
 /// Returns whether the log indexes grow strictly, starting above the last applied command.
@@ -199,34 +109,6 @@ fn indexes_grow(store: &Store, commands: &[Command]) -> Result<bool> {
 /// Decodes no field, because it runs for every command.
 fn snapshot_step(command: &Command) -> Option<SnapshotStep> {
     Body::peek_verb(&command.data)?.snapshot_step()
-}
-
-/// Creates the checkpoint of the last snapshot, if it is missing and no command was applied since.
-fn complete_last_snapshot(store: &Store, checkpoints: &Checkpoints) -> Result<()> {
-    let last = store.get::<SnapshotRow>(tables::META, tables::LAST_SNAPSHOT_KEY)?;
-    let Some(row) = last else { return Ok(()) };
-    if store::last_command(&store.db)? != Some(row.index) || checkpoints.exists(&row)? {
-        return Ok(());
-    }
-    checkpoints.create(&store.db, &row)
-}
-
-/// Returns the client id; empty for the OM's own requests.
-pub fn client_of(request: &OmRequest) -> &Bytes {
-    static NO_CLIENT: Bytes = Bytes::new();
-    let context = request.context.as_ref();
-    let client = context.and_then(|context| context.client_id.as_ref());
-    client.unwrap_or(&NO_CLIENT)
-}
-
-/// Returns the request's identity in the retry cache; `None` for the OM's own requests.
-pub fn call_of(request: &OmRequest) -> Option<Call> {
-    let context = request.context.as_ref()?;
-    Some(Call {
-        client: ClientId::try_from(context.client_id.as_deref()?).ok()?,
-        id: context.call_id?,
-        lowest_pending: context.lowest_pending_call(),
-    })
 }
 
 /// Applies the body of a request, or refuses it.
@@ -269,8 +151,8 @@ fn apply_if_revoked(
     };
     let first_new = first_unused_id(apply)?;
     let reply = ops::apply(request, apply)?;
-    let contradicted = revoke::contradicted(&apply.changes, first_new);
-    if contradicted.is_empty() || revoke::digest(&contradicted) == revoked {
+    let contradicted = contradicted(&apply.changes, first_new);
+    if contradicted.is_empty() || digest(&contradicted) == revoked {
         return Ok(reply);
     }
     *unrevoked = Some(contradicted);
@@ -285,7 +167,7 @@ pub(crate) fn trial(request: &OmRequest, store: &Store) -> Result<Vec<Change>> {
         &command_context(request, TRIAL_INDEX),
         &mut store.overlay(),
     )?;
-    Ok(revoke::contradicted(&response.invalidations, first_new))
+    Ok(contradicted(&response.invalidations, first_new))
 }
 
 /// Whether the request, or each part of a batch, would be accepted now; a part without an entry would not.
@@ -308,8 +190,10 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
     let user = request.user_info.as_ref();
     let decided = request.leader_context.unwrap_or_default();
     // Only a single OM has logged commands without a layout.
-    let layout = decided.layout_version.unwrap_or(LAYOUT_VERSION);
-    let has_acls = layout >= ACL_LAYOUT;
+    let layout = decided
+        .layout_version
+        .map_or(LayoutVersion::CURRENT, LayoutVersion);
+    let has_acls = layout.has(Feature::Acls);
     CommandContext {
         index,
         layout,
@@ -334,31 +218,6 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
     }
 }
 
-/// The response to a request.
-pub fn build_response(
-    request: &OmRequest,
-    outcome: Result<ozone_proto::om::om_response::Body>,
-) -> OmResponse {
-    let mut response = OmResponse {
-        cmd_type: request.cmd_type,
-        trace_id: request.trace_id.clone(),
-        success: Some(outcome.is_ok()),
-        status: Status::Ok.into(),
-        ..Default::default()
-    };
-    match outcome {
-        Ok(body) => response.body = Some(body),
-        Err(error) => {
-            response.status = error.status().into();
-            response.message = Some(error.message());
-            if let OmError::NotLeader { leader } = error {
-                response.leader_om_node_id = leader;
-            }
-        }
-    }
-    response
-}
-
 fn fault(error: OmError) -> StateMachineError {
     StateMachineError::new(error)
 }
@@ -370,8 +229,7 @@ impl StateMachine for OmState {
     }
 
     fn apply(&self, batch: ApplyBatch<'_>) -> Result<Vec<Bytes>, StateMachineError> {
-        self.apply_all(batch.commands, batch.position)
-            .map_err(fault)
+        apply_all(self, batch.commands, batch.position).map_err(fault)
     }
 
     fn ends_batch(&self, command: &Command) -> bool {
@@ -396,7 +254,7 @@ impl StateMachine for OmState {
     }
 
     fn checkpoint_dir(&self) -> Option<PathBuf> {
-        Some(self.dir.join(CHECKPOINTS))
+        Some(self.dir().join(CHECKPOINTS))
     }
 
     fn checksum(&self, pinned: &mut dyn FnMut()) -> Result<Vec<TableChecksum>, StateMachineError> {
@@ -407,16 +265,16 @@ impl StateMachine for OmState {
     }
 
     fn discard_previous(&self) -> Result<(), StateMachineError> {
-        ozone_kv::discard_previous(&ozone_common::disk::RealDisk, &self.dir.join(store::NAME))
+        ozone_kv::discard_previous(&ozone_common::disk::RealDisk, &self.dir().join(store::NAME))
             .map_err(StateMachineError::new)
     }
 
     fn clear_corruption(&self) {
-        self.options.alarm.clear();
+        self.alarm().clear();
     }
 
     fn corruption(&self) -> Option<String> {
-        self.options.alarm.cause()
+        self.alarm().cause()
     }
 
     fn verify(
@@ -431,14 +289,126 @@ impl StateMachine for OmState {
     }
 
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError> {
-        // Readers fail meanwhile, instead of waiting: one of them may hold the old database open.
-        let old = self.store.write().take();
-        if let Some(old) = old {
-            old.close();
+        self.replace(dir).map_err(fault)
+    }
+}
+
+/// The leases that `changes` contradict, sorted. Objects from the id `first_new` on are new, and have no leases.
+pub(crate) fn contradicted(changes: &[Change], first_new: u64) -> Vec<Change> {
+    let old = changes
+        .iter()
+        .filter(|change| change.object_id & !(OBJECT_STORE | GDPR) < first_new);
+    let keys: BTreeSet<_> = old.map(|c| (c.object_id, c.name.clone())).collect();
+    let change = |(object_id, name)| Change {
+        object_id,
+        name,
+        ..Default::default()
+    };
+    keys.into_iter().map(change).collect()
+}
+
+/// A checksum of the result of [`contradicted`]. It is part of the log's format.
+pub(crate) fn digest(changes: &[Change]) -> u32 {
+    let mut bytes = Vec::new();
+    for change in changes {
+        bytes.extend(change.object_id.to_be_bytes());
+        bytes.extend((change.name.len() as u64).to_be_bytes());
+        bytes.extend(&change.name);
+    }
+    crc32c(&bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_proto::om::om_request::Body;
+    use ozone_proto::om::{OmRequest, SetS3SecretRequest};
+    use ozone_raft::{ApplyBatch, Command, StateMachine};
+    use prost::Message;
+
+    use super::*;
+    use crate::store::checksums::of_tables;
+
+    fn set_secret(index: u64, secret: &str) -> Command {
+        let request = OmRequest {
+            body: Some(Body::SetS3SecretRequest(SetS3SecretRequest {
+                access_id: format!("user{index}"),
+                secret_key: secret.to_owned(),
+            })),
+            ..Default::default()
+        };
+        Command {
+            index,
+            term: 1,
+            data: request.encode_to_vec().into(),
         }
-        self.checkpoints.close();
-        store::swap_in(&self.dir, &dir.join(store::NAME)).map_err(fault)?;
-        self.options.alarm.clear();
-        self.open_store().map_err(fault)
+    }
+
+    fn apply(state: &OmState, commands: &[Command], position: &[u8]) {
+        state.apply(ApplyBatch { commands, position }).unwrap();
+    }
+
+    /// Returns the checksum of a new replica that has applied `log` in batches of `batch_size`.
+    fn replica(log: &[Command], batch_size: usize) -> Vec<TableChecksum> {
+        let dir = tempfile::tempdir().unwrap();
+        let state = OmState::open(dir.path(), 1).unwrap();
+        for batch in log.chunks(batch_size) {
+            apply(&state, batch, &batch_size.to_be_bytes());
+        }
+        of_tables(&state.store().unwrap().view()).unwrap()
+    }
+
+    #[test]
+    fn replicas_agree_regardless_of_batching_and_raft_position() {
+        let log = [set_secret(1, "secret-a"), set_secret(2, "secret-b")];
+        let first = replica(&log, 1);
+        assert_eq!(first, replica(&log, 2));
+    }
+
+    #[test]
+    fn a_different_value_changes_only_its_table() {
+        let [a, b] = ["secret-a", "secret-b"].map(|secret| replica(&[set_secret(1, secret)], 1));
+        let changed = a.iter().filter(|table| !b.contains(table));
+        let changed: Vec<_> = changed.map(|table| (&*table.name, table.rows)).collect();
+        assert_eq!(changed, [(tables::S3_SECRET.0, 1)]);
+    }
+
+    #[test]
+    fn a_command_of_a_newer_layout_stops_the_replica() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout_version = Some(LayoutVersion::CURRENT.0 + 1);
+        let context = ozone_proto::om::LeaderContext {
+            layout_version,
+            ..Default::default()
+        };
+        let request = OmRequest {
+            leader_context: Some(context),
+            ..Default::default()
+        };
+        let commands = &[Command {
+            index: 1,
+            term: 1,
+            data: request.encode_to_vec().into(),
+        }];
+        let stopped = OmState::open(dir.path(), 1).unwrap().apply(ApplyBatch {
+            commands,
+            position: b"1",
+        });
+        assert!(
+            stopped
+                .unwrap_err()
+                .to_string()
+                .contains("start a newer release")
+        );
+    }
+
+    #[test]
+    fn later_commands_do_not_affect_a_scan() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = OmState::open(dir.path(), 1).unwrap();
+        let store = state.store().unwrap();
+        let view = store.view();
+        let before = of_tables(&view).unwrap();
+        apply(&state, &[set_secret(1, "secret-a")], b"1");
+        assert_eq!(of_tables(&view).unwrap(), before);
     }
 }

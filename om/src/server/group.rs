@@ -11,10 +11,11 @@ use ozone_raft::{
 };
 
 use crate::error::{OmError, Result};
-use crate::request::state_machine::OmState;
+use crate::replica::state::OmState;
 use crate::server::settings::number;
 use crate::server::{OmOptions, blocking, start};
-use crate::store::storage_dirs::{self, LAYOUT_VERSION, Layout};
+use crate::store::layout_version::LayoutVersion;
+use crate::store::storage_dirs::{self, StorageDirs};
 
 /// The node id of an OM without a service id, as in Ozone.
 const DEFAULT_NODE_ID: &str = "om1";
@@ -58,7 +59,7 @@ pub(crate) fn split_nodes(config: &Config) -> Result<(ServiceNode, Vec<ServiceNo
 /// The parameters of [`open`].
 pub(crate) struct GroupOptions<'a> {
     pub(crate) options: &'a OmOptions,
-    pub(crate) layout: &'a Layout,
+    pub(crate) dirs: &'a StorageDirs,
     pub(crate) cluster_id: &'a str,
     pub(crate) nodes: &'a Nodes,
     /// The Raft listener and the client listener. A configured port may be 0.
@@ -86,7 +87,7 @@ impl GroupOptions<'_> {
                 .to_owned(),
                 address: own.ratis.with_port(self.bound.0.port()).to_string(),
                 client_address: own.address.with_port(self.bound.1.port()).to_string(),
-                layout_version: LAYOUT_VERSION,
+                layout_version: LayoutVersion::CURRENT.0,
             },
             others: others.iter().map(|node| node.ratis.to_string()).collect(),
             may_found: *may_found,
@@ -120,7 +121,7 @@ pub(crate) async fn open(
     };
     let config = GroupConfig {
         group_id: storage_dirs::group_id(options.cluster_id),
-        storage_dir: options.layout.raft.clone(),
+        storage_dir: options.dirs.raft.clone(),
         members: options
             .nodes
             .is_single()
@@ -136,9 +137,9 @@ pub(crate) async fn open(
         }
         Err(error) => error,
     };
-    let (layout, cluster_id) = (options.layout.clone(), options.cluster_id.to_owned());
+    let (dirs, cluster_id) = (options.dirs.clone(), options.cluster_id.to_owned());
     let (disk, is_single) = (options.options.disk.clone(), options.nodes.is_single());
-    let error = blocking(move || Ok(explain(&layout, &*disk, (&cluster_id, error)))).await?;
+    let error = blocking(move || Ok(explain(&dirs, &*disk, (&cluster_id, error)))).await?;
     Err(match is_single {
         true => error,
         false => start(format!(
@@ -148,15 +149,15 @@ pub(crate) async fn open(
 }
 
 /// Converts the error, and adds the config key of the directory at fault.
-fn explain(layout: &Layout, disk: &dyn Disk, (cluster_id, error): (&str, RaftError)) -> OmError {
+fn explain(dirs: &StorageDirs, disk: &dyn Disk, (cluster_id, error): (&str, RaftError)) -> OmError {
     match error {
-        RaftError::LogLost { last: None, .. } => match layout.foreign_log_error(disk, cluster_id) {
+        RaftError::LogLost { last: None, .. } => match dirs.foreign_log_error(disk, cluster_id) {
             Some(other) => start(other),
             None => start(format!("ozone.om.ratis.storage.dir: {error}")),
         },
         RaftError::LogLost { .. } => start(format!("ozone.om.ratis.storage.dir: {error}")),
         RaftError::StateLost { .. } | RaftError::StateCorrupt(_) | RaftError::NotAMember { .. } => {
-            let data = layout.data.display();
+            let data = dirs.data.display();
             start(format!("ozone.om.db.dirs ({data}): {error}"))
         }
         other => start(other),

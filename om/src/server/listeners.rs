@@ -18,8 +18,8 @@ use tonic::service::interceptor::InterceptedService;
 
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
+use crate::request::serving::Serving;
 use crate::server::monitor::MonitorService;
-use crate::server::tenures::Serving;
 use crate::server::transport::grpc::{OmService, PeerService};
 use crate::server::{OmOptions, blocking};
 

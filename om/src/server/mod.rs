@@ -38,23 +38,25 @@ use uuid::Uuid;
 use crate::access::admins::Admins;
 use crate::access::users::Users;
 use crate::error::{OmError, Result};
-use crate::ops::credentials::delegation_tokens::Periods;
 use crate::replica::Replica;
 use crate::replica::block_tokens::{KeyRefresh, KeySource, Tokens};
 use crate::replica::cluster_id::{self, Cluster, ClusterWatch};
 use crate::replica::diff_jobs::Jobs;
 use crate::replica::scm_client::{Blocks, BlocksOptions};
-use crate::request::follower::Follower;
-use crate::request::state_machine::OmState;
+use crate::replica::state::OmState;
+use crate::replica::token_periods::Periods;
+use crate::request::activity::Activity;
+use crate::request::handler::Handler;
+use crate::request::serving::Serving;
 use crate::server::group::{GroupOptions, Nodes};
 use crate::server::listeners::{listen, serve_clients, serve_http, serve_raft};
 use crate::server::monitor::MonitorService;
 use crate::server::security::enrolment;
 use crate::server::settings::{default_replication, namespace_cache, number, snapshot_settings};
-use crate::server::tenures::{Serving, Tenures};
-use crate::server::transport::grpc::OmService;
+use crate::server::tenures::Tenures;
+use crate::server::transport::grpc::{InProcessService, OmService};
 use crate::state::snapshots::diff::store::ReportStore;
-use crate::store::storage_dirs::{ClusterIdentity, Layout};
+use crate::store::storage_dirs::{ClusterIdentity, StorageDirs};
 use crate::workers::saved_metrics::SavedMetrics;
 
 /// Config keys of the OM's directories.
@@ -79,6 +81,8 @@ pub struct OmOptions {
 /// A running OM.
 pub struct OmServer {
     service: Arc<OmService>,
+    replica: Arc<Replica>,
+    serving: Serving,
     /// `None` once its result was taken.
     tenures: Mutex<Option<JoinHandle<Result<()>>>>,
     stop_tenures: CancellationToken,
@@ -108,16 +112,16 @@ pub(crate) fn start(error: impl std::fmt::Display) -> OmError {
 /// cluster id.
 pub fn init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
     Box::pin(async move {
-        let layout = Layout::from_config(&options.config)?;
-        let (disk, dirs, config) = (options.disk.clone(), layout.clone(), options.config.clone());
+        let dirs = StorageDirs::from_config(&options.config)?;
+        let (disk, checked, config) = (options.disk.clone(), dirs.clone(), options.config.clone());
         let known = blocking(move || {
-            dirs.check_not_older(&*disk)?;
+            checked.check_not_older(&*disk)?;
             config.create_dirs(DIR_KEYS).map_err(start)?;
-            VersionFile::read(&*disk, &dirs.current()).map_err(start)
+            VersionFile::read(&*disk, &checked.current()).map_err(start)
         });
         let known = known.await?;
         let uuid = known.map_or_else(|| options.rng.uuid(), |known| known.uuid);
-        let enrolment = Arc::new(make_enrolment(options, &layout, uuid).await?);
+        let enrolment = Arc::new(make_enrolment(options, &dirs, uuid).await?);
         let identity = enrolment.identity().await.map_err(start)?;
         let channels = Arc::new(Channels::new(options.net.clone(), identity));
         let tokens = Arc::new(Tokens::new(options.clock.clone()));
@@ -130,7 +134,7 @@ pub fn init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
         };
         let now_ms = options.clock.wall_ms();
         let disk = options.disk.clone();
-        let version = blocking(move || layout.init(&*disk, &cluster, now_ms, uuid)).await?;
+        let version = blocking(move || dirs.init(&*disk, &cluster, now_ms, uuid)).await?;
         enrolment.obtain().await.map_err(start)?;
         Ok(version.cluster_id)
     })
@@ -139,9 +143,9 @@ pub fn init(options: &OmOptions) -> BoxFuture<'_, Result<String>> {
 /// Opens the databases of an OM that was initialised.
 async fn open_state(
     options: &OmOptions,
-    layout: &Layout,
+    dirs: &StorageDirs,
 ) -> Result<(VersionFile, OmState, ReportStore)> {
-    let (disk, layout) = (options.disk.clone(), layout.clone());
+    let (disk, dirs) = (options.disk.clone(), dirs.clone());
     let cache = BlockCache::new(namespace_cache(&options.config)?);
     let open_snapshots = number(&options.config, "ozone.om.snapshot.cache.max.size")?;
     let feed_bytes = options
@@ -150,17 +154,17 @@ async fn open_state(
         .map_err(start)?;
     let feed_bytes = usize::try_from(feed_bytes).unwrap_or(usize::MAX);
     let opened = blocking(move || {
-        let version = layout.version(&*disk)?;
+        let version = dirs.version(&*disk)?;
         // Open the database first: its lock also protects the diff directory, which is cleared next.
-        let state = OmState::open_with(&layout.data, open_snapshots, (cache, feed_bytes))?;
-        Ok((version, state, ReportStore::new(&layout.data)?))
+        let state = OmState::open_with(&dirs.data, open_snapshots, (cache, feed_bytes))?;
+        Ok((version, state, ReportStore::new(&dirs.data)?))
     });
     opened.await
 }
 
-async fn make_enrolment(options: &OmOptions, layout: &Layout, uuid: Uuid) -> Result<Enrolment> {
-    let (options, layout) = (options.clone(), layout.clone());
-    blocking(move || enrolment(&options, &layout, uuid)).await
+async fn make_enrolment(options: &OmOptions, dirs: &StorageDirs, uuid: Uuid) -> Result<Enrolment> {
+    let (options, dirs) = (options.clone(), dirs.clone());
+    blocking(move || enrolment(&options, &dirs, uuid)).await
 }
 
 /// Runs on a thread that may block.
@@ -229,10 +233,10 @@ impl OmServer {
     ) -> Result<Self> {
         let started = options.clock.monotonic();
         let nodes = Nodes::find(&options.config, may_found).await?;
-        let layout = Layout::from_config(&options.config)?;
-        let (version, state, reports) = open_state(&options, &layout).await?;
+        let dirs = StorageDirs::from_config(&options.config)?;
+        let (version, state, reports) = open_state(&options, &dirs).await?;
         let state = Arc::new(state);
-        let enrolment = make_enrolment(&options, &layout, version.uuid).await?;
+        let enrolment = make_enrolment(&options, &dirs, version.uuid).await?;
         let scm_security = enrolment.settings.scm.clone();
         let (transport, keeper) = enrolment.start().await.map_err(start)?;
         let host = RaftHost::new(HostConfig {
@@ -248,15 +252,15 @@ impl OmServer {
         };
         let tokens = make_tokens(&options, key_source)?;
         let cluster = Arc::new(Cluster::new(
-            &layout.current(),
+            &dirs.current(),
             &version,
             scm(&options.config)?,
         ));
         let blocks = blocks(&options, &channels, (tokens.clone(), Some(cluster.clone())))?;
         cluster_id::check_at_startup(&blocks).await?;
-        let guard = |roles| Guard::new(&version.cluster_id, roles);
+        let guard = Guard::new(&version.cluster_id, &[Role::Om]);
         let (context, serving) = ((&options, &transport), Serving::default());
-        let raft = serve_raft(context, &nodes.own, (&host, &serving), guard(&[Role::Om])).await?;
+        let raft = serve_raft(context, &nodes.own, (&host, &serving), guard).await?;
         let listener = listen(context, "ozone.om.address", nodes.own.address.clone()).await?;
         let audit = AuditLog::open(
             &options.config,
@@ -267,7 +271,7 @@ impl OmServer {
         let audit = audit.map_err(start)?;
         let group_options = GroupOptions {
             options: &options,
-            layout: &layout,
+            dirs: &dirs,
             cluster_id: &version.cluster_id,
             nodes: &nodes,
             bound: (raft.address(), listener.address()),
@@ -276,11 +280,13 @@ impl OmServer {
         let is_alone = nodes.is_single() && group.members().len() == 1;
         let replica = Arc::new(replica(&options, (state, reports), group, blocks)?);
         let http = serve_http(&options, &nodes.own, &replica).await?;
-        let (workers, metrics) = start_workers(&options, &layout, &replica)?;
+        let (workers, metrics) = start_workers(&options, &dirs, &replica)?;
         workers.spawn(keeper);
         workers.spawn(KeyRefresh(tokens));
         let stop_tenures = CancellationToken::new();
+        let activity = Arc::new(Activity::default());
         let tenures = Tenures {
+            activity: activity.clone(),
             replica: replica.clone(),
             serving: serving.clone(),
             config: options.config.clone(),
@@ -300,21 +306,18 @@ impl OmServer {
         }
         let monitor = MonitorService::new(
             (&options, transport),
-            (&layout, &version),
+            (&dirs, &version),
             (&replica, &serving),
+            activity.clone(),
         )?;
-        let service = Arc::new(OmService {
-            follower: Follower::start(replica.clone(), channels),
-            replica,
-            serving,
-            audit,
-            members: Default::default(),
-            guard: guard(&[Role::Client, Role::Token]),
-            cluster_id: version.cluster_id.parse().map_err(start)?,
-        });
+        let handler = Handler::new(replica.clone(), serving.clone(), activity, channels, audit);
+        let service = OmService::new(handler, replica.clone(), &version.cluster_id);
+        let service = Arc::new(service.map_err(start)?);
         let client = serve_clients(listener, &service, monitor);
         Ok(Self {
             service,
+            replica,
+            serving,
             tenures: Mutex::new(Some(tenures)),
             stop_tenures,
             host,
@@ -339,7 +342,7 @@ impl OmServer {
             *task = None;
             tenure_error(failed)
         };
-        let group = &self.service.replica.group;
+        let group = &self.replica.group;
         tokio::select! {
             biased;
             foreign = self.cluster.wait_for_mismatch() => foreign,
@@ -350,7 +353,7 @@ impl OmServer {
 
     /// Returns the service for clients in this process. It trusts their claimed identity, as it does without TLS.
     pub fn service(&self) -> Arc<dyn OzoneManagerService> {
-        self.service.clone()
+        Arc::new(InProcessService(self.service.clone()))
     }
 
     /// Returns the bound addresses.
@@ -364,7 +367,7 @@ impl OmServer {
     /// Hands over the leadership, completes the requests in flight, then stops and flushes the database.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            self.service.replica.group.step_down().await;
+            self.replica.group.step_down().await;
             self.stop_tenures.cancel();
             if let Some(tenures) = self.tenures.into_inner()
                 && let Ok(Err(error)) = tenures.await
@@ -373,7 +376,7 @@ impl OmServer {
             }
             self.workers.shutdown().await;
             self.client.shutdown(SHUTDOWN_GRACE).await;
-            self.service.serving.clear();
+            self.serving.clear();
             self.host.shutdown().await;
             // The other OMs keep their streams open, and the group is closed.
             self.raft.shutdown(Duration::ZERO).await;
@@ -381,7 +384,7 @@ impl OmServer {
             if let Err(error) = self.metrics.save().await {
                 tracing::warn!(%error, "cannot save the key count to omMetrics");
             }
-            let state = self.service.replica.state.clone();
+            let state = self.replica.state.clone();
             let flushed = ozone_kv::blocking(move || state.store().and_then(|s| s.flush())).await;
             if let Ok(Err(error)) = flushed {
                 tracing::error!(%error, "last flush failed: the log will be replayed at the next start");
@@ -407,7 +410,7 @@ fn replica(
         rng: options.rng.clone(),
         admins: Admins::from_config(&options.config),
         users: Users::new(options.clock.clone()),
-        activity: Default::default(),
+
         token_periods: Periods::from_config(&options.config).map_err(start)?,
     })
 }
@@ -423,13 +426,13 @@ fn tenure_error(ended: Result<Result<()>, tokio::task::JoinError>) -> OmError {
 /// Starts the workers that run on every member.
 fn start_workers(
     options: &OmOptions,
-    layout: &Layout,
+    dirs: &StorageDirs,
     replica: &Arc<Replica>,
 ) -> Result<(Workers, SavedMetrics)> {
     let interval = options
         .config
         .get_duration("ozone.om.save.metrics.interval");
-    let context = (options.disk.clone(), layout.data.as_path());
+    let context = (options.disk.clone(), dirs.data.as_path());
     let metrics = SavedMetrics::new(replica.state.clone(), context, interval.map_err(start)?);
     let workers = Workers::new(options.clock.clone());
     workers.spawn(metrics.clone());

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::error::{OmError, Result};
 use crate::server::OmOptions;
 use crate::server::group::split_nodes;
-use crate::store::storage_dirs::Layout;
+use crate::store::storage_dirs::StorageDirs;
 
 /// The property of the VERSION file that holds the serial number of the OM's certificate.
 const SERIAL_PROPERTY: &str = "omCertSerialId";
@@ -20,11 +20,11 @@ fn start(error: impl std::fmt::Display) -> OmError {
 }
 
 /// Builds the enrolment for the OM with this id. Blocks on name resolution.
-pub fn enrolment(options: &OmOptions, layout: &Layout, id: Uuid) -> Result<Enrolment> {
+pub fn enrolment(options: &OmOptions, dirs: &StorageDirs, id: Uuid) -> Result<Enrolment> {
     let settings = SecuritySettings::from_config(&options.config).map_err(start)?;
     let (own, _) = split_nodes(&options.config)?;
     let listeners = [own.address, own.ratis];
-    let (disk, version) = (options.disk.clone(), layout.current());
+    let (disk, version) = (options.disk.clone(), dirs.current());
     Ok(Enrolment {
         wanted: CertificateSpec {
             role: Role::Om,
@@ -32,7 +32,7 @@ pub fn enrolment(options: &OmOptions, layout: &Layout, id: Uuid) -> Result<Enrol
             hosts: host_names(&listeners),
             valid: None,
         },
-        dir: layout.security(),
+        dir: dirs.security(),
         signer: Signer {
             scm: settings.scm.clone(),
             net: options.net.clone(),

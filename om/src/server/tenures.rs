@@ -7,66 +7,31 @@ use ozone_common::config::Config;
 use ozone_common::worker::Workers;
 use ozone_raft::Tenure;
 use ozone_rpc::channel::Channels;
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::replica::Replica;
+use crate::request::activity::Activity;
 use crate::request::runner::Runner;
+use crate::request::serving::Serving;
 use crate::server::start;
-use crate::state::usage::recount::Recount;
 use crate::workers::block_writer::BlockWriter;
 use crate::workers::inline_packing::worker::InlinePacker;
+use crate::workers::recount::Recount;
 use crate::workers::{
     EmptyTrash, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions, SessionWatch,
     SteadyClock, UploadCleanup, bootstrap,
 };
 
-/// How long a request waits for an OM that has won an election to begin its tenure.
-const TAKE_OVER_WAIT: Duration = Duration::from_millis(500);
 /// Pause between the attempts of a corrupt OM to begin a tenure.
 const DAMAGED_PAUSE: Duration = Duration::from_secs(1);
-
-/// The runner of the current tenure, if this OM has one.
-#[derive(Clone, Default)]
-pub(crate) struct Serving(watch::Sender<Option<Arc<Runner>>>);
-
-impl Serving {
-    pub(crate) fn runner(&self) -> Option<Arc<Runner>> {
-        self.0.borrow().clone()
-    }
-
-    /// Like [`runner`](Self::runner), but waits briefly if a tenure is about to begin.
-    pub(crate) async fn runner_soon(&self, replica: &Replica) -> Option<Arc<Runner>> {
-        if let Some(runner) = self.runner() {
-            return Some(runner);
-        }
-        if replica.group.is_leader() && replica.group.has_quorum() {
-            tokio::select! {
-                () = self.wait() => {}
-                () = replica.clock.sleep(TAKE_OVER_WAIT) => {}
-            }
-        }
-        self.runner()
-    }
-
-    /// Releases the runner at shutdown, and with it the database.
-    pub(crate) fn clear(&self) {
-        self.0.send_replace(None);
-    }
-
-    /// Waits until this OM serves as the leader.
-    pub(crate) async fn wait(&self) {
-        // `self` holds the sender.
-        let _ = self.0.subscribe().wait_for(Option::is_some).await;
-    }
-}
 
 /// Begins and ends the tenures of one OM.
 pub(crate) struct Tenures {
     pub(crate) replica: Arc<Replica>,
     pub(crate) serving: Serving,
+    pub(crate) activity: Arc<Activity>,
     pub(crate) config: Config,
     pub(crate) channels: Arc<Channels>,
     /// The start of the process, if this OM was the only member then. It has granted no lease since.
@@ -102,22 +67,21 @@ impl Tenures {
             .filter(|_| self.replica.group.members().len() == 1);
         let since = alone_since.unwrap_or_else(|| self.replica.now());
         let leader = Arc::new(Leader::take_over(self.replica.clone(), tenure, since).await?);
-        match bootstrap::assign_root_owner(&leader).await {
+        let runner = Arc::new(Runner::new(leader.clone(), self.activity.clone()));
+        match bootstrap::assign_root_owner(&runner).await {
             // The next leader tries again.
             Ok(()) | Err(OmError::Raft(_)) => {}
             Err(error) => return Err(error),
         }
-        let runner = Arc::new(Runner {
-            leader: leader.clone(),
-        });
+
         // The workers start after the sessions are loaded, so that they reclaim no open file.
         let workers = self.start_workers(&runner)?;
         tracing::info!(term, "this OM is the leader");
-        self.serving.0.send_replace(Some(runner));
+        self.serving.set(runner);
         tokio::select! {
             () = self.stop.cancelled() => workers.shutdown().await,
             () = leader.tenure.ended() => {
-                self.serving.0.send_replace(None);
+                self.serving.clear();
                 tracing::info!(term, "this OM is no longer the leader");
                 // A round may be waiting for SCM. It can propose nothing, so the next tenure need not wait for it.
                 workers.shutdown_token().cancel();
@@ -159,7 +123,7 @@ impl Tenures {
             interval: duration("ozone.om.open.mpu.cleanup.service.interval")?,
             age: duration("ozone.om.open.mpu.expire.threshold")?,
         });
-        workers.spawn(Recount(runner.leader.clone()));
+        workers.spawn(Recount(runner.clone()));
         if let Some(emptier) = EmptyTrash::from_config(&self.config, runner)? {
             workers.spawn(emptier);
         }

@@ -5,9 +5,8 @@
 
 use std::cell::Cell;
 use std::collections::HashSet;
-use std::sync::Arc;
 
-use ozone_kv::{Db, Overlay, WriteTarget};
+use ozone_kv::{Overlay, WriteTarget};
 use ozone_proto::bucket::ID_LIMIT;
 use ozone_proto::namespace::{
     BucketRow, Change, DirRef, Inode, InodeRow, OrphanRow, Replication, VolumeRow,
@@ -15,13 +14,15 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use prost::Message;
 
-use crate::access::Principal;
 use crate::error::{OmError, Result, refuse};
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout};
+use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
 use crate::state::snapshots::change_log::{self, ChangeLogEntry};
 use crate::state::usage::{self, PendingUsage};
+use crate::store::BatchOverlay;
+use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::{Row, Rows};
 use crate::tables::{self, Table};
 
@@ -39,16 +40,13 @@ pub struct Caller {
     pub ordinary: bool,
 }
 
-/// The rows that a batch of commands has changed so far.
-pub type BatchOverlay = Overlay<ozone_kv::ReadCache<Arc<Db>>>;
-
 /// The inputs that all operations of one log command share.
 #[derive(Debug, Clone, Default)]
 pub struct CommandContext {
     /// Log index.
     pub index: u64,
     /// The layout whose rules apply the command.
-    pub layout: u32,
+    pub layout: LayoutVersion,
     /// The leader's clock when it accepted the command, ns since the epoch.
     pub time_ns: u64,
     /// The leader's default, used if neither the request nor the bucket sets a replication.

@@ -1,15 +1,13 @@
 //! Limits on the values in a request.
 //!
 //! They prevent arithmetic overflow in apply, where a panic would recur on every replay of the log. A slow command
-//! would recur too, so [`check`] bounds the work before the request is proposed.
+//! would recur too, so the leader bounds the work before the request is proposed.
 
 use ozone_proto::hdds::{KeyValue, ReplicationFactor};
 use ozone_proto::namespace::Replication;
 use ozone_proto::om::KeyArgs;
-use ozone_proto::om::om_request::Body;
 
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Operation, RowBound, WriteOperation};
 
 /// Maximum file size in bytes: the range of `off_t`.
 pub const MAX_FILE: u64 = i64::MAX as u64;
@@ -17,31 +15,15 @@ pub const MAX_FILE: u64 = i64::MAX as u64;
 pub const MAX_BLOCK: u64 = 64 << 30;
 /// Maximum directory depth. No path within the kernel's limit of 4096 bytes is deeper.
 pub const MAX_DEPTH: usize = 4096;
-/// Maximum number of items in one command. Each touches a few rows, and a thousand take milliseconds.
-const MAX_CHANGES: usize = 20_000;
 /// Maximum number of extended attributes. Each change of the inode decodes all of them.
 pub const MAX_XATTRS: usize = 1024;
 /// Maximum number of extent rows that one command scans for the ranges that it replaces: 256 GiB of fragmented files.
 /// Truncations and plain holes stay below it ([`crate::ops::inode::incremental_truncate`]).
 pub const MAX_SCANNED_ROWS: usize = 1 << 16;
 /// Maximum bytes of a key's metadata, and separately of its tags.
-const MAX_METADATA: usize = 64 << 10;
+pub(crate) const MAX_METADATA: usize = 64 << 10;
 /// Maximum bytes of an owner name or a description.
 const MAX_LABEL: usize = 1024;
-
-/// Refuses a write with oversized fields or too many items, with `INVALID_REQUEST`.
-pub fn check(body: &Body) -> Result<()> {
-    body.validate()?;
-    let RowBound::PerItem(changes) = body.row_bound() else {
-        return Ok(());
-    };
-    match changes <= MAX_CHANGES {
-        true => Ok(()),
-        false => Err(refuse::invalid(format!(
-            "{changes} changes in one request: the limit is {MAX_CHANGES}"
-        ))),
-    }
-}
 
 /// Returns the number of pieces in a key's content.
 pub(crate) fn key_pieces(args: &KeyArgs) -> usize {
@@ -138,43 +120,5 @@ mod tests {
         check_block_range(0, MAX_BLOCK).unwrap();
         check_block_range(1, MAX_BLOCK).unwrap_err();
         check_block_range(u64::MAX, 1).unwrap_err();
-    }
-    #[test]
-    fn items_and_metadata_of_a_request_are_limited() {
-        use ozone_proto::namespace::batch_part::Change as Part;
-        use ozone_proto::namespace::{
-            BatchPart, BatchRequest, ByteRange, CommitRequest, SetAttrRequest, XAttr,
-        };
-        use ozone_proto::om::PutKeyRequest;
-        let set = |count| SetAttrRequest {
-            set_xattrs: vec![XAttr::default(); count],
-            ..Default::default()
-        };
-        check(&Body::SetAttr(set(MAX_CHANGES))).unwrap();
-        check(&Body::SetAttr(set(MAX_CHANGES + 1))).unwrap_err();
-        let commit = CommitRequest {
-            holes: vec![ByteRange::default(); MAX_CHANGES / 2],
-            ..Default::default()
-        };
-        check(&Body::Commit(commit.clone())).unwrap();
-        let part = BatchPart {
-            change: Some(Part::Commit(commit)),
-            ..Default::default()
-        };
-        let parts = vec![part; 2];
-        check(&Body::Batch(BatchRequest { parts })).unwrap_err();
-        let key = |bytes| {
-            let pair = KeyValue {
-                key: "k".to_owned(),
-                value: Some("v".repeat(bytes)),
-            };
-            let key_args = KeyArgs {
-                metadata: vec![pair],
-                ..Default::default()
-            };
-            Body::PutKey(PutKeyRequest { key_args })
-        };
-        check(&key(2000)).unwrap();
-        check(&key(MAX_METADATA)).unwrap_err();
     }
 }

@@ -7,17 +7,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ozone_common::disk::{Disk, RealDisk, create_dir_durably};
+use ozone_common::disk::{RealDisk, create_dir_durably};
 use ozone_kv::{BlockCache, CorruptionAlarm, Db, DbOptions, Verifier};
 use ozone_proto::namespace::SnapshotRow;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::error::{OmError, Result};
-use crate::state::snapshots;
 use crate::store;
-use crate::store::rows::{Row, Rows};
-use crate::tables::Table;
+use crate::store::rows::{Row, Rows, decode};
+use crate::tables::{self, Table};
 
 /// Subdirectory of the database that holds the checkpoints.
 const NAME: &str = "snapshots";
@@ -72,20 +71,18 @@ impl Checkpoints {
 
     /// Returns whether the snapshot's checkpoint exists. An existing checkpoint is complete.
     pub fn exists(&self, row: &SnapshotRow) -> Result<bool> {
-        RealDisk
-            .exists(&self.path(snapshots::id(row)))
-            .map_err(fault)
+        RealDisk.exists(&self.path(id(row))).map_err(fault)
     }
 
     /// Creates the snapshot's checkpoint from the current database.
     pub fn create(&self, db: &Db, row: &SnapshotRow) -> Result<()> {
         create_dir_durably(&RealDisk, &self.dir).map_err(fault)?;
-        db.checkpoint(&self.path(snapshots::id(row))).map_err(fault)
+        db.checkpoint(&self.path(id(row))).map_err(fault)
     }
 
     /// Opens the snapshot's checkpoint for reading, and evicts the least recently used one if necessary.
     pub fn open(&self, row: &SnapshotRow) -> Result<Checkpoint> {
-        let id = snapshots::id(row);
+        let id = id(row);
         let checkpoint = |db| Checkpoint {
             db,
             index: row.index,
@@ -198,7 +195,7 @@ impl Checkpoints {
 /// Verifies the copy of a database in `db_dir`, and then its snapshots. Describes the first that has no checkpoint.
 pub(crate) fn verify(db_dir: &Path, verifier: &mut Verifier<'_>) -> Result<Option<String>> {
     let db = Arc::new(verifier.verify(db_dir).map_err(fault)?);
-    for id in snapshots::needed_checkpoints(&Checkpoint { db, index: 0 })? {
+    for id in needed_checkpoints(&Checkpoint { db, index: 0 })? {
         let path = db_dir.join(NAME).join(format!("{PREFIX}{id}"));
         if !RealDisk.exists(&path).map_err(fault)? {
             return Ok(Some(format!("{} is missing", path.display())));
@@ -254,6 +251,22 @@ impl Rows for Checkpoint {
     fn snapshot(&self) -> u64 {
         self.index
     }
+}
+
+/// Returns the id that names the snapshot's checkpoint.
+pub fn id(row: &SnapshotRow) -> Uuid {
+    Uuid::from_slice(&row.id).unwrap_or_default()
+}
+
+/// The ids of all snapshots whose checkpoints are needed.
+pub fn needed_checkpoints(rows: &impl Rows) -> Result<HashSet<Uuid>> {
+    let mut kept = HashSet::new();
+    for table in [tables::SNAPSHOT_INFO, tables::SNAPSHOT_DELETED] {
+        for (_, value) in rows.scan(table, &[], None, usize::MAX)? {
+            kept.insert(id(&decode(table, &value)?));
+        }
+    }
+    Ok(kept)
 }
 
 #[cfg(test)]

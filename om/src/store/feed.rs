@@ -12,9 +12,8 @@ use ozone_proto::monitor::{CopyCursor, FollowRequest, FollowResponse, RowChange}
 use parking_lot::Mutex;
 
 use crate::error::Result;
-use crate::state::gdpr;
-use crate::store::Store;
 use crate::store::rows::Rows;
+use crate::store::{Store, secrets};
 use crate::tables::OBSERVED;
 
 /// Bytes of changes after which a reply ends, and likewise of copied rows.
@@ -166,7 +165,7 @@ fn row_change(table: &str, key: Vec<u8>, value: Option<Vec<u8>>) -> RowChange {
     RowChange {
         table: table.to_owned(),
         key: key.into(),
-        value: value.map(|value| gdpr::without_secrets(table, value).into()),
+        value: value.map(|value| secrets::without_secrets(table, value).into()),
     }
 }
 

@@ -3,7 +3,9 @@
 pub mod checkpoints;
 pub(crate) mod checksums;
 pub(crate) mod feed;
+pub mod layout_version;
 pub mod rows;
+pub(crate) mod secrets;
 pub mod storage_dirs;
 
 use std::path::Path;
@@ -18,7 +20,6 @@ use ozone_kv::{
 use parking_lot::Mutex;
 
 use crate::error::{OmError, Result};
-use crate::state::apply::BatchOverlay;
 use crate::store::feed::Feed;
 use crate::store::rows::{Row, Rows};
 use crate::tables::{self, Table};
@@ -283,3 +284,6 @@ pub fn scan_back(
     let range = KeyRange::prefix(prefix).before(&key_after(at));
     view.scan_range(table.0, &range, true, limit).map_err(fault)
 }
+
+/// The rows that a batch of commands has changed so far.
+pub type BatchOverlay = Overlay<ReadCache<Arc<Db>>>;

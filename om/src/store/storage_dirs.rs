@@ -10,25 +10,8 @@ use ozone_common::version_file::{FILE_NAME, NodeType, VersionFile};
 use uuid::Uuid;
 
 use crate::error::{OmError, Result};
+use crate::store::layout_version::LayoutVersion;
 
-/// Layout of the data that this software reads and writes. Layout 2 added bucket ids to keys (docs/adr/0009).
-pub const LAYOUT_VERSION: u32 = ACCESS_LAYOUT;
-/// The layout that has exact ACLs for new objects, and the actions for tags and versions in policies.
-/// Its trash is private, its hard links stay within their quota, and its keys follow set-gid directories.
-pub const ACCESS_LAYOUT: u32 = 8;
-/// The layout that reserves quota for uploads.
-pub const UPLOAD_LAYOUT: u32 = 7;
-/// The layout that has GDPR buckets, whose block extents hold secrets.
-pub const GDPR_LAYOUT: u32 = 6;
-/// The layout that counts the usage of users and groups, has delegation tokens, and keeps the first id of an overwritten key.
-pub const OWNER_LAYOUT: u32 = 5;
-/// The layout that has native ACLs, policies and several S3 keys, and that checks rights when it applies a command.
-pub const ACL_LAYOUT: u32 = 4;
-/// The layout that counts the usage of directories, enforces quotas, and checks the generation of a key.
-pub const QUOTA_LAYOUT: u32 = 3;
-
-/// The oldest layout that this software can open.
-pub const FIRST_LAYOUT: u32 = 2;
 /// The property of the VERSION file that holds the id of the SCM.
 pub const SCM_PROPERTY: &str = "scmUuid";
 
@@ -39,7 +22,7 @@ const LOG_META: &str = "current/raft-meta";
 
 /// The OM's configured directories.
 #[derive(Debug, Clone)]
-pub struct Layout {
+pub struct StorageDirs {
     /// `ozone.om.db.dirs`.
     pub data: PathBuf,
     /// `ozone.metadata.dirs`.
@@ -66,7 +49,7 @@ fn start(error: impl std::fmt::Display) -> OmError {
     OmError::Start(error.to_string())
 }
 
-impl Layout {
+impl StorageDirs {
     pub fn from_config(config: &Config) -> Result<Self> {
         Ok(Self {
             data: config.get_dir("ozone.om.db.dirs").map_err(start)?,
@@ -131,13 +114,14 @@ impl Layout {
             Ok(Some(file)) if file.node_type == NodeType::Om => file.layout_version,
             _ => return Ok(()),
         };
-        if found >= FIRST_LAYOUT {
+        if LayoutVersion(found) >= LayoutVersion::FIRST {
             return Ok(());
         }
         Err(OmError::Start(format!(
-            "{}: layoutVersion is {found}, but this release needs layout {LAYOUT_VERSION} and cannot \
+            "{}: layoutVersion is {found}, but this release needs layout {} and cannot \
              convert the data: start the release that wrote it, and copy the files to a new cluster",
-            dir.join(FILE_NAME).display()
+            dir.join(FILE_NAME).display(),
+            LayoutVersion::CURRENT
         )))
     }
 
@@ -154,7 +138,7 @@ impl Layout {
                 ))
             })?;
         found
-            .check(&dir, NodeType::Om, "", LAYOUT_VERSION)
+            .check(&dir, NodeType::Om, "", LayoutVersion::CURRENT.0)
             .map_err(start)?;
         Ok(found)
     }
@@ -184,7 +168,12 @@ impl Layout {
         }
         if let Some(found) = found {
             found
-                .check(&dir, NodeType::Om, &cluster.cluster_id, LAYOUT_VERSION)
+                .check(
+                    &dir,
+                    NodeType::Om,
+                    &cluster.cluster_id,
+                    LayoutVersion::CURRENT.0,
+                )
                 .map_err(start)?;
             return Ok(found);
         }
@@ -193,7 +182,7 @@ impl Layout {
             cluster_id: cluster.cluster_id.clone(),
             uuid,
             c_time: now_ms,
-            layout_version: LAYOUT_VERSION,
+            layout_version: LayoutVersion::CURRENT.0,
             extra: [(SCM_PROPERTY.to_owned(), cluster.scm_id.clone())].into(),
         };
         version.write(disk, &dir).map_err(start)?;
@@ -207,8 +196,8 @@ mod tests {
 
     use super::*;
 
-    fn layout(dir: &std::path::Path) -> Layout {
-        Layout {
+    fn dirs(dir: &std::path::Path) -> StorageDirs {
+        StorageDirs {
             data: dir.join("data"),
             metadata: dir.join("metadata"),
             raft: dir.join("ratis"),
@@ -222,8 +211,8 @@ mod tests {
         }
     }
 
-    fn begin_log(layout: &Layout, cluster_id: &str) -> PathBuf {
-        let log = layout.log(group_id(cluster_id));
+    fn begin_log(dirs: &StorageDirs, cluster_id: &str) -> PathBuf {
+        let log = dirs.log(group_id(cluster_id));
         std::fs::create_dir_all(log.parent().unwrap()).unwrap();
         std::fs::write(&log, b"").unwrap();
         log
@@ -232,45 +221,45 @@ mod tests {
     #[test]
     fn init_is_refused_if_the_log_exists_without_the_data() {
         let dir = tempfile::tempdir().unwrap();
-        let layout = layout(dir.path());
-        let init = || layout.init(&RealDisk, &cluster("CID-1"), 0, Uuid::from_u128(1));
+        let dirs = dirs(dir.path());
+        let init = || dirs.init(&RealDisk, &cluster("CID-1"), 0, Uuid::from_u128(1));
         let created = init().unwrap();
-        let log = begin_log(&layout, "CID-1");
+        let log = begin_log(&dirs, "CID-1");
         assert_eq!(init().unwrap(), created);
-        std::fs::remove_dir_all(&layout.data).unwrap();
+        std::fs::remove_dir_all(&dirs.data).unwrap();
         let text = init().unwrap_err().to_string();
-        for dir in [&layout.data, &log] {
+        for dir in [&dirs.data, &log] {
             assert!(text.contains(&dir.display().to_string()), "{text}");
         }
-        assert!(!layout.data.exists());
+        assert!(!dirs.data.exists());
     }
 
     #[test]
     fn an_older_layout_is_refused_before_any_directory_is_created() {
         let dir = tempfile::tempdir().unwrap();
-        let layout = layout(dir.path());
-        let init = || layout.init(&RealDisk, &cluster("CID-1"), 0, Uuid::from_u128(1));
+        let dirs = dirs(dir.path());
+        let init = || dirs.init(&RealDisk, &cluster("CID-1"), 0, Uuid::from_u128(1));
         let mut version = init().unwrap();
         version.layout_version = 1;
-        version.write(&RealDisk, &layout.current()).unwrap();
-        std::fs::remove_dir(&layout.raft).unwrap();
-        let expected = format!("needs layout {LAYOUT_VERSION}");
-        for refused in [init(), layout.version(&RealDisk)] {
+        version.write(&RealDisk, &dirs.current()).unwrap();
+        std::fs::remove_dir(&dirs.raft).unwrap();
+        let expected = format!("needs layout {}", LayoutVersion::CURRENT);
+        for refused in [init(), dirs.version(&RealDisk)] {
             let text = refused.unwrap_err().to_string();
             for words in ["layoutVersion is 1", &expected, "new cluster"] {
                 assert!(text.contains(words), "{text}");
             }
         }
-        assert!(!layout.raft.exists());
+        assert!(!dirs.raft.exists());
     }
 
     #[test]
     fn the_error_for_a_foreign_log_names_both_groups() {
         let dir = tempfile::tempdir().unwrap();
-        let layout = layout(dir.path());
-        begin_log(&layout, "CID-2");
-        assert_eq!(layout.foreign_log_error(&RealDisk, "CID-2"), None);
-        let text = layout.foreign_log_error(&RealDisk, "CID-1").unwrap();
+        let dirs = dirs(dir.path());
+        begin_log(&dirs, "CID-2");
+        assert_eq!(dirs.foreign_log_error(&RealDisk, "CID-2"), None);
+        let text = dirs.foreign_log_error(&RealDisk, "CID-1").unwrap();
         for words in [
             "CID-1",
             &group_id("CID-1").to_string(),

@@ -7,20 +7,23 @@ use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 
 use crate::error::Result;
-use crate::leader::Leader;
-use crate::request::runner::internal_request;
+use crate::ops::operation::Proposer;
+use crate::request::runner::Runner;
+use crate::state::message::internal_request;
 use crate::state::namespace::ROOT_ID;
 use crate::store::rows::Rows;
 use crate::tables;
 
 /// Makes the user of this process the owner of `/`, unless `/` was ever modified.
-pub(crate) async fn assign_root_owner(leader: &Leader) -> Result<()> {
+pub(crate) async fn assign_root_owner(runner: &Runner) -> Result<()> {
     let process_user = Caller::of_process();
     // Root is the default owner.
     if process_user.is_root() {
         return Ok(());
     }
-    let changed = leader.read(|store| store.get::<InodeRow>(tables::META, tables::ROOT_KEY));
+    let changed = runner
+        .leader
+        .read(|store| store.get::<InodeRow>(tables::META, tables::ROOT_KEY));
     if changed.await?.is_some() {
         return Ok(());
     }
@@ -36,5 +39,5 @@ pub(crate) async fn assign_root_owner(leader: &Leader) -> Result<()> {
         ..Default::default()
     };
     let request = internal_request(Type::SetAttr, Body::SetAttr(request));
-    leader.propose_checked(request).await.map(drop)
+    runner.propose_checked(request).await.map(drop)
 }

@@ -6,6 +6,7 @@ pub(crate) mod bootstrap;
 mod expired_rows;
 pub mod inline_packing;
 mod open_keys;
+pub(crate) mod recount;
 mod retained_sessions;
 pub mod saved_metrics;
 mod snapshots;
@@ -26,8 +27,10 @@ use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Result;
+use crate::ops::operation::Proposer;
 use crate::ops::session;
-use crate::request::runner::{Runner, internal_request};
+use crate::request::runner::Runner;
+use crate::state::message::internal_request;
 use crate::store::rows::{Rows, decode};
 use crate::tables::{self, Table};
 
@@ -121,7 +124,6 @@ impl Reclaim {
             ..Default::default()
         };
         self.runner
-            .leader
             .propose(internal_request(Type::Purge, Body::Purge(request)))
             .await?;
         Ok(true)
@@ -191,7 +193,6 @@ impl Reclaim {
             ..Default::default()
         };
         self.runner
-            .leader
             .propose(internal_request(Type::Purge, Body::Purge(request)))
             .await?;
         Ok(true)
@@ -209,7 +210,7 @@ impl Reclaim {
                 expired: true,
                 resumable: None,
             });
-            leader
+            self.runner
                 .propose_checked(internal_request(Type::CloseSession, body))
                 .await?;
         }

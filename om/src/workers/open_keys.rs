@@ -13,7 +13,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::expired_rows::ExpiredRows;
 use crate::error::Result;
-use crate::request::runner::{Runner, internal_request};
+use crate::ops::operation::Proposer;
+use crate::request::runner::Runner;
+use crate::state::message::internal_request;
 use crate::tables;
 
 /// Removes abandoned open keys.
@@ -42,7 +44,7 @@ impl Worker for OpenKeyCleanup {
                 ..Default::default()
             };
             let request = internal_request(Type::Purge, Body::Purge(request));
-            leader.propose(request).await?;
+            self.runner.propose(request).await?;
         }
         Ok(Next::After(self.interval))
     }

@@ -11,7 +11,9 @@ use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
 
 use super::expired_rows::ExpiredRows;
-use crate::request::runner::{Runner, internal_request};
+use crate::ops::operation::Proposer;
+use crate::request::runner::Runner;
+use crate::state::message::internal_request;
 use crate::tables;
 
 /// Longest pause between two scans.
@@ -44,10 +46,10 @@ impl Worker for RetainedSessions {
                     expired: true,
                     resumable: None,
                 });
-                leader
+                self.runner
                     .propose_checked(internal_request(Type::CloseSession, body))
                     .await?;
-                self.runner.session_closed(session);
+                leader.session_closed(session);
             }
         }
         Ok(Next::After(self.retention.min(INTERVAL)))

@@ -12,8 +12,7 @@ use ozone_proto::namespace::BucketRow;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result};
-use crate::request::state_machine::OmState;
-use crate::server::blocking;
+use crate::replica::state::OmState;
 use crate::store::rows::{Rows, decode};
 use crate::tables;
 
@@ -48,13 +47,14 @@ impl SavedMetrics {
     /// Atomically replaces the file with the current count.
     pub async fn save(&self) -> Result<()> {
         let this = self.clone();
-        blocking(move || {
+        ozone_kv::blocking(move || {
             let keys = count_keys(&*this.state.store()?)?;
             let text = serde_json::json!({ "numKeys": keys }).to_string();
             let written = replace_file(&*this.disk, &this.path, text.as_bytes());
             written.map_err(|e| OmError::Storage(format!("{}: {e}", this.path.display())))
         })
         .await
+        .map_err(|e| OmError::Storage(e.to_string()))?
     }
 }
 

@@ -13,7 +13,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::MAX_ROWS;
 use crate::error::Result;
-use crate::request::runner::{Runner, internal_request};
+use crate::ops::operation::Proposer;
+use crate::request::runner::Runner;
+use crate::state::message::internal_request;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -61,7 +63,7 @@ impl ReclaimSnapshots {
             limit: MAX_ROWS,
         };
         let request = internal_request(Type::ReclaimSnapshot, Body::ReclaimSnapshot(request));
-        let response = self.runner.leader.propose(request).await?;
+        let response = self.runner.propose(request).await?;
         Ok(!matches!(response.body, Some(Reply::ReclaimSnapshot(r)) if !r.done))
     }
 }

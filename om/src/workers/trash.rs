@@ -15,7 +15,8 @@ use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result};
-use crate::request::runner::{Runner, internal_request};
+use crate::request::runner::Runner;
+use crate::state::message::internal_request;
 use crate::state::namespace;
 use crate::state::reads::listing::children;
 use crate::store::rows::{Rows, decode};

@@ -12,7 +12,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::expired_rows::ExpiredRows;
 use crate::error::Result;
-use crate::request::runner::{Runner, internal_request};
+use crate::ops::operation::Proposer;
+use crate::request::runner::Runner;
+use crate::state::message::internal_request;
 use crate::tables;
 
 /// Aborts abandoned uploads.
@@ -43,7 +45,7 @@ impl Worker for UploadCleanup {
                     ..Default::default()
                 };
                 let request = internal_request(Type::Purge, Body::Purge(request));
-                leader.propose(request).await?;
+                self.runner.propose(request).await?;
             }
         }
         Ok(Next::After(self.interval))

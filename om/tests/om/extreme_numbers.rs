@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-use ozone_om::request::state_machine::OmState;
+use ozone_om::replica::state::OmState;
 use ozone_om::state::content::file_map;
 use ozone_om::state::namespace;
 use ozone_om::store::rows::Rows;

@@ -1,7 +1,7 @@
 //! The secrets of GDPR buckets in the OM's tables.
 
 use ozone_om::state::namespace;
-use ozone_om::store::storage_dirs::GDPR_LAYOUT;
+use ozone_om::store::layout_version::Feature;
 use ozone_proto::bucket::{gdpr_flag, is_gdpr};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{DirRef, Extent, InodeKind, OpenHolders, Secret};
@@ -84,7 +84,7 @@ fn extents_merge_only_under_one_secret_and_deletion_drops_it() {
 fn a_command_of_an_older_layout_ignores_the_flag_and_the_secret() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
-    om.layout = Some(GDPR_LAYOUT - 1);
+    om.layout = Some(Feature::Gdpr.layout().0 - 1);
     let (_, session) = om.bucket();
     let root = create_gdpr_bucket(&mut om);
     assert!(!is_gdpr(root.bucket_id));

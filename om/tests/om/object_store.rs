@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ozone_om::request::state_machine::OmState;
+use ozone_om::replica::state::OmState;
 use ozone_om::state::snapshots::change_log::Changes;
 use ozone_om::state::snapshots::diff::compute::Comparison;
 use ozone_om::state::snapshots::diff::entry::DiffEntry;

@@ -10,7 +10,7 @@ use ozone_common::config::Config;
 use ozone_common::disk::RealDisk;
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
-use ozone_om::store::storage_dirs::{ClusterIdentity, Layout};
+use ozone_om::store::storage_dirs::{ClusterIdentity, StorageDirs};
 use ozone_om::{OmOptions, OmServer};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::{
     ScmBlockLocationProtocolService, ScmBlockLocationProtocolServiceServer,
@@ -101,7 +101,7 @@ pub(crate) fn om_options(dir: &Path, scm: SocketAddr) -> OmOptions {
         cluster_id: "CID-own".to_owned(),
         scm_id: "scm".to_owned(),
     };
-    let layout = Layout::from_config(&config).unwrap();
+    let layout = StorageDirs::from_config(&config).unwrap();
     let uuid = uuid::Uuid::from_u128(7);
     layout.init(&RealDisk, &cluster, 0, uuid).unwrap();
     OmOptions {

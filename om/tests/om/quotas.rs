@@ -3,8 +3,8 @@
 use ozone_om::ops;
 use ozone_om::state::namespace::{self, bucket_layout};
 use ozone_om::state::usage::{self, owners, recount};
+use ozone_om::store::layout_version::Feature;
 use ozone_om::store::rows::Rows;
-use ozone_om::store::storage_dirs::ACCESS_LAYOUT;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -246,7 +246,11 @@ fn a_bucket_of_the_older_layout_is_recounted_while_it_changes() {
     for seed in 0..14 {
         let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(seed));
         let mut om = Om::open(dir.path());
-        om.layout = Some(if seed < 10 { 2 } else { ACCESS_LAYOUT - 1 });
+        om.layout = Some(if seed < 10 {
+            2
+        } else {
+            Feature::LinkBalances.layout().0 - 1
+        });
         let (root, _) = om.bucket();
         for step in 0..160 {
             om.layout = om.layout.filter(|_| step < 150);
@@ -358,7 +362,7 @@ fn no_random_change_puts_the_names_of_a_file_under_different_quotas() {
 fn commands_of_the_previous_layout_keep_its_rules_for_links_and_implicit_directories() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
-    om.layout = Some(ACCESS_LAYOUT - 1);
+    om.layout = Some(Feature::LinkBalances.layout().0 - 1);
     let (root, _) = om.bucket();
     assert_eq!(put(&mut om, "home/key"), Status::Ok);
     assert_eq!(set_quota(&mut om, "home", Some(100), None), Status::Ok);

@@ -1,6 +1,7 @@
 //! Checks that the leader makes before it proposes a request.
 
 use ozone_om::OmServer;
+use ozone_om::request::checks;
 use ozone_om::state::{limits, namespace};
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::{BatchRequest, CloseSessionRequest, InodeRef, SetAttrRequest};
@@ -45,7 +46,7 @@ fn the_limit_on_owner_names_also_applies_inside_a_batch() {
             ..Default::default()
         };
         for body in alone_and_batched(request) {
-            let result = limits::check(&body).map_err(|error| error.status());
+            let result = checks::check_size(&body).map_err(|error| error.status());
             assert_eq!(result, expected, "{length} bytes");
         }
     }

@@ -1,7 +1,7 @@
 //! Invariants of the state machine.
 
 use bytes::Bytes;
-use ozone_om::request::state_machine::OmState;
+use ozone_om::replica::state::OmState;
 use ozone_om::state::content::file_map;
 use ozone_om::state::namespace;
 use ozone_om::state::reads::inode;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use ozone_om::request::state_machine::OmState;
+use ozone_om::replica::state::OmState;
 use ozone_om::state::namespace;
 use ozone_om::state::namespace::file_id::FileId;
 use ozone_om::store::rows::{Row, Rows};

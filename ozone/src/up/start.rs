@@ -10,7 +10,7 @@ use ozone_common::config::Config;
 use ozone_common::net::TcpNet;
 use ozone_datanode::DatanodeServer;
 use ozone_om::OmServer;
-use ozone_om::store::storage_dirs::Layout;
+use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_recon::ReconServer;
 use ozone_s3::S3Server;
 use ozone_scm::{CertificateFor, ScmOptions, ScmServer};
@@ -298,7 +298,7 @@ fn om_config(dir: &Path, config: &Config, node: u16) -> Result<Config, String> {
 /// The OM starts last, but an older layout must be refused before SCM and the datanodes modify their data.
 async fn check_om_layout(dir: &Path, config: &Config) -> Result<(), String> {
     let options = om_options(om_config(dir, config, 0)?);
-    blocking(move || Layout::from_config(&options.config)?.check_not_older(&*options.disk))
+    blocking(move || StorageDirs::from_config(&options.config)?.check_not_older(&*options.disk))
         .await?
         .map_err(|e| e.to_string())
 }

@@ -11,12 +11,10 @@ use ozone_proto::om::{CallContext, KeyArgs, Status};
 
 use crate::error::{OmError, Result};
 use crate::state::apply::Caller;
-use crate::state::namespace;
+use crate::state::namespace::{self, SETGID};
 
 /// Set-uid and set-gid.
 pub const PRIVILEGED: u32 = 0o6000;
-/// On a directory: new entries get its group.
-pub const SETGID: u32 = 0o2000;
 const GROUP_EXECUTE: u32 = 0o010;
 /// The extended attribute that holds the capabilities of an executable.
 const CAPABILITY: &[u8] = b"security.capability";

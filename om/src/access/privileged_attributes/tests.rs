@@ -1,83 +1,8 @@
 #![allow(clippy::unwrap_used)]
 
-use ozone_proto::namespace::batch_part::Change as Part;
-use ozone_proto::namespace::{BatchPart, BatchRequest, XAttr};
-use ozone_proto::om::PutKeyRequest;
-use ozone_proto::om::om_request::Body;
+use ozone_proto::namespace::XAttr;
 
 use super::*;
-use crate::ops::operation::WriteOperation;
-
-const CONTEXT: CallContext = CallContext {
-    interface: None,
-    client_id: None,
-    call_id: None,
-    lowest_pending_call: None,
-    uid: Some(1000),
-    gid: Some(100),
-    gids: Vec::new(),
-    groups: Vec::new(),
-    session: None,
-    follower_read: None,
-    kernel_checked: None,
-    anonymous: None,
-    session_policy: None,
-    s3_action: None,
-    s3_versioned: None,
-};
-
-fn create(kind: InodeKind) -> CreateRequest {
-    CreateRequest {
-        kind: kind.into(),
-        mode: 0o7755,
-        uid: 0,
-        gid: 0,
-        ..Default::default()
-    }
-}
-
-#[test]
-fn new_files_of_an_ordinary_caller_belong_to_it_and_have_no_privileges() {
-    let context = CallContext {
-        gids: vec![100, 200],
-        ..CONTEXT
-    };
-    let owner = Owner::of("bilbo", Some(&context));
-    let mut file = create(InodeKind::File);
-    file.gid = 200;
-    let part = BatchPart {
-        change: Some(Part::Create(create(InodeKind::File))),
-        ..Default::default()
-    };
-    let mut batch = Body::Batch(BatchRequest { parts: vec![part] });
-    owner.restrict_create(&mut file);
-    assert_eq!((file.uid, file.gid, file.mode), (1000, 200, 0o1755));
-    batch.restrict(&owner).unwrap();
-    let Body::Batch(BatchRequest { parts }) = batch else {
-        panic!("no batch")
-    };
-    let Some(Part::Create(file)) = &parts[0].change else {
-        panic!("no create")
-    };
-    assert_eq!((file.uid, file.gid, file.mode), (1000, 100, 0o1755));
-    let mut directory = create(InodeKind::Directory);
-    owner.restrict_create(&mut directory);
-    assert_eq!(directory.mode, 0o7755, "names inherit its group");
-    let mut key = Body::PutKey(PutKeyRequest {
-        key_args: KeyArgs {
-            owner_name: Some("root".to_owned()),
-            uid: Some(0),
-            mode: Some(0o4755),
-            ..Default::default()
-        },
-    });
-    key.restrict(&owner).unwrap();
-    let Body::PutKey(PutKeyRequest { key_args }) = key else {
-        panic!("no key")
-    };
-    let created = (key_args.owner_name, key_args.uid, key_args.mode);
-    assert_eq!(created, (None, Some(1000), Some(0o755)));
-}
 
 #[test]
 fn an_ordinary_caller_changes_only_the_attributes_of_its_own_files() {

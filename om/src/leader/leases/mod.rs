@@ -1,7 +1,7 @@
 //! Leases: the leader's soft state about the caches of sessions (docs/leases.md).
 //!
 //! A read that carries a session id also grants that session a lease on the result. Before the leader proposes a
-//! change, it revokes the conflicting leases ([`crate::request::revoke`]): it sends invalidations to the holders, and waits
+//! change, it revokes the conflicting leases ([`crate::request::runner::revoke`]): it sends invalidations to the holders, and waits
 //! until they acknowledge or have been silent for [`LEASE_DURATION`]. No client therefore sees a change while a mount still
 //! shows the old state.
 //!

@@ -3,7 +3,6 @@
 use ozone_proto::namespace::{DirRef, Inode};
 
 use super::{Leases, ReadStamp};
-use crate::request::targets;
 use crate::state::namespace;
 
 /// The parts of a reply that a session may cache.
@@ -64,7 +63,7 @@ impl<'r> Leasable<'r> {
     pub(crate) fn buckets(&self) -> Vec<u64> {
         let entries = self.inodes.iter().filter(|_| self.may_reveal_buckets);
         entries
-            .filter_map(|inode| targets::buckets::as_bucket(inode))
+            .filter_map(|inode| namespace::as_bucket(inode))
             .collect()
     }
 }

@@ -19,7 +19,7 @@ use self::expiring::Expiring;
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::leader::waits::Wait;
-use crate::ops::session::lock::{bucket_locks, conflict, file_locks, reply};
+use crate::state::locks::{bucket_locks, conflict, file_locks, reply};
 
 /// Longest time that a query waits.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,17 +11,12 @@ mod table;
 
 use std::time::Duration;
 
-use ozone_proto::namespace::{Change, CreateRequest, FenceRequest, Inode, InodeRef};
-use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{KeyArgs, Type};
+use ozone_proto::namespace::{Change, CreateRequest, Inode, InodeRef};
 
-use self::table::Recall;
+pub(crate) use self::table::Recall;
 pub use self::table::{Delegations, FileGuard};
-use crate::error::Result;
 use crate::leader::Leader;
 use crate::leader::waits::Wait;
-use crate::ops::operation::{ContentAccess, Operation};
-use crate::request::runner::internal_request;
 
 /// Silence after which a holder is fenced. Longer than a lease and than the keep-alive interval: fencing discards data.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,52 +24,11 @@ const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 const RECALL_INTERVAL: Duration = Duration::from_millis(250);
 /// Recalls before a holder is fenced. After a pause of the OM itself, every session looks silent for a moment.
 const MIN_RECALLS: u32 = 4;
-/// Longest wait of readers for a responsive holder that cannot commit. Writers wait on: they would void its buffer.
-const RECALL_LIMIT: Duration = Duration::from_secs(30);
 
 impl Leader {
-    /// Locks the file whose content the request accesses, and recalls the delegations of other sessions.
-    pub(crate) async fn access_file(
-        &self,
-        body: &Body,
-        session: u64,
-    ) -> Result<Option<FileGuard<'_>>> {
-        let Some(access) = body.content_access() else {
-            return Ok(None);
-        };
-        let (file, writes) = match access {
-            ContentAccess::Read(file) => (Some(file.clone()), false),
-            ContentAccess::Revalidate(file) => {
-                let recalls = self.delegations.bypasses(file.object_id, session);
-                (recalls.then(|| file.clone()), false)
-            }
-            ContentAccess::ReadKey(args) => (self.delegated_key(args).await?, false),
-            ContentAccess::Write(file) | ContentAccess::WriteThrough(file) => {
-                (Some(file.clone()), true)
-            }
-        };
-        let in_filesystem = |file: &InodeRef| file.dir.is_some_and(|dir| !dir.is_object_store());
-        let Some(file) = file.filter(in_filesystem) else {
-            return Ok(None);
-        };
-        let object = file.object_id;
-        let guard = match access {
-            ContentAccess::WriteThrough(_) => self.lock_for_write_through(object, session).await,
-            _ => self.delegations.lock(object, writes).await,
-        };
-        while let Some(held) = self.delegations.conflict(object, session, self.now()) {
-            let left = (held.since + RECALL_LIMIT).saturating_sub(self.now());
-            tokio::select! {
-                ended = Box::pin(self.recall(&file, held, session)) => ended?,
-                () = self.clock.sleep(left), if !writes => break,
-            }
-        }
-        Ok(Some(guard))
-    }
-
     /// The mount has an empty buffer, and answers no recall before its commit is answered. Its delegation therefore ends
     /// here, also one that it gets while the commit waits.
-    async fn lock_for_write_through(&self, object: u64, session: u64) -> FileGuard<'_> {
+    pub(crate) async fn lock_for_write_through(&self, object: u64, session: u64) -> FileGuard<'_> {
         let mut lock = std::pin::pin!(self.delegations.lock(object, true));
         loop {
             self.delegations.end(session, object, None);
@@ -86,20 +40,8 @@ impl Leader {
         }
     }
 
-    /// Resolves a key to its file. Skips the lookup if no file is delegated.
-    async fn delegated_key(&self, args: &KeyArgs) -> Result<Option<InodeRef>> {
-        if self.delegations.is_empty() {
-            return Ok(None);
-        }
-        match self.key_location(args).await {
-            // The request itself reports the refusal.
-            Err(refusal) if refusal.is_refusal() => Ok(None),
-            found => found,
-        }
-    }
-
-    /// Returns when the delegation has ended.
-    async fn recall(&self, file: &InodeRef, held: Recall, requester: u64) -> Result<()> {
+    /// Returns true when the delegation has ended, or false if its holder must be fenced.
+    pub(crate) async fn recall(&self, file: &InodeRef, held: Recall, requester: u64) -> bool {
         let recall = Change {
             object_id: file.object_id,
             recall: true,
@@ -109,7 +51,6 @@ impl Leader {
         for sent in 0.. {
             let silence = self.open_files.silence(held.session, self.now());
             if silence.is_none_or(|silence| silence > FENCE_TIMEOUT && sent >= MIN_RECALLS) {
-                self.fence(file, held.session).await?;
                 break;
             }
             self.leases.notify(held.session, recall.clone());
@@ -123,13 +64,11 @@ impl Leader {
                 self.waits.note(wait, self.now());
             }
             tokio::select! {
-                () = self.wait_returned(file.object_id, held, requester) => return Ok(()),
+                () = self.wait_returned(file.object_id, held, requester) => return true,
                 () = self.clock.sleep(RECALL_INTERVAL) => {}
             }
         }
-        self.delegations
-            .end(held.session, file.object_id, Some(held.number));
-        Ok(())
+        false
     }
 
     async fn wait_returned(&self, object: u64, held: Recall, requester: u64) {
@@ -140,21 +79,6 @@ impl Leader {
             }
             ended.await;
         }
-    }
-
-    async fn fence(&self, file: &InodeRef, session: u64) -> Result<()> {
-        tracing::warn!(
-            session,
-            inode = file.object_id,
-            "fencing an unresponsive mount: its buffered writes to this file will be refused"
-        );
-        let mut file = file.clone();
-        self.open_files.refresh_location(Some(&mut file));
-        let body = Body::Fence(FenceRequest { r#ref: Some(file) });
-        // A refusal means that the file is gone, which the waiting request reports.
-        self.propose(internal_request(Type::Fence, body))
-            .await
-            .map(drop)
     }
 
     fn grant_unshared(&self, guard: &FileGuard<'_>, session: u64, inode: Option<&mut Inode>) {
@@ -178,7 +102,7 @@ impl Leader {
 /// Grants write delegations with the reply to one request.
 pub(crate) struct Grantor<'a> {
     pub(crate) leader: &'a Leader,
-    /// The file that [`Leader::access_file`] has locked for the request.
+    /// The file that the runner has locked for the request.
     pub(crate) file: Option<&'a FileGuard<'a>>,
     pub(crate) session: u64,
 }

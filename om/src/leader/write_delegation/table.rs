@@ -48,11 +48,11 @@ struct Delegation {
 
 /// A delegation that is being recalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Recall {
-    pub(super) session: u64,
-    pub(super) number: u64,
+pub(crate) struct Recall {
+    pub(crate) session: u64,
+    pub(crate) number: u64,
     /// Monotonic time of the first recall.
-    pub(super) since: Duration,
+    pub(crate) since: Duration,
 }
 
 /// Holds the lock of a file: no other request gets a delegation of it meanwhile.
@@ -77,11 +77,11 @@ impl Delegations {
         self.edit_all(BTreeMap::clear);
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
-    pub(super) async fn lock(&self, object: u64, exclusive: bool) -> FileGuard<'_> {
+    pub(crate) async fn lock(&self, object: u64, exclusive: bool) -> FileGuard<'_> {
         let (mut guard, lock) = self.guard(object);
         let permits = if exclusive { PERMITS } else { 1 };
         guard.permit = lock.acquire_many_owned(permits).await.ok();
@@ -155,7 +155,7 @@ impl Delegations {
     }
 
     /// Returns a delegation of the file held by a session other than `requester`, and marks it as recalled.
-    pub(super) fn conflict(&self, object: u64, requester: u64, now: Duration) -> Option<Recall> {
+    pub(crate) fn conflict(&self, object: u64, requester: u64, now: Duration) -> Option<Recall> {
         let mut file = self.files.get_mut(&object)?;
         let (session, held) = file
             .holders

@@ -5,9 +5,9 @@ use std::time::Duration;
 use ozone_proto::om::{ChecksumRequest, ChecksumResponse, ReplicaChecksum, Status, TableChecksum};
 use ozone_raft::{Comparison, MemberRole};
 
+use crate::access::rights::Access;
 use crate::error::{OmError, Result};
-use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
-use crate::request::runner::Runner;
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 
 /// Longest wait of one request for the scan. Well below the client's timeout for one attempt.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,8 +27,8 @@ impl Operation for ChecksumRequest {
 }
 
 impl LeaderOperation for ChecksumRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        let leader = &runner.leader;
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let leader = ctx.leader;
         let group = leader.group.clone();
         let comparison = leader
             .comparisons

@@ -3,10 +3,10 @@
 use ozone_proto::fsck::{BlockUse, DeleteLeakedBlocksRequest, DeleteLeakedBlocksResponse};
 
 use super::fsck::bounded;
+use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::admin::fsck::blocks::use_of;
-use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
-use crate::request::runner::Runner;
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 
 impl Operation for DeleteLeakedBlocksRequest {
     type Reply = DeleteLeakedBlocksResponse;
@@ -23,10 +23,10 @@ impl Operation for DeleteLeakedBlocksRequest {
 }
 
 impl LeaderOperation for DeleteLeakedBlocksRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let blocks = bounded(self.blocks.clone())?;
         // No commit can refer to a stored block again once it is unused.
-        let unused = runner.leader.read(move |store| {
+        let unused = ctx.leader.read(move |store| {
             let (rows, mut unused) = (store.view(), Vec::new());
             for block in blocks {
                 if use_of(&rows, block)? != BlockUse::None {
@@ -37,7 +37,7 @@ impl LeaderOperation for DeleteLeakedBlocksRequest {
             Ok(unused)
         });
         let unused = unused.await?;
-        runner.leader.blocks.delete(&unused).await?;
+        ctx.leader.blocks.delete(&unused).await?;
         tracing::info!(blocks = ?unused, "leaked blocks are queued for deletion");
         Ok(DeleteLeakedBlocksResponse {})
     }

@@ -9,9 +9,9 @@ use ozone_proto::om::{
 };
 use ozone_raft::{Member, RaftError};
 
+use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
-use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
-use crate::request::runner::Runner;
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 
 impl Operation for ServiceListRequest {
     type Reply = ServiceListResponse;
@@ -28,8 +28,8 @@ impl Operation for ServiceListRequest {
 }
 
 impl LeaderOperation for ServiceListRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        let members = runner.leader.group.members();
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let members = ctx.leader.group.members();
         Ok(ServiceListResponse {
             service_info: members.into_iter().filter_map(service_info).collect(),
             ..Default::default()
@@ -70,8 +70,8 @@ impl Operation for TransferLeadershipRequest {
 
 impl LeaderOperation for TransferLeadershipRequest {
     /// Success ends the tenure, and with it this request. The client then repeats it at the new leader.
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        let (group, name) = (&runner.leader.group, &self.new_leader_id);
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let (group, name) = (&ctx.leader.group, &self.new_leader_id);
         let members = group.members();
         let Some(member) = members.iter().find(|member| member.info.name == *name) else {
             let names: Vec<_> = members.iter().map(|member| &*member.info.name).collect();
@@ -104,8 +104,8 @@ impl Operation for RemoveOmRequest {
 
 impl LeaderOperation for RemoveOmRequest {
     /// Succeeds if there is no such OM, because the request may be a retry.
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        let group = &runner.leader.group;
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let group = &ctx.leader.group;
         for member in group
             .members()
             .iter()

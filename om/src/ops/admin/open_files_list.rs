@@ -4,12 +4,13 @@ use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{InodeRow, LocateRequest, OpenKeyRow};
 use ozone_proto::om::{KeyInfo, ListOpenFilesRequest, ListOpenFilesResponse};
 
+use crate::access::rights::Access;
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Target, Visitor};
-use crate::request::runner::Runner;
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::state::namespace::{self, locations};
 use crate::state::reads::key_info::{self, Names};
 use crate::state::reads::paths;
+use crate::state::target::Target;
 use crate::store::rows::{Rows, decode};
 use crate::tables;
 
@@ -46,16 +47,16 @@ impl Operation for ListOpenFilesRequest {
 }
 
 impl LeaderOperation for ListOpenFilesRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let after = parse_open(self.token())?;
-        let (total, opens) = runner.leader.open_files.page(after, MAX_VISITED + 1);
+        let (total, opens) = ctx.leader.open_files.page(after, MAX_VISITED + 1);
         let mut page = Page {
             prefix: format!("/{}", self.path().trim_start_matches('/')),
             limit: (self.count() as usize).clamp(1, PAGE),
             reply: ListOpenFilesResponse::default(),
         };
         let token = self.token().to_owned();
-        let read = runner.leader.read(move |rows| {
+        let read = ctx.leader.read(move |rows| {
             if after.is_none() {
                 page.add_keys(rows, &token)?;
             }

@@ -3,9 +3,9 @@
 use ozone_proto::hdds;
 use ozone_proto::om::{RefetchSecretKeyRequest, RefetchSecretKeyResponse, Status};
 
+use crate::access::rights::Access;
 use crate::error::{OmError, Result};
-use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
-use crate::request::runner::Runner;
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 
 impl Operation for RefetchSecretKeyRequest {
     type Reply = RefetchSecretKeyResponse;
@@ -22,8 +22,8 @@ impl Operation for RefetchSecretKeyRequest {
 }
 
 impl LeaderOperation for RefetchSecretKeyRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        let fetched = runner.leader.blocks.tokens.refresh().await;
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let fetched = ctx.leader.blocks.tokens.refresh().await;
         let id = fetched.and_then(|id| id.ok_or_else(|| "it has no valid key yet".into()));
         let id = id.map_err(|error| {
             let message = format!(

@@ -9,19 +9,17 @@ use ozone_proto::om::{
 
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
-use crate::ops::operation::{
-    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
-};
+use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::ops::volume::create::container_inode;
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, Slot};
+use crate::state::target::Target;
 use crate::state::usage::limits as quotas;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::{
-    ACCESS_LAYOUT, ACL_LAYOUT, GDPR_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT,
-};
 use crate::tables;
 
 /// The properties of a new bucket.
@@ -65,12 +63,12 @@ impl WriteOperation for CreateBucketRequest {
         &mut self.bucket_info.acls
     }
 
-    fn since_layout(&self) -> u32 {
+    fn since_layout(&self) -> LayoutVersion {
         if self.bucket_info.exact_acl() {
-            return ACCESS_LAYOUT;
+            return Feature::ExactAcls.layout();
         }
         match self.bucket_info.metadata.contains(&gdpr_flag()) {
-            true => GDPR_LAYOUT,
+            true => Feature::Gdpr.layout(),
             false => new_objects::since_layout(&self.bucket_info.acls),
         }
     }
@@ -118,7 +116,7 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
         name: info.bucket_name.clone(),
         owner,
         layout,
-        gdpr: apply.command.layout >= GDPR_LAYOUT && info.metadata.contains(&gdpr_flag()),
+        gdpr: apply.command.layout.has(Feature::Gdpr) && info.metadata.contains(&gdpr_flag()),
         replication: info
             .default_replication_config
             .as_ref()
@@ -146,7 +144,8 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
 /// Creates a bucket and returns its inode.
 pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Result<InodeRow> {
     // It is stored as a tree, and so serves keys and files, as in Ozone with ozone.om.enable.filesystem.paths.
-    if new.layout == BucketLayoutProto::Legacy && apply.command.layout < ACL_LAYOUT {
+    if new.layout == BucketLayoutProto::Legacy && !apply.command.layout.has(Feature::LegacyBuckets)
+    {
         return Err(OmError::refused(
             Status::NotSupportedOperation,
             "an OM does not support the bucket layout LEGACY: upgrade it, or use FILE_SYSTEM_OPTIMIZED",
@@ -177,10 +176,10 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
         used_bytes: 0,
         used_namespace: 0,
         replication: new.replication,
-        accounting: (apply.command.layout >= QUOTA_LAYOUT).then(|| Accounting {
+        accounting: (apply.command.layout.has(Feature::Quotas)).then(|| Accounting {
             counted: true,
-            owners_counted: apply.command.layout >= OWNER_LAYOUT,
-            links_counted: apply.command.layout >= ACCESS_LAYOUT,
+            owners_counted: apply.command.layout.has(Feature::OwnerUsage),
+            links_counted: apply.command.layout.has(Feature::LinkBalances),
             ..Default::default()
         }),
         ..Default::default()

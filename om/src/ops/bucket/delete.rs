@@ -4,16 +4,15 @@ use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::{DeleteBucketRequest, DeleteBucketResponse, Status};
 
 use super::create::adjust_bucket_count;
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::ops::inode::unlink::detach_directory;
-use crate::ops::operation::{
-    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
-};
+use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, implied};
 use crate::state::snapshots;
-use crate::store::rows::Rows;
-use crate::store::storage_dirs::ACCESS_LAYOUT;
+use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// The most emptied directories that are deleted with their bucket.
@@ -51,7 +50,7 @@ impl WriteOperation for DeleteBucketRequest {
 
 pub fn apply(request: &DeleteBucketRequest, apply: &mut Apply<'_>) -> Result<DeleteBucketResponse> {
     let bucket = namespace::bucket_entry(apply, &request.volume_name, &request.bucket_name)?;
-    if apply.command.layout >= ACCESS_LAYOUT && !namespace::is_link(&bucket) {
+    if apply.command.layout.has(Feature::DirectorySettings) && !namespace::is_link(&bucket) {
         remove_emptied(apply, &bucket)?;
     }
     delete(apply, &request.volume_name, &request.bucket_name)?;

@@ -6,17 +6,18 @@ use ozone_proto::om::{
 };
 
 use crate::access::admins::ACL_KEY;
+use crate::access::rights::{Access, Right};
 use crate::access::{policy, policy_document, rules};
 use crate::error::{OmError, Result};
 use crate::ops::operation::{
-    Access, LeaseEffects, Operation, Prepare, ReadOperation, Right, RowBound, Space, Target,
-    Visitor, WriteOperation,
+    LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::namespace;
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::ACL_LAYOUT;
 
 impl Operation for SetBucketPolicyRequest {
     type Reply = SetBucketPolicyResponse;
@@ -48,8 +49,8 @@ impl WriteOperation for SetBucketPolicyRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> u32 {
-        ACL_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Acls.layout()
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {

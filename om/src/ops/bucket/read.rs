@@ -4,11 +4,11 @@ use ozone_proto::om::{
     InfoBucketRequest, InfoBucketResponse, ListBucketsRequest, ListBucketsResponse,
 };
 
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
-use crate::ops::operation::{
-    Access, NeedVisitor, Operation, ReadOperation, Right, RowBound, Target, Visitor,
-};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::listing;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for InfoBucketRequest {

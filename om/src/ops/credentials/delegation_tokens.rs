@@ -2,9 +2,6 @@
 //!
 //! A job authenticates with a certificate that names a token. The token's row decides whether that is still valid.
 
-use std::time::Duration;
-
-use ozone_common::config::{Config, ConfigError};
 use ozone_proto::namespace::{
     CancelDelegationTokenRequest, DelegationToken, DelegationTokenResponse,
     GetDelegationTokenRequest, RenewDelegationTokenRequest,
@@ -12,13 +9,14 @@ use ozone_proto::namespace::{
 use ozone_proto::om::{OmRequest, Status};
 use ozone_security::identity::Subject;
 
+use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::ops::operation::{Access, Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::limits;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::{Rows, decode};
-use crate::store::storage_dirs::OWNER_LAYOUT;
 use crate::tables;
 
 /// Ended tokens that each new token removes.
@@ -27,24 +25,6 @@ const ENDED_PER_TOKEN: usize = 8;
 /// credentials must not guess one.
 const RANDOM_BITS: u32 = 43;
 const HOUR_MS: u64 = 3_600_000;
-
-/// How long tokens last, in milliseconds.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Periods {
-    renewal_ms: i64,
-    lifetime_ms: i64,
-}
-
-impl Periods {
-    pub(crate) fn from_config(config: &Config) -> Result<Self, ConfigError> {
-        let millis = |period: Duration| i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
-        let period = |key| config.get_duration(key).map(millis);
-        Ok(Self {
-            renewal_ms: period("ozone.manager.delegation.token.renew-interval")?,
-            lifetime_ms: period("ozone.manager.delegation.token.max-lifetime")?,
-        })
-    }
-}
 
 fn refused(message: String) -> OmError {
     OmError::refused(Status::PermissionDenied, message)
@@ -127,8 +107,8 @@ impl WriteOperation for GetDelegationTokenRequest {
         Space::Takes
     }
 
-    fn since_layout(&self) -> u32 {
-        OWNER_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::DelegationTokens.layout()
     }
 
     fn validate(&self) -> Result<()> {
@@ -177,8 +157,8 @@ impl WriteOperation for RenewDelegationTokenRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> u32 {
-        OWNER_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::DelegationTokens.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -199,8 +179,8 @@ impl WriteOperation for CancelDelegationTokenRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> u32 {
-        OWNER_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::DelegationTokens.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -9,14 +9,16 @@ use ozone_proto::om::{
 
 use super::s3_secret::{check_id, find, not_found, random_hex};
 use crate::access::policy_document;
+use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::operation::{
-    Access, Operation, Prepare, ReadOperation, RowBound, Space, Target, Visitor, WriteOperation,
+    Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace::ROW_VERSION;
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::ACL_LAYOUT;
 use crate::tables::{self, S3_EXPIRY_PREFIX};
 
 /// Maximum number of further keys of one user.
@@ -59,8 +61,8 @@ impl WriteOperation for CreateS3KeyRequest {
         Space::Takes
     }
 
-    fn since_layout(&self) -> u32 {
-        ACL_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::S3Keys.layout()
     }
 
     fn validate(&self) -> Result<()> {
@@ -201,8 +203,8 @@ impl WriteOperation for DeleteS3KeyRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> u32 {
-        ACL_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::S3Keys.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -10,13 +10,15 @@ use ozone_proto::om::{
     SetS3SecretResponse, Status,
 };
 
+use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    Access, Operation, Prepare, ReadOperation, RowBound, Space, Target, Visitor, WriteOperation,
+    Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace::ROW_VERSION;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 use crate::tables;
 

@@ -4,24 +4,24 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use ozone_common::checksum::crc32c;
-use ozone_proto::namespace::{
-    CommitRequest, CommitResponse, Extent, InodeKind, WriteMode, extent::Source,
-};
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{CommitRequest, CommitResponse, Extent, InodeKind, WriteMode};
 use ozone_proto::om::Status;
 
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::leases::Leasable;
 use crate::leader::write_delegation::Grantor;
 use crate::ops::inode::incremental_truncate::{self, Steps};
 use crate::ops::operation::{
-    Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target,
-    Visitor, WriteOperation,
+    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{block_refs, extents, fencing, packing_queue};
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, bucket_layout, unlink};
+use crate::state::target::Target;
 use crate::state::{gdpr, limits};
 use crate::store::rows::Rows;
 use crate::tables;

@@ -8,17 +8,17 @@ use ozone_proto::om::{BucketLayoutProto, Status};
 
 use super::tmpfile;
 use crate::access::new_objects;
-use crate::access::privileged_attributes::{Owner, SETGID};
+use crate::access::privileged_attributes::Owner;
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leader::leases::Leasable;
 use crate::leader::write_delegation::Grantor;
-use crate::ops::operation::{
-    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
-};
+use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::ops::{bucket, session, volume};
 use crate::state::apply::{Apply, without_location};
-use crate::state::namespace::{self, Level, ROW_VERSION, bucket_layout, implied};
+use crate::state::namespace::{self, Level, ROW_VERSION, SETGID, bucket_layout, implied};
+use crate::state::target::Target;
 use crate::state::usage;
 use crate::tables;
 

@@ -2,11 +2,13 @@
 
 use ozone_proto::namespace::{FenceRequest, FenceResponse};
 
+use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{Access, Operation, RowBound, Space, Target, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::fencing;
 use crate::state::namespace;
+use crate::state::target::Target;
 
 impl Operation for FenceRequest {
     type Reply = FenceResponse;

@@ -2,13 +2,13 @@
 
 use ozone_proto::namespace::{GetAttrRequest, GetAttrResponse};
 
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
 use crate::leader::Leader;
 use crate::leader::leases::Leasable;
-use crate::ops::operation::{
-    Access, ContentAccess, Operation, ReadOperation, Right, RowBound, Target, Visitor,
-};
+use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::inode;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for GetAttrRequest {

@@ -2,12 +2,14 @@
 
 use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse};
 
-use crate::access::Principal;
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
 use crate::leader::Leader;
-use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::replica::Replica;
+use crate::state::principal::Principal;
 use crate::state::reads::inode;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for GetExtentsRequest {

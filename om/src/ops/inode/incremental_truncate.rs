@@ -11,10 +11,9 @@ use ozone_proto::om::{CallContext, OmRequest, Type};
 
 use crate::error::Result;
 use crate::leader::Leader;
-use crate::ops::operation::WriteOperation;
-use crate::request::runner::internal_request;
-use crate::request::state_machine;
+use crate::ops::operation::{Proposer, WriteOperation};
 use crate::state::content::file_map;
+use crate::state::message::internal_request;
 use crate::state::namespace;
 use crate::state::namespace::file_id::FileId;
 use crate::store::rows::Rows;
@@ -26,6 +25,7 @@ const MAX_ROWS: usize = 256;
 pub(crate) struct Steps<'a> {
     request: &'a OmRequest,
     leader: &'a Leader,
+    proposer: &'a dyn Proposer,
     /// The result of the trial by part, once a step was needed.
     accepted: Option<Vec<bool>>,
     /// The current part of a batch; 0 for other requests.
@@ -33,10 +33,15 @@ pub(crate) struct Steps<'a> {
 }
 
 /// Runs the steps that must precede the request. Stops at a refusal, which the request itself then reports.
-pub(crate) async fn run_steps(request: &OmRequest, leader: &Leader) -> Result<()> {
+pub(crate) async fn run_steps(
+    request: &OmRequest,
+    leader: &Leader,
+    proposer: &dyn Proposer,
+) -> Result<()> {
     let steps = &mut Steps {
         request,
         leader,
+        proposer,
         accepted: None,
         part: 0,
     };
@@ -139,11 +144,7 @@ impl Steps<'_> {
 
     async fn is_accepted(&mut self) -> Result<bool> {
         if self.accepted.is_none() {
-            let mut request = self.request.clone();
-            self.leader.decide(&mut request);
-            let trial = self
-                .leader
-                .read(move |store| state_machine::accepted(&request, store));
+            let trial = self.proposer.would_accept(self.request.clone());
             self.accepted = Some(trial.await?);
         }
         Ok(self.accepted.as_ref().and_then(|all| all.get(self.part)) == Some(&true))
@@ -165,6 +166,6 @@ impl Steps<'_> {
             leader_context: self.request.leader_context,
             ..internal_request(kind, body)
         };
-        Ok(Box::pin(self.leader.propose(step)).await?.success())
+        Ok(self.proposer.propose(step).await?.success())
     }
 }

@@ -3,15 +3,14 @@
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, LinkRequest, LinkResponse};
 use ozone_proto::om::Status;
 
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::leases::Leasable;
-use crate::ops::operation::{
-    Access, LeaseEffects, NeedVisitor, Operation, Right, RowBound, Space, Target, Visitor,
-    WriteOperation,
-};
+use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::{Apply, without_location};
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, ROW_VERSION, Slot, bucket_layout, implied, links};
+use crate::state::target::Target;
 use crate::state::usage;
 use crate::tables;
 

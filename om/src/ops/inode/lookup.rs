@@ -2,11 +2,13 @@
 
 use ozone_proto::namespace::{LocateRequest, LocateResponse, LookupRequest, LookupResponse};
 
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
 use crate::leader::leases::Leasable;
-use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::state::namespace::locations;
 use crate::state::reads::inode;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for LookupRequest {

@@ -8,15 +8,15 @@ use ozone_proto::namespace::{
     BlockSource, InodeKind, PackInlineRequest, PackInlineResponse, PackedFile,
 };
 
+use crate::access::rights::Access;
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Access, Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::ops::session;
 use crate::state::apply::Apply;
 use crate::state::content::{block_refs, file_map, packing_queue};
 use crate::state::limits;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, unlink};
-use crate::store::rows::Rows;
 use crate::tables;
 
 impl Operation for PackInlineRequest {

@@ -6,11 +6,10 @@ use ozone_proto::namespace::{
     DeletedRow, DirRef, InodeRow, OpenHolders, PurgeRequest, PurgeResponse,
 };
 
+use crate::access::rights::Access;
 use crate::error::Result;
 use crate::ops::multipart;
-use crate::ops::operation::{
-    Access, LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation,
-};
+use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map;

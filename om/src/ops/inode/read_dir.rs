@@ -2,10 +2,12 @@
 
 use ozone_proto::namespace::{ReadDirRequest, ReadDirResponse};
 
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
 use crate::leader::leases::Leasable;
-use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::listing;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for ReadDirRequest {

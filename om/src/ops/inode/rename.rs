@@ -7,19 +7,20 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::om::Status;
 
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
 use crate::leader::leases::Leasable;
 use crate::ops::operation::{
-    Access, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
-    WriteOperation,
+    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
-use crate::request::runner::Runner;
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::packing_queue;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{
     self, ROW_VERSION, StoredInode, bucket_layout, implied, links, unlink,
 };
+use crate::state::target::Target;
 use crate::state::{limits, usage};
 use crate::store::rows::Rows;
 use crate::tables::{self, Table};
@@ -93,10 +94,10 @@ impl WriteOperation for RenameRequest {
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],
-        runner: &Runner,
+        leader: &Leader,
     ) -> Result<()> {
         let Some(reply) = reply else { return Ok(()) };
-        let opens = &runner.leader.open_files;
+        let opens = &leader.open_files;
         if let Some(dir) = self.to_dir {
             opens.record_rename(reply.object_id, dir, &self.to_name);
         }

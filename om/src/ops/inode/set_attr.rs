@@ -6,12 +6,12 @@ use ozone_proto::acl::{self, Acl};
 use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrResponse, XAttr};
 use ozone_proto::om::Status;
 
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::leases::Leasable;
 use crate::ops::inode::incremental_truncate::{self, Steps};
 use crate::ops::operation::{
-    Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target,
-    Visitor, WriteOperation,
+    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::{Apply, CommandContext};
 use crate::state::content::fencing;
@@ -19,6 +19,7 @@ use crate::state::content::file_map::{self, Change};
 use crate::state::limits;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, Slot, bucket_layout, implied, unlink};
+use crate::state::target::Target;
 
 /// Maximum bytes of an inode's extended attribute names and values: 16 times the limit of ext4 with 4 KiB blocks.
 const MAX_XATTR_BYTES: usize = 64 << 10;

@@ -3,15 +3,16 @@
 use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
 
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::leases::Leasable;
 use crate::ops::operation::{
-    Access, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
-    WriteOperation,
+    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::ops::{bucket, volume};
 use crate::state::apply::{Apply, without_location};
 use crate::state::namespace::{self, Level, Slot, StoredInode, unlink};
+use crate::state::target::Target;
 use crate::state::usage;
 use crate::tables;
 

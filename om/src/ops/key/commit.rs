@@ -2,20 +2,19 @@
 //! directories.
 
 use ozone_proto::acl;
-use ozone_proto::namespace::{
-    BlockSource, DirRef, Extent, InodeKind, InodeRow, OpenKeyRow, extent::Source,
-};
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{BlockSource, DirRef, Extent, InodeKind, InodeRow, OpenKeyRow};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};
 
 use super::create::check_path;
 use crate::access::new_objects;
 use crate::access::privileged_attributes::{Owner, PRIVILEGED};
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::inode;
 use crate::ops::inode::create::{Attributes, initial_row, insert_entry};
 use crate::ops::operation::{
-    Access, ContentAccess, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
-    WriteOperation, visit_key,
+    ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
@@ -24,8 +23,9 @@ use crate::state::content::{etag, extents, packing_queue};
 use crate::state::limits;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, key_path, unlink};
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::{ACCESS_LAYOUT, FIRST_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
 use crate::tables;
 
 impl Operation for CommitKeyRequest {
@@ -62,8 +62,9 @@ impl WriteOperation for CommitKeyRequest {
         Ok(())
     }
 
-    fn since_layout(&self) -> u32 {
-        etag::expected_generation(&self.key_args).map_or(FIRST_LAYOUT, |_| QUOTA_LAYOUT)
+    fn since_layout(&self) -> LayoutVersion {
+        etag::expected_generation(&self.key_args)
+            .map_or(LayoutVersion::FIRST, |_| Feature::KeyGenerations.layout())
     }
 
     fn validate(&self) -> Result<()> {
@@ -101,8 +102,8 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
         principal.check_uploader(apply, &bucket, &inode.owner)?;
     }
     let root = namespace::bucket_root(&bucket);
-    if let Some(expected) =
-        etag::expected_generation(args).filter(|_| apply.command.layout >= QUOTA_LAYOUT)
+    if let Some(expected) = etag::expected_generation(args)
+        .filter(|_| apply.command.layout.has(Feature::KeyGenerations))
     {
         let old = key_path::resolve(apply, &root, &args.key_name)?;
         if old.is_none_or(|(_, _, old)| {
@@ -161,7 +162,7 @@ pub fn put(
     let inherit = |row: &mut InodeRow| {
         new_objects::inherit(apply, row, (&dir, &key), args.mode.unwrap_or(0o777))
     };
-    let is_exact = args.exact_acl() && apply.command.layout >= ACCESS_LAYOUT;
+    let is_exact = args.exact_acl() && apply.command.layout.has(Feature::ExactAcls);
     match old
         .as_ref()
         .filter(|old| principal.is_none_or(|principal| principal.may_write(&old.row)))
@@ -194,7 +195,7 @@ pub fn put(
     }
     let overwritten = old
         .as_ref()
-        .filter(|_| apply.command.layout >= OWNER_LAYOUT);
+        .filter(|_| apply.command.layout.has(Feature::FirstObjectIds));
     row.first_object_id = overwritten.map_or(0, |old| namespace::first_id(&old.row));
     if let Some(old) = old {
         unlink::drop_name(apply, &dir, name, old, args.holders.as_ref())?;

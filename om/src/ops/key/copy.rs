@@ -1,25 +1,29 @@
 //! CopyKey: creates a key that shares the source's blocks. Only inline data is copied. A copy onto itself keeps the
 //! content and updates the metadata.
 
-use ozone_proto::namespace::{Extent, InodeKind, InodeRow, extent::Source};
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{Extent, InodeKind, InodeRow};
 use ozone_proto::om::{CopyKeyRequest, CopyKeyResponse, KeyArgs, OzoneAclInfo, Status};
 
 use super::commit::{put, with_content};
 use super::create::{check_path, new_inode};
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::inode::commit::store_copied_extents;
 use crate::ops::multipart;
 use crate::ops::operation::{
-    Access, ContentAccess, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space,
-    Target, Visitor, WriteOperation, visit_key,
+    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    visit_key,
 };
 use crate::state::apply::Apply;
 use crate::state::content::{etag, extents, fencing, file_map};
 use crate::state::limits;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, StoredInode, key_path};
+use crate::state::target::Target;
+use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 
 /// Maximum number of extents that one command copies.
@@ -63,7 +67,7 @@ impl WriteOperation for CopyKeyRequest {
         &mut self.key_args.acls
     }
 
-    fn since_layout(&self) -> u32 {
+    fn since_layout(&self) -> LayoutVersion {
         new_objects::key_layout(&self.key_args)
     }
 

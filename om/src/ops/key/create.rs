@@ -5,14 +5,14 @@ use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, OzoneAclInfo
 
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result};
-use crate::ops::operation::{
-    Access, NeedVisitor, Operation, Right, RowBound, Space, Visitor, WriteOperation, visit_key,
-};
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, key_path};
 use crate::state::reads::key_info;
+use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -45,7 +45,7 @@ impl WriteOperation for CreateKeyRequest {
         &mut self.key_args.acls
     }
 
-    fn since_layout(&self) -> u32 {
+    fn since_layout(&self) -> LayoutVersion {
         new_objects::since_layout(&self.key_args.acls)
     }
 

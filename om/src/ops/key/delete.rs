@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use ozone_proto::namespace::{DirRef, InodeKind, OpenHolders};
 use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, Status};
 
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::ops::inode::unlink::detach_directory;
 use crate::ops::operation::{
-    Access, ContentAccess, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Visitor,
-    WriteOperation, visit_key,
+    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    visit_key,
 };
 use crate::state::apply::Apply;
 use crate::state::content::etag;

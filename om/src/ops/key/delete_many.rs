@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use ozone_proto::om::{DeleteObjectsRequest, DeleteObjectsResponse};
 
 use super::delete::{Object, prune};
+use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
 use crate::ops::operation::{
-    Access, LeaseEffects, Operation, Prepare, Right, RowBound, Space, Target, Visitor,
-    WriteOperation,
+    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, key_path};
+use crate::state::target::Target;
 
 /// Maximum number of keys, as in S3.
 const MAX_KEYS: usize = 1000;

@@ -2,10 +2,12 @@
 
 use ozone_proto::om::{ListKeysRequest, ListKeysResponse, ListObjectsRequest, ListObjectsResponse};
 
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::{keys, objects};
 use crate::state::snapshots;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for ListKeysRequest {

@@ -8,18 +8,19 @@ use super::commit::{create_parents, store_key};
 use super::create::{check_path, new_inode};
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::inode;
 use crate::ops::operation::{
-    Access, ContentAccess, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space,
-    Visitor, WriteOperation, visit_key,
+    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    visit_key,
 };
 use crate::ops::quota::reserve_upload;
 use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::limits;
 use crate::state::namespace::{self, bucket_layout, key_path};
-use crate::store::storage_dirs::UPLOAD_LAYOUT;
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for PutKeyRequest {
     type Reply = PutKeyResponse;
@@ -54,7 +55,7 @@ impl WriteOperation for PutKeyRequest {
         &mut self.key_args.acls
     }
 
-    fn since_layout(&self) -> u32 {
+    fn since_layout(&self) -> LayoutVersion {
         new_objects::key_layout(&self.key_args)
     }
 
@@ -90,7 +91,8 @@ pub fn apply(request: &PutKeyRequest, apply: &mut Apply<'_>) -> Result<PutKeyRes
     let args = &request.key_args;
     // The bytes of an inline upload outlive the session of its reservation.
     let is_inline = |extent: &Extent| !matches!(extent.source, Some(Source::Block(_)));
-    let has_reservation = args.upload() != 0 && apply.command.layout >= UPLOAD_LAYOUT;
+    let has_reservation =
+        args.upload() != 0 && apply.command.layout.has(Feature::UploadReservations);
     if !(has_reservation && args.key_locations.is_empty() && args.extents.iter().all(is_inline)) {
         inode::commit::check_session(apply, args.session())?;
     }

@@ -5,12 +5,13 @@ use ozone_proto::om::{
     ReadKeyRequest, ReadKeyResponse,
 };
 
-use crate::access::Principal;
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
 use crate::ops::operation::{
-    Access, ContentAccess, Operation, ReadOperation, Right, RowBound, Visitor, visit_key,
+    ContentAccess, Operation, ReadOperation, RowBound, Visitor, visit_key,
 };
 use crate::replica::Replica;
+use crate::state::principal::Principal;
 use crate::state::reads::keys;
 use crate::state::snapshots;
 use crate::store::rows::Rows;

@@ -3,16 +3,16 @@
 use ozone_proto::namespace::RenameRequest;
 use ozone_proto::om::{RenameKeyRequest, RenameKeyResponse, Status};
 
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::ops::inode;
 use crate::ops::operation::{
-    Access, LeaseEffects, NeedVisitor, Operation, Right, RowBound, Space, Target, Visitor,
-    WriteOperation, visit_key,
+    LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
-use crate::request::runner::Runner;
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, key_path};
+use crate::state::target::Target;
 use crate::store::Store;
 
 impl Operation for RenameKeyRequest {
@@ -64,10 +64,10 @@ impl WriteOperation for RenameKeyRequest {
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],
-        runner: &Runner,
+        leader: &Leader,
     ) -> Result<()> {
         match reply {
-            Some(_) => note_key_moved(self, &runner.leader).await,
+            Some(_) => note_key_moved(self, leader).await,
             None => Ok(()),
         }
     }

@@ -2,10 +2,9 @@
 
 use ozone_proto::om::{KeyArgs, PutObjectTaggingRequest, PutObjectTaggingResponse};
 
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{
-    Access, Operation, Right, RowBound, Space, Visitor, WriteOperation, visit_key,
-};
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, bucket_layout, key_path};

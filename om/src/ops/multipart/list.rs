@@ -5,12 +5,14 @@ use ozone_proto::om::{
     MultipartUploadListPartsResponse,
 };
 
-use crate::access::Principal;
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::replica::Replica;
 use crate::state::namespace;
+use crate::state::principal::Principal;
 use crate::state::reads::uploads;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for MultipartUploadListPartsRequest {

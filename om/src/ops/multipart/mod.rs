@@ -9,7 +9,7 @@ pub(crate) mod write;
 
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{
-    BucketRow, DirRef, InodeKind, InodeRow, MultipartRow, PartRow, PartRun, UploadedParts,
+    DirRef, InodeKind, InodeRow, MultipartRow, PartRow, PartRun, UploadedParts,
 };
 use ozone_proto::om::{
     KeyArgs, MultipartCommitUploadPartRequest, MultipartCommitUploadPartResponse,
@@ -27,6 +27,7 @@ use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink};
+use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
 use crate::store::rows::{Rows, decode};
 use crate::tables;
@@ -74,18 +75,6 @@ pub fn initiate(
         key_name: args.key_name.clone(),
         multipart_upload_id: id,
     })
-}
-
-/// Finds the upload to `bucket` that a request names.
-pub fn find(args: &KeyArgs, bucket: &BucketRow, rows: &impl Rows) -> Result<MultipartRow> {
-    let id = args.multipart_upload_id();
-    let key = tables::multipart_key(&bucket.volume, &bucket.name, &args.key_name, id);
-    let row = rows.get(tables::MULTIPART_INFO, &key)?;
-    row.filter(|_| !id.is_empty() && !id.contains('/'))
-        .ok_or_else(|| {
-            let message = format!("No such multipart upload: {id} of {}", args.key_name);
-            OmError::refused(Status::NoSuchMultipartUploadError, message)
-        })
 }
 
 fn upload(args: &KeyArgs, apply: &Apply<'_>) -> Result<Upload> {

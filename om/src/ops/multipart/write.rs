@@ -9,14 +9,16 @@ use ozone_proto::om::{
 
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
 use crate::ops::multipart;
 use crate::ops::operation::{
-    Access, ContentAccess, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target,
-    Visitor, WriteOperation, visit_key,
+    ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
 use crate::state::limits;
+use crate::state::target::Target;
+use crate::store::layout_version::LayoutVersion;
 
 impl Operation for MultipartInfoInitiateRequest {
     type Reply = MultipartInfoInitiateResponse;
@@ -47,7 +49,7 @@ impl WriteOperation for MultipartInfoInitiateRequest {
         &mut self.key_args.acls
     }
 
-    fn since_layout(&self) -> u32 {
+    fn since_layout(&self) -> LayoutVersion {
         new_objects::key_layout(&self.key_args)
     }
 

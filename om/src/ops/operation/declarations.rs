@@ -1,13 +1,11 @@
 //! The types in which an operation declares its right, targets, cost and effects.
 
-use std::fmt;
-
-use bytes::Bytes;
-use ozone_proto::namespace::{DirRef, InodeRef, ReadDirRequest};
-use ozone_proto::om::{KeyArgs, ListBucketsRequest};
+use ozone_proto::namespace::{DirRef, InodeRef};
+use ozone_proto::om::KeyArgs;
 
 use crate::state::content::etag;
 use crate::state::namespace::{self, Level};
+use crate::state::target::Target;
 
 /// The section of the registry that lists a verb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,97 +13,6 @@ pub(crate) enum Kind {
     Write,
     Read,
     Leader,
-}
-
-/// A right on a volume, a bucket or a key. [`crate::access`] checks it by the rules of docs/rights.md.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Right {
-    /// To see the attributes.
-    Stat,
-    /// To work in a bucket.
-    Enter,
-    Read,
-    List,
-    Lock,
-    Write,
-    Create,
-    /// To create a key, or to replace it.
-    Put,
-    Delete,
-    /// To delete a directory with its content.
-    DeleteTree,
-    /// To rename.
-    Move,
-    ReadAcl,
-    WriteAcl,
-    /// To give a new key an ACL.
-    Grant,
-    /// To do what only the owner may.
-    Own,
-}
-
-/// Receives each right that a request needs, with its target.
-pub(crate) type NeedVisitor<'v> = &'v mut dyn FnMut(Right, Target<'_>);
-
-/// The callers that may make a request. [`crate::access::admins::authorize`] enforces all but [`Access::Right`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access<'a> {
-    /// Any authenticated user. As for every request, a target session must belong to the calling client.
-    Authenticated,
-    /// Any authenticated user, unless it has only a delegation token.
-    OwnCredentials,
-    /// Those with this right on the targets.
-    Right(Right),
-    /// The bucket's owner or an administrator. `action` completes the error text "Only bucket owners ... can".
-    BucketOwner {
-        volume: &'a str,
-        bucket: &'a str,
-        action: &'static str,
-    },
-    /// The volume's owner or an administrator. `action` is as above.
-    VolumeOwner {
-        volume: &'a str,
-        action: &'static str,
-    },
-    /// The user with this name, an administrator, or an S3 administrator if that user is an ordinary one.
-    SecretOwner(&'a str),
-    /// An administrator without a delegation token: the request reveals the S3 secret of any user.
-    AllSecrets,
-    /// An administrator of the cluster.
-    Admin,
-    /// No client: only the OM itself proposes the command.
-    Internal,
-}
-
-/// A session or a part of the namespace that a request names. The values are not validated yet.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Target<'a> {
-    /// A session id, or 0 for none.
-    Session(u64),
-    Volume(&'a str),
-    /// Volume and bucket name, for a request that depends on the bucket's content.
-    Bucket(&'a str, &'a str),
-    /// Volume and bucket name, for a request that buffered changes cannot affect. Recalls no bucket delegation.
-    BucketMetadata(&'a str, &'a str),
-    /// One page of the buckets of a volume.
-    BucketList(&'a ListBucketsRequest),
-    /// Volume, bucket, and a key or the prefix of a listing.
-    Key(&'a str, &'a str, &'a str),
-    /// Volume, bucket and key of an upload that is not visible yet. Recalls no bucket delegation.
-    Upload(&'a str, &'a str, &'a str),
-    /// A name in any directory. In a volume's directory it denotes a bucket.
-    Entry(Option<&'a DirRef>, &'a Bytes),
-    /// A name that the operation accepts only in a directory inside a bucket.
-    EntryInBucket(Option<&'a DirRef>, &'a Bytes),
-    /// One page of a directory.
-    Listing(&'a ReadDirRequest),
-    Inode(Option<&'a InodeRef>),
-    /// The object id of an inode or a bucket. Recalls no bucket delegation.
-    ObjectId(u64),
-    /// New blocks for the bucket of this directory. Recalls no bucket delegation.
-    Blocks(Option<&'a DirRef>),
-    /// The S3 secret of this access id.
-    Secret(&'a str),
 }
 
 /// Receives the targets of a request.
@@ -117,42 +24,6 @@ pub(crate) fn visit_key(args: &KeyArgs, visit: Visitor<'_>) {
     visit(Target::key(args));
 }
 
-impl<'a> Target<'a> {
-    pub(crate) fn key(args: &'a KeyArgs) -> Self {
-        Self::Key(&args.volume_name, &args.bucket_name, &args.key_name)
-    }
-
-    pub(crate) fn upload(args: &'a KeyArgs) -> Self {
-        Self::Upload(&args.volume_name, &args.bucket_name, &args.key_name)
-    }
-}
-
-/// The form in the audit log: a path, in which `#7` stands for the object with id 7.
-impl fmt::Display for Target<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let id = |dir: Option<&DirRef>| dir.map_or(0, namespace::id_of);
-        match *self {
-            Self::Session(session) => write!(f, "session {session}"),
-            Self::Volume(volume) => write!(f, "/{volume}"),
-            Self::Bucket(volume, bucket) | Self::BucketMetadata(volume, bucket) => {
-                write!(f, "/{volume}/{bucket}")
-            }
-            Self::BucketList(list) => write!(f, "/{}", list.volume_name),
-            Self::Key(volume, bucket, key) | Self::Upload(volume, bucket, key) => {
-                write!(f, "/{volume}/{bucket}/{key}")
-            }
-            Self::Entry(dir, name) | Self::EntryInBucket(dir, name) => {
-                write!(f, "#{}/{}", id(dir), String::from_utf8_lossy(name))
-            }
-            Self::Listing(page) => write!(f, "#{}", id(page.dir.as_ref())),
-            Self::Inode(inode) => write!(f, "#{}", inode.map_or(0, |inode| inode.object_id)),
-            Self::ObjectId(object) => write!(f, "#{object}"),
-            Self::Secret(owner) => write!(f, "secret of {owner}"),
-            Self::Blocks(dir) => write!(f, "#{}", id(dir)),
-        }
-    }
-}
-
 /// The bound on the rows that one request touches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RowBound {
@@ -160,7 +31,7 @@ pub(crate) enum RowBound {
     Few,
     /// The operation enforces its own limit, such as a page size. Such a read runs on a blocking thread.
     Limited,
-    /// A few rows for each of this many items in a write. [`crate::state::limits::check`] refuses too many items.
+    /// A few rows for each of this many items in a write. [`crate::request::checks::check_size`] refuses too many items.
     PerItem(usize),
     /// The work grows with the database, so the operation runs it as a background job.
     Background,

@@ -32,8 +32,10 @@ macro_rules! registry {
         const _: () = {
             use ozone_proto::namespace::Change;
             use ozone_proto::om::OzoneAclInfo;
-            use $crate::access::Principal;
-            use $crate::state::apply::{BatchOverlay, CommandContext};
+            use $crate::access::rights::{Access, NeedVisitor};
+            use $crate::state::principal::Principal;
+            use $crate::state::apply::CommandContext;
+            use $crate::store::BatchOverlay;
             use $crate::leader::write_delegation::Grantor;
             use $crate::leader::Leader;
             use $crate::replica::Replica;
@@ -41,7 +43,7 @@ macro_rules! registry {
             use $crate::ops::operation::*;
             use $crate::state::retry_cache::RetryCache;
             use $crate::access::privileged_attributes::Owner;
-            use $crate::request::runner::Runner;
+            use $crate::store::layout_version::LayoutVersion;
             use $crate::ops::inode::incremental_truncate::Steps;
 
             registry!(@all $($write $write_reply)* $($read $read_reply)* $($leader $leader_reply)*);
@@ -136,10 +138,10 @@ macro_rules! registry {
                 }
             }
 
-            fn since_layout(&self) -> u32 {
+            fn since_layout(&self) -> LayoutVersion {
                 match self {
                     $(Body::$verb(op) => op.since_layout(),)*
-                    _ => $crate::store::storage_dirs::FIRST_LAYOUT,
+                    _ => LayoutVersion::FIRST,
                 }
             }
 
@@ -244,14 +246,14 @@ macro_rules! registry {
                 }
             }
 
-            async fn after_apply(&self, reply: Option<&Reply>, client: &[u8], runner: &Runner) -> Result<()> {
+            async fn after_apply(&self, reply: Option<&Reply>, client: &[u8], leader: &Leader) -> Result<()> {
                 match self {
                     $(Body::$verb(op) => {
                         let reply = match reply {
                             Some(Reply::$reply(reply)) => Some(reply),
                             _ => None,
                         };
-                        op.after_apply(reply, client, runner).await
+                        op.after_apply(reply, client, leader).await
                     },)*
                     _ => Ok(()),
                 }
@@ -316,9 +318,9 @@ macro_rules! registry {
                 }
             }
 
-            async fn serve(&self, runner: &Runner) -> Result<Reply> {
+            async fn serve(&self, ctx: &Serve<'_>) -> Result<Reply> {
                 match self {
-                    $(Body::$verb(op) => op.serve(runner).await.map(Reply::$reply),)*
+                    $(Body::$verb(op) => op.serve(ctx).await.map(Reply::$reply),)*
                     _ => Err(refuse::not_supported()),
                 }
             }

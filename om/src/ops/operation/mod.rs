@@ -4,30 +4,32 @@
 //! [`LeaderOperation`]. The registry implements all four for the request body, so the pipeline never inspects the verb.
 //! Each trait lists its required methods first. A new method also needs a forwarding method in [`dispatch`].
 
+mod context;
 mod declarations;
 pub(crate) mod dispatch;
 
-use ozone_proto::namespace::{Change, OpenHolders};
+use ozone_proto::namespace::Change;
 use ozone_proto::om::OzoneAclInfo;
 
+pub(crate) use self::context::{Prepare, Proposer, Serve};
 pub(crate) use self::declarations::{
-    Access, ContentAccess, Kind, LeaseEffects, NeedVisitor, Right, RowBound, SnapshotStep, Space,
-    Target, Visitor, visit_key,
+    ContentAccess, Kind, LeaseEffects, RowBound, SnapshotStep, Space, Visitor, visit_key,
 };
-use crate::access::Principal;
+use crate::access::Filter;
 use crate::access::privileged_attributes::Owner;
+use crate::access::rights::{Access, NeedVisitor};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::leader::leases::Leasable;
-use crate::leader::pending_unlinks::PendingUnlink;
 use crate::leader::write_delegation::Grantor;
 use crate::ops::inode::incremental_truncate::Steps;
 use crate::replica::Replica;
-use crate::request::runner::Runner;
-use crate::state::apply::{Apply, BatchOverlay, CommandContext};
+use crate::state::apply::{Apply, CommandContext};
+use crate::state::principal::Principal;
 use crate::state::retry_cache::RetryCache;
+use crate::store::BatchOverlay;
+use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::FIRST_LAYOUT;
 
 /// The declarations of every verb.
 pub(crate) trait Operation {
@@ -93,9 +95,9 @@ pub(crate) trait WriteOperation: Operation {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply>;
 
     /// Returns the first layout whose software can apply this request. A new verb, or a field that changes the result of
-    /// `apply`, needs a new [`LAYOUT_VERSION`](crate::store::storage_dirs::LAYOUT_VERSION).
-    fn since_layout(&self) -> u32 {
-        FIRST_LAYOUT
+    /// `apply`, needs a new [`Feature`](crate::store::layout_version::Feature).
+    fn since_layout(&self) -> LayoutVersion {
+        LayoutVersion::FIRST
     }
 
     /// Whether the leader checks the caller's rights before it prepares the request. `apply` always checks them, which
@@ -169,7 +171,7 @@ pub(crate) trait WriteOperation: Operation {
         &self,
         _reply: Option<&Self::Reply>,
         _client: &[u8],
-        _runner: &Runner,
+        _leader: &Leader,
     ) -> Result<()> {
         Ok(())
     }
@@ -216,7 +218,7 @@ pub(crate) trait ReadOperation: Operation {
 /// A verb that the leader serves from its soft state or its background jobs.
 pub(crate) trait LeaderOperation: Operation {
     /// Builds the reply.
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply>;
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply>;
 
     /// Whether all committed writes must be applied first. Otherwise the runner only confirms the leadership.
     fn needs_read_barrier(&self, _leader: &Leader) -> bool {
@@ -224,35 +226,11 @@ pub(crate) trait LeaderOperation: Operation {
     }
 }
 
-/// The context of [`WriteOperation::prepare`]. The runner keeps it until the command is applied.
-pub(crate) struct Prepare<'a> {
-    pub(crate) leader: &'a Leader,
-    session: u64,
-    pending_unlinks: Vec<PendingUnlink<'a>>,
-}
-
-impl<'a> Prepare<'a> {
-    /// `session` is the caller's session, or 0.
-    pub(crate) fn new(leader: &'a Leader, session: u64) -> Self {
-        Self {
-            leader,
-            session,
-            pending_unlinks: Vec::new(),
-        }
-    }
-
-    /// Records that the caller's session has the inode open, unless the session has ended.
-    pub(crate) fn record_open(&self, inode: u64) {
-        let opens = &self.leader.open_files;
-        if opens.silence(self.session, self.leader.now()).is_some() {
-            opens.opened(self.session, inode);
-        }
-    }
-
-    /// Delays opens of an inode that is about to lose a name. Returns the sessions for which it must be kept.
-    pub(crate) fn begin_unlink(&mut self, inode: Option<u64>) -> Option<OpenHolders> {
-        let (pending_unlink, keep) = self.leader.begin_unlink(inode, self.session)?;
-        self.pending_unlinks.push(pending_unlink);
-        Some(keep)
-    }
+/// Refuses with `PERMISSION_DENIED` unless `principal` has all rights that `request` needs.
+pub(crate) fn check_rights(
+    principal: &Principal,
+    request: &impl Operation,
+    rows: &dyn Rows,
+) -> Result<Filter> {
+    principal.check(|visit| request.needs(visit), request.s3_action(), rows)
 }

@@ -2,8 +2,10 @@
 
 use ozone_proto::namespace::{ListOwnerUsageRequest, ListOwnerUsageResponse};
 
+use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{Access, Operation, ReadOperation, RowBound, Target, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::state::target::Target;
 use crate::state::{limits, namespace};
 use crate::store::rows::{Rows, decode};
 use crate::tables;

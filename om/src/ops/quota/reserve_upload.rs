@@ -4,18 +4,19 @@
 use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, Replication, Reservation, Usage};
 use ozone_proto::om::{KeyArgs, ReserveUploadRequest, ReserveUploadResponse};
 
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{Result, refuse};
 use crate::ops::inode;
 use crate::ops::key::create::replication_of;
 use crate::ops::operation::{
-    Access, LeaseEffects, NeedVisitor, Operation, Right, RowBound, Space, Target, Visitor,
-    WriteOperation, visit_key,
+    LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, key_path};
+use crate::state::target::Target;
 use crate::state::usage::limits as quotas;
-use crate::store::storage_dirs::UPLOAD_LAYOUT;
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// An upload gets as many bytes in advance as it has, within these bounds. Few of its writes then need a command.
 const MIN_ADVANCE: u64 = 64 << 10;
@@ -51,8 +52,8 @@ impl WriteOperation for ReserveUploadRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> u32 {
-        UPLOAD_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::UploadReservations.layout()
     }
 
     fn validate(&self) -> Result<()> {

@@ -15,18 +15,19 @@ use ozone_proto::om::{
     SetVolumePropertyResponse, Status, Type,
 };
 
+use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
-use crate::leader::Leader;
 use crate::ops::operation::{
-    Access, LeaseEffects, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
+    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
-use crate::request::runner::internal_request;
 use crate::state::apply::Apply;
 use crate::state::limits;
+use crate::state::message::internal_request;
 use crate::state::namespace::{self, implied, key_path};
+use crate::state::target::Target;
 use crate::state::usage::{boundaries, limits as quotas};
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::QUOTA_LAYOUT;
 use crate::tables;
 
 /// How long a new quota waits for mounts: less than it takes until a slow mount loses its lease.
@@ -62,8 +63,8 @@ impl WriteOperation for SetVolumePropertyRequest {
         self.owner_name.as_deref()
     }
 
-    fn since_layout(&self) -> u32 {
-        QUOTA_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Quotas.layout()
     }
 
     fn validate(&self) -> Result<()> {
@@ -147,8 +148,8 @@ impl WriteOperation for SetBucketPropertyRequest {
         args_of(self).owner_name.as_deref()
     }
 
-    fn since_layout(&self) -> u32 {
-        QUOTA_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Quotas.layout()
     }
 
     fn validate(&self) -> Result<()> {
@@ -166,7 +167,7 @@ impl WriteOperation for SetBucketPropertyRequest {
         };
         ctx.leader.read(check).await?;
         let names = (&*args.volume_name, &*args.bucket_name);
-        limit_bucket(ctx.leader, names, wanted, QuotaMode::Bucket).await
+        limit_bucket(ctx, names, wanted, QuotaMode::Bucket).await
     }
 
     fn lease_effects(&self) -> LeaseEffects {
@@ -267,8 +268,8 @@ impl WriteOperation for SetDirectoryQuotaRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> u32 {
-        QUOTA_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Quotas.layout()
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
@@ -289,7 +290,7 @@ impl WriteOperation for SetDirectoryQuotaRequest {
         };
         ctx.leader.read(check).await?;
         let names = (&*self.volume, &*self.bucket);
-        limit_bucket(ctx.leader, names, wanted, QuotaMode::Directories).await
+        limit_bucket(ctx, names, wanted, QuotaMode::Directories).await
     }
 
     fn lease_effects(&self) -> LeaseEffects {
@@ -358,7 +359,7 @@ fn check_mode(bucket: &BucketRow, wanted: [Option<i64>; 2], needed: QuotaMode) -
 
 /// If `wanted` sets a limit, raises the bucket's mode, and waits until all mounts follow it and have sent their buffers.
 async fn limit_bucket(
-    leader: &Leader,
+    ctx: &Prepare<'_>,
     (volume, bucket): (&str, &str),
     wanted: [Option<i64>; 2],
     mode: QuotaMode,
@@ -367,13 +368,14 @@ async fn limit_bucket(
         return Ok(());
     }
     let names = (volume.to_owned(), bucket.to_owned());
+    let leader = ctx.leader;
     let row = leader.read(move |rows| namespace::bucket(rows, &names.0, &names.1));
     let root = namespace::bucket_root(&row.await?);
     let request = LimitBucketRequest {
         root: Some(root),
         mode: mode.into(),
     };
-    leader
+    ctx.proposer
         .propose_checked(internal_request(
             Type::LimitBucket,
             Body::LimitBucket(request),
@@ -412,8 +414,8 @@ impl WriteOperation for LimitBucketRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> u32 {
-        QUOTA_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Quotas.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -2,9 +2,9 @@
 
 use ozone_proto::namespace::{StatFsRequest, StatFsResponse};
 
+use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
-use crate::request::runner::Runner;
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::state::namespace;
 use crate::state::usage::limits as quotas;
 
@@ -24,8 +24,8 @@ impl Operation for StatFsRequest {
 
 impl LeaderOperation for StatFsRequest {
     /// Divides the raw space by the replication factor of the request's bucket.
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        let leader = &runner.leader;
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let leader = ctx.leader;
         let mut raw = leader.blocks.stat_fs().await?;
         let dir = *namespace::dir_of(self.dir.as_ref())?;
         let limits = leader.read(move |rows| quotas::above(rows, &dir)).await?;

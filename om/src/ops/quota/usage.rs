@@ -6,18 +6,19 @@ use ozone_proto::namespace::{
     ReserveQuotaRequest, ReserveQuotaResponse,
 };
 
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{Result, refuse};
+use crate::leader::Leader;
 use crate::ops::inode;
 use crate::ops::operation::{
-    Access, LeaseEffects, NeedVisitor, Operation, ReadOperation, Right, RowBound, Space, Target,
-    Visitor, WriteOperation,
+    LeaseEffects, Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
-use crate::request::runner::Runner;
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, key_path};
+use crate::state::target::Target;
 use crate::state::usage::{self, limits as quotas};
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::{ACCESS_LAYOUT, OWNER_LAYOUT, QUOTA_LAYOUT};
 
 /// A mount may reserve this fraction of the quota that is neither used nor reserved by others.
 const SHARE_DIVISOR: u64 = 8;
@@ -120,8 +121,8 @@ impl WriteOperation for ReserveQuotaRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> u32 {
-        QUOTA_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Quotas.layout()
     }
 
     fn lease_effects(&self) -> LeaseEffects {
@@ -195,8 +196,8 @@ impl WriteOperation for RepairQuotaRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> u32 {
-        QUOTA_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Quotas.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -206,8 +207,8 @@ impl WriteOperation for RepairQuotaRequest {
         Ok(RepairQuotaResponse {})
     }
 
-    async fn after_apply(&self, _: Option<&Self::Reply>, _: &[u8], runner: &Runner) -> Result<()> {
-        runner.leader.recount_due.notify_one();
+    async fn after_apply(&self, _: Option<&Self::Reply>, _: &[u8], leader: &Leader) -> Result<()> {
+        leader.recount_due.notify_one();
         Ok(())
     }
 }
@@ -231,8 +232,8 @@ impl WriteOperation for CorrectUsageRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> u32 {
-        ACCESS_LAYOUT
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::LinkBalances.layout()
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -252,8 +253,8 @@ impl WriteOperation for CorrectUsageRequest {
         if let Some((mut bucket, corrected)) = bucket.zip(self.corrected) {
             let state = bucket.accounting.get_or_insert_default();
             (state.counted, state.recount_due, state.corrected) = (true, false, corrected);
-            state.owners_counted = apply.command.layout >= OWNER_LAYOUT;
-            state.links_counted = apply.command.layout >= ACCESS_LAYOUT;
+            state.owners_counted = apply.command.layout.has(Feature::OwnerUsage);
+            state.links_counted = apply.command.layout.has(Feature::LinkBalances);
             apply.put_bucket(&bucket);
         }
         Ok(CorrectUsageResponse {})

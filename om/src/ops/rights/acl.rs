@@ -8,20 +8,22 @@ use ozone_proto::om::{
     RemoveAclRequest, RemoveAclResponse, SetAclRequest, SetAclResponse,
 };
 
-use crate::access::{Principal, new_objects, rules};
+use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::{new_objects, rules};
 use crate::error::{Result, refuse};
 use crate::ops::operation::{
-    Access, LeaseEffects, NeedVisitor, Operation, ReadOperation, Right, RowBound, Space, Target,
-    Visitor, WriteOperation,
+    LeaseEffects, Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::content::fencing;
 use crate::state::namespace::{self, Slot, StoredInode, key_path};
-use crate::state::reads::key_info;
+use crate::state::principal::Principal;
+use crate::state::reads::key_info::{self, FROM_MODE};
 use crate::state::snapshots;
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::ACL_LAYOUT;
 
 /// Returns the volume, the bucket and the key of the object.
 fn names(object: &OzoneObj) -> [&str; 3] {
@@ -139,7 +141,7 @@ impl ReadOperation for GetAclRequest {
         replica: &Replica,
         _: Option<&Principal>,
     ) -> Result<()> {
-        key_info::complete_acls(&mut reply.acls, replica).await
+        complete_acls(&mut reply.acls, replica).await
     }
 }
 
@@ -224,8 +226,8 @@ macro_rules! acl_change {
                 Space::Frees
             }
 
-            fn since_layout(&self) -> u32 {
-                ACL_LAYOUT
+            fn since_layout(&self) -> LayoutVersion {
+                Feature::Acls.layout()
             }
 
             fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
@@ -253,3 +255,12 @@ macro_rules! acl_change {
 acl_change!(AddAclRequest -> AddAclResponse, std::slice::from_ref, std::slice::from_mut, |one| AclEdit::Add(&one[0]));
 acl_change!(RemoveAclRequest -> RemoveAclResponse, std::slice::from_ref, std::slice::from_mut, |one| AclEdit::Remove(&one[0]));
 acl_change!(SetAclRequest -> SetAclResponse, Vec::as_slice, Vec::as_mut_slice, |all| AclEdit::Set(all));
+
+/// Names all entries. While ACLs are not enforced, modes are open to others by default, which Ozone does not show.
+pub(crate) async fn complete_acls(acls: &mut Vec<OzoneAclInfo>, replica: &Replica) -> Result<()> {
+    let is_from_mode = |entry: &OzoneAclInfo| {
+        entry.r#type == i32::from(AclType::World) && entry.id == Some(FROM_MODE)
+    };
+    acls.retain(|entry| replica.admins.enforces_acls || !is_from_mode(entry));
+    replica.users.add_names(acls).await
+}

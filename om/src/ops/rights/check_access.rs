@@ -4,11 +4,13 @@
 use ozone_proto::namespace::check_access_request::Target as Named;
 use ozone_proto::namespace::{CheckAccessRequest, CheckAccessResponse, CheckedRight};
 
-use crate::access::Principal;
 use crate::access::admins::ACL_KEY;
+use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::replica::Replica;
+use crate::state::principal::Principal;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for CheckAccessRequest {

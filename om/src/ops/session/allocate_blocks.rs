@@ -4,15 +4,15 @@
 use ozone_proto::namespace::{AllocateBlocksRequest, AllocateBlocksResponse};
 use ozone_proto::om::{AllocateBlockRequest, AllocateBlockResponse};
 
+use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode;
-use crate::ops::operation::{
-    Access, Operation, Prepare, Right, RowBound, Space, Target, Visitor, WriteOperation,
-};
+use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
 use crate::state::namespace;
+use crate::state::target::Target;
 
 /// Maximum number of blocks in one request.
 const MAX_BLOCKS: u32 = 64;

@@ -6,10 +6,12 @@ use ozone_proto::namespace::{
     KeepAliveRequest, KeepAliveResponse, RenewLeasesRequest, RenewLeasesResponse,
 };
 
+use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Target, Visitor};
-use crate::request::runner::Runner;
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::session::orphans::Orphans;
+use crate::state::target::Target;
 
 impl Operation for KeepAliveRequest {
     type Reply = KeepAliveResponse;
@@ -36,8 +38,8 @@ impl LeaderOperation for KeepAliveRequest {
         self.announcing
     }
 
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        let leader = &runner.leader;
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let leader = ctx.leader;
         let session = self.session;
         let Some(must_announce) = leader.open_files.keep_alive(session, leader.now()) else {
             return Err(refuse::session(session));
@@ -47,10 +49,11 @@ impl LeaderOperation for KeepAliveRequest {
                 leader.delegations.presume(session, *object);
             }
             leader.open_files.announced(session, &self.open_files);
-            let mut closed = leader.orphans_of(session).await?;
+            let orphans = Orphans::new(leader, ctx.proposer);
+            let mut closed = orphans.of_session(session).await?;
             // The announcement lacks an unnamed file that was created after it was sent.
             closed.retain(|id| !leader.open_files.may_have_open(session, *id));
-            leader.release_orphans(session, closed).await?;
+            orphans.release(session, closed).await?;
         }
         Ok(KeepAliveResponse {
             reannounce: must_announce && !self.announcing,
@@ -87,8 +90,8 @@ impl LeaderOperation for RenewLeasesRequest {
         leader.leases.acks_reset(self)
     }
 
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        let leader = &runner.leader;
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let leader = ctx.leader;
         if leader
             .open_files
             .keep_alive(self.session, leader.now())
@@ -98,13 +101,14 @@ impl LeaderOperation for RenewLeasesRequest {
         }
         // No bucket delegations on a nearly full disk: the buffered changes might not fit.
         let may_delegate = !leader.group.is_out_of_space();
+        let orphans = Orphans::new(leader, ctx.proposer);
         // Read before the session receives further notices.
-        let orphans = match leader.leases.acks_reset(self) {
-            true => leader.orphans_of(self.session).await?,
+        let kept = match leader.leases.acks_reset(self) {
+            true => orphans.of_session(self.session).await?,
             false => Vec::new(),
         };
         let response = leader.leases.renew(self, may_delegate).await;
-        leader.drop_unopened(self.session, orphans).await?;
+        orphans.drop_unopened(self.session, kept).await?;
         // A deposed leader must not extend leases.
         leader.tenure.read_index().await?;
         Ok(response)

@@ -8,13 +8,15 @@ use ozone_proto::namespace::{
     ReserveIdsResponse, SessionRow,
 };
 
+use crate::access::rights::Access;
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Access, Operation, RowBound, Space, Target, Visitor, WriteOperation};
-use crate::request::runner::Runner;
+use crate::leader::Leader;
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
 use crate::state::namespace::{ROW_VERSION, unlink};
 use crate::state::retry_cache::RetryCache;
+use crate::state::target::Target;
 use crate::state::{limits, retained_sessions};
 use crate::store::rows::Rows;
 use crate::tables;
@@ -62,10 +64,10 @@ impl WriteOperation for OpenSessionRequest {
         &self,
         reply: Option<&Self::Reply>,
         client: &[u8],
-        runner: &Runner,
+        leader: &Leader,
     ) -> Result<()> {
         let Some(reply) = reply else { return Ok(()) };
-        let (opens, now) = (&runner.leader.open_files, runner.leader.now());
+        let (opens, now) = (&leader.open_files, leader.now());
         opens.session_opened(reply.session, Bytes::copy_from_slice(client), now);
         if self.resume != 0 {
             opens.session_resumed(reply.session);
@@ -110,10 +112,10 @@ impl WriteOperation for CloseSessionRequest {
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],
-        runner: &Runner,
+        leader: &Leader,
     ) -> Result<()> {
         if reply.is_some() {
-            runner.session_closed(self.session);
+            leader.session_closed(self.session);
         }
         Ok(())
     }

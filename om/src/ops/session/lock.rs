@@ -5,19 +5,20 @@
 use std::collections::HashSet;
 
 use ozone_proto::namespace::{
-    BucketLocksRow, DelegateLocksRequest, FileLock, FileLocksRow, LockOutcome, LockResponse,
-    LockingSession, QueryLockRequest, SessionRow, SetLocksRequest,
+    DelegateLocksRequest, FileLock, FileLocksRow, LockOutcome, LockResponse, LockingSession,
+    QueryLockRequest, SessionRow, SetLocksRequest,
 };
 
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{Result, refuse};
-use crate::leader::locks;
+use crate::leader::{Leader, locks};
 use crate::ops::operation::{
-    Access, LeaderOperation, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Target,
-    Visitor, WriteOperation,
+    LeaderOperation, Operation, Prepare, RowBound, Serve, Space, Visitor, WriteOperation,
 };
-use crate::request::runner::Runner;
 use crate::state::apply::Apply;
+use crate::state::locks::{WHOLE_BUCKET, bucket_locks, conflict, file_locks, reply};
 use crate::state::namespace::ROW_VERSION;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 use crate::tables::{self, number_key};
 
@@ -26,8 +27,6 @@ const MAX_PER_SESSION: u64 = 3 * FileLock::MAX_PER_MOUNT as u64;
 /// Files and locks that one command visits for an ended session.
 const PAGE_FILES: usize = 1000;
 const PAGE_LOCKS: usize = 20_000;
-/// Stands for the bucket itself where a key has a file id.
-const WHOLE_BUCKET: u64 = 0;
 
 impl Operation for SetLocksRequest {
     type Reply = LockResponse;
@@ -71,9 +70,9 @@ impl WriteOperation for SetLocksRequest {
         &self,
         _reply: Option<&Self::Reply>,
         _client: &[u8],
-        runner: &Runner,
+        leader: &Leader,
     ) -> Result<()> {
-        runner.leader.locks.applied(self);
+        leader.locks.applied(self);
         Ok(())
     }
 }
@@ -116,10 +115,10 @@ impl WriteOperation for DelegateLocksRequest {
         &self,
         _reply: Option<&Self::Reply>,
         _client: &[u8],
-        runner: &Runner,
+        leader: &Leader,
     ) -> Result<()> {
         if !self.acquire {
-            runner.leader.locks.wake_all();
+            leader.locks.wake_all();
         }
         Ok(())
     }
@@ -153,39 +152,8 @@ impl Operation for QueryLockRequest {
 }
 
 impl LeaderOperation for QueryLockRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        Box::pin(locks::query(self, &runner.leader)).await
-    }
-}
-
-/// The locks of all sessions on a file. They are out of date while the bucket is delegated.
-pub fn file_locks(rows: &impl Rows, bucket: u64, file: u64) -> Result<Vec<FileLock>> {
-    if file == WHOLE_BUCKET {
-        return Err(refuse::invalid("a lock request must name a file"));
-    }
-    let row: Option<FileLocksRow> = rows.get(tables::LOCK, &number_key(&[bucket, file]))?;
-    Ok(row.unwrap_or_default().locks)
-}
-
-/// The delegate of a bucket, and the sessions that hold locks in it.
-pub fn bucket_locks(rows: &impl Rows, bucket: u64) -> Result<BucketLocksRow> {
-    let row = rows.get(tables::LOCK, &number_key(&[bucket, WHOLE_BUCKET]))?;
-    Ok(row.unwrap_or_default())
-}
-
-/// A reply that names no lock.
-pub fn reply(outcome: LockOutcome) -> LockResponse {
-    LockResponse {
-        outcome: outcome.into(),
-        conflict: None,
-    }
-}
-
-/// A reply that names the conflicting lock.
-pub fn conflict(lock: FileLock) -> LockResponse {
-    LockResponse {
-        outcome: LockOutcome::Conflict.into(),
-        conflict: Some(lock),
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        Box::pin(locks::query(self, ctx.leader)).await
     }
 }
 

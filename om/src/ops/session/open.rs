@@ -5,16 +5,17 @@ use ozone_proto::namespace::{
     ReturnDelegationResponse,
 };
 
+use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::leader::leases::Leasable;
 use crate::leader::write_delegation::Grantor;
 use crate::ops::operation::{
-    Access, ContentAccess, LeaderOperation, Operation, ReadOperation, Right, RowBound, Target,
-    Visitor,
+    ContentAccess, LeaderOperation, Operation, ReadOperation, RowBound, Serve, Visitor,
 };
-use crate::request::runner::Runner;
+use crate::ops::session::orphans::Orphans;
 use crate::state::reads::inode;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 /// Maximum number of opens that one Release reports.
@@ -100,8 +101,8 @@ impl Operation for ReleaseRequest {
 }
 
 impl LeaderOperation for ReleaseRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        let leader = &runner.leader;
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let leader = ctx.leader;
         if leader
             .open_files
             .silence(self.session, leader.now())
@@ -125,7 +126,9 @@ impl LeaderOperation for ReleaseRequest {
             leader.open_files.released(self.session, *object);
         }
         let released = self.object_ids.clone();
-        leader.release_orphans(self.session, released).await?;
+        Orphans::new(leader, ctx.proposer)
+            .release(self.session, released)
+            .await?;
         Ok(ReleaseResponse {})
     }
 }
@@ -147,8 +150,8 @@ impl Operation for ReturnDelegationRequest {
 }
 
 impl LeaderOperation for ReturnDelegationRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        let delegations = &runner.leader.delegations;
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let delegations = &ctx.leader.delegations;
         delegations.end(self.session, self.object_id, Some(self.delegation));
         Ok(ReturnDelegationResponse {})
     }

@@ -12,7 +12,8 @@ use ozone_proto::om::om_request::Body;
 
 use crate::error::Result;
 use crate::leader::Leader;
-use crate::request::runner::internal_request;
+use crate::ops::operation::Proposer;
+use crate::state::message::internal_request;
 use crate::state::namespace::unlink;
 use crate::store::Store;
 use crate::store::rows::Rows;
@@ -21,43 +22,54 @@ use crate::tables;
 /// Maximum number of files that one command releases.
 const PAGE: usize = 1000;
 
-impl Leader {
+/// Finds and releases the orphans of sessions.
+pub(crate) struct Orphans<'a> {
+    leader: &'a Leader,
+    proposer: &'a dyn Proposer,
+}
+
+impl<'a> Orphans<'a> {
+    pub(crate) fn new(leader: &'a Leader, proposer: &'a dyn Proposer) -> Self {
+        Self { leader, proposer }
+    }
+
     /// Returns the object ids of the session's orphans.
-    pub async fn orphans_of(&self, session: u64) -> Result<Vec<u64>> {
-        self.read(move |rows| {
-            let prefix = tables::number_key(&[session]);
-            let rows = rows.scan(tables::SESSION_ORPHAN, &prefix, None, usize::MAX)?;
-            let keys = rows
-                .iter()
-                .filter_map(|(key, _)| unlink::parse_session_orphan_key(key));
-            let mut objects: Vec<u64> = keys.map(|file| file.object).collect();
-            objects.dedup();
-            Ok(objects)
-        })
-        .await
+    pub(crate) async fn of_session(&self, session: u64) -> Result<Vec<u64>> {
+        self.leader
+            .read(move |rows| {
+                let prefix = tables::number_key(&[session]);
+                let rows = rows.scan(tables::SESSION_ORPHAN, &prefix, None, usize::MAX)?;
+                let keys = rows
+                    .iter()
+                    .filter_map(|(key, _)| unlink::parse_session_orphan_key(key));
+                let mut objects: Vec<u64> = keys.map(|file| file.object).collect();
+                objects.dedup();
+                Ok(objects)
+            })
+            .await
     }
 
     /// Releases those of the files that are orphans of the session.
-    pub async fn release_orphans(&self, session: u64, object_ids: Vec<u64>) -> Result<()> {
+    pub(crate) async fn release(&self, session: u64, object_ids: Vec<u64>) -> Result<()> {
         let pairs = object_ids.into_iter().map(|id| (session, id)).collect();
-        let orphaned = self.read(move |rows| orphaned(rows, pairs)).await?;
+        let orphaned = self.leader.read(move |rows| orphaned(rows, pairs)).await?;
         let object_ids = orphaned.into_iter().map(|(_, id)| id).collect();
         self.drop_orphans(session, object_ids).await
     }
 
     /// Releases the orphans that the session does not have open. After a cache reset, it no longer knows their names.
-    pub async fn drop_unopened(&self, session: u64, mut orphans: Vec<u64>) -> Result<()> {
-        orphans.retain(|id| !self.open_files.may_have_open(session, *id));
+    pub(crate) async fn drop_unopened(&self, session: u64, mut orphans: Vec<u64>) -> Result<()> {
+        orphans.retain(|id| !self.leader.open_files.may_have_open(session, *id));
         self.drop_orphans(session, orphans).await
     }
 
     /// Releases new orphans for the sessions that have neither a lease on them nor an open handle. The leaseholders
     /// must already have been notified.
-    pub(crate) async fn release_unneeded_orphans(&self, gone: &[u64]) -> Result<()> {
+    pub(crate) async fn release_unneeded(&self, gone: &[u64]) -> Result<()> {
         let mut pairs = Vec::new();
         for id in gone {
-            let holders: Vec<u64> = self.leases.holders(*id).collect();
-            let sessions_without = self.open_files.sessions_without(*id).into_iter();
+            let holders: Vec<u64> = self.leader.leases.holders(*id).collect();
+            let sessions_without = self.leader.open_files.sessions_without(*id).into_iter();
             pairs.extend(
                 sessions_without
                     .filter(|session| !holders.contains(session))
@@ -67,7 +79,7 @@ impl Leader {
         if pairs.is_empty() {
             return Ok(());
         }
-        for (session, id) in self.read(move |rows| orphaned(rows, pairs)).await? {
+        for (session, id) in self.leader.read(move |rows| orphaned(rows, pairs)).await? {
             self.drop_orphans(session, vec![id]).await?;
         }
         Ok(())
@@ -80,7 +92,8 @@ impl Leader {
                 session,
                 object_ids: page.to_vec(),
             });
-            self.propose_raw(&mut internal_request(Type::DropOrphans, body))
+            self.proposer
+                .propose_without_revocation(internal_request(Type::DropOrphans, body))
                 .await?;
         }
         Ok(())

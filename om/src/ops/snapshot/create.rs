@@ -6,14 +6,16 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 use uuid::Uuid;
 
+use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    Access, Operation, Prepare, RowBound, SnapshotStep, Space, Target, Visitor, WriteOperation,
+    Operation, Prepare, RowBound, SnapshotStep, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, ROW_VERSION};
 use crate::state::snapshots;
+use crate::state::target::Target;
 use crate::tables;
 
 impl Operation for CreateSnapshotRequest {

@@ -3,10 +3,12 @@
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{DeleteSnapshotRequest, DeleteSnapshotResponse};
 
+use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{Access, Operation, RowBound, Space, Target, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::snapshots;
+use crate::state::target::Target;
 use crate::tables;
 
 impl Operation for DeleteSnapshotRequest {

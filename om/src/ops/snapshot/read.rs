@@ -4,9 +4,11 @@ use ozone_proto::om::{
     ListSnapshotRequest, ListSnapshotResponse, SnapshotInfoRequest, SnapshotInfoResponse,
 };
 
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::snapshots;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for SnapshotInfoRequest {

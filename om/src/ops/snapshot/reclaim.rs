@@ -7,13 +7,13 @@
 
 use ozone_proto::namespace::{ReclaimSnapshotRequest, ReclaimSnapshotResponse};
 
+use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{
-    Access, Operation, RowBound, SnapshotStep, Space, Visitor, WriteOperation,
-};
+use crate::ops::operation::{Operation, RowBound, SnapshotStep, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
-use crate::state::snapshots::{self, change_log};
+use crate::state::snapshots::change_log;
+use crate::state::snapshots::span::SnapshotSpan;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -69,30 +69,4 @@ pub fn apply(
     }
     apply.delete(tables::SNAPSHOT_DELETED, &row);
     Ok(ReclaimSnapshotResponse { done: true })
-}
-
-/// A snapshot and its nearest existing neighbours.
-pub struct SnapshotSpan {
-    /// Bucket id.
-    pub bucket: u64,
-    /// Index of the snapshot itself.
-    pub index: u64,
-    /// Index of the next older snapshot, or 0.
-    pub older: u64,
-    /// Index of the next newer snapshot.
-    pub newer: Option<u64>,
-}
-
-impl SnapshotSpan {
-    /// Finds the neighbours of an existing or deleted snapshot.
-    pub fn around(rows: &impl Rows, bucket: u64, index: u64) -> Result<Self> {
-        let older = snapshots::newest_before(rows, bucket, index)?.unwrap_or(0);
-        let newer = snapshots::oldest_after(rows, bucket, index)?;
-        Ok(Self {
-            bucket,
-            index,
-            older,
-            newer,
-        })
-    }
 }

@@ -3,13 +3,13 @@
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{RenameSnapshotRequest, RenameSnapshotResponse, Status};
 
+use crate::access::rights::Access;
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
-use crate::ops::operation::{
-    Access, Operation, Prepare, RowBound, Space, Target, Visitor, WriteOperation,
-};
+use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::snapshots;
+use crate::state::target::Target;
 use crate::tables;
 
 impl Operation for RenameSnapshotRequest {

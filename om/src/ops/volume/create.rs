@@ -6,14 +6,15 @@ use ozone_proto::om::{CreateVolumeRequest, CreateVolumeResponse, OzoneAclInfo, S
 
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::ops::inode::create::{Attributes, initial_row};
-use crate::ops::operation::{
-    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
-};
+use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, root};
+use crate::state::target::Target;
+use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -42,7 +43,7 @@ impl WriteOperation for CreateVolumeRequest {
         &mut self.volume_info.volume_acls
     }
 
-    fn since_layout(&self) -> u32 {
+    fn since_layout(&self) -> LayoutVersion {
         new_objects::since_layout(&self.volume_info.volume_acls)
     }
 

@@ -3,12 +3,12 @@
 use ozone_proto::namespace::DirRef;
 use ozone_proto::om::{DeleteVolumeRequest, DeleteVolumeResponse, Status};
 
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
-use crate::ops::operation::{
-    Access, LeaseEffects, Operation, Right, RowBound, Space, Target, Visitor, WriteOperation,
-};
+use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, Slot};
+use crate::state::target::Target;
 use crate::tables;
 
 impl Operation for DeleteVolumeRequest {

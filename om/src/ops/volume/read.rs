@@ -4,11 +4,14 @@ use ozone_proto::om::{
     InfoVolumeRequest, InfoVolumeResponse, ListVolumeRequest, ListVolumeResponse, VolumeInfo,
 };
 
-use crate::access::Principal;
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{Access, Operation, ReadOperation, Right, RowBound, Target, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::rights;
 use crate::replica::Replica;
-use crate::state::reads::{key_info, listing};
+use crate::state::principal::Principal;
+use crate::state::reads::listing;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for InfoVolumeRequest {
@@ -76,7 +79,7 @@ async fn complete_acls(
     replica: &Replica,
 ) -> Result<()> {
     for volume in volumes {
-        key_info::complete_acls(&mut volume.volume_acls, replica).await?;
+        rights::acl::complete_acls(&mut volume.volume_acls, replica).await?;
     }
     Ok(())
 }

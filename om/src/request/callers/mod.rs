@@ -2,35 +2,24 @@
 //! and groups. Only a trusted connection may act for other users, as a gateway and a multi-user mount must: one with
 //! root's certificate, or any while security is off, which all come from this host.
 
-use std::net::IpAddr;
-
 use ozone_common::caller::{Caller, NOBODY};
 use ozone_proto::native_acl::UNMAPPED;
 use ozone_proto::om::{CallContext, LeaderContext, OmRequest, Standing, Status};
-use ozone_security::identity::Subject;
 
 use crate::access::admins::Admins;
 use crate::access::privileged_attributes;
 use crate::access::users::Users;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::WriteOperation;
+use crate::request::peer::{Peer, SUPERUSER, Trust};
 
-/// The user whose certificate may act for others.
-pub(crate) const SUPERUSER: &str = "root";
 /// The user of unsigned requests, in the log and as the owner of their keys. No user may have it.
 const ANONYMOUS: &str = "(anonymous)";
-
-/// The other end of a connection.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Peer<'a> {
-    pub(crate) certificate: Option<&'a Subject>,
-    pub(crate) address: Option<IpAddr>,
-}
 
 /// Checks the claimed user against the certificate, replaces the request's ids with verified ones, and records how rights
 /// apply to it. Fails with `PERMISSION_DENIED` on a mismatch.
 pub(crate) async fn authenticate(
-    peer: Peer<'_>,
+    peer: &Peer,
     admins: &Admins,
     users: &Users,
     request: &mut OmRequest,
@@ -38,8 +27,9 @@ pub(crate) async fn authenticate(
     // Only the leader may set these fields.
     request.leader_context = None;
     check_client(request)?;
-    check_user(peer.certificate, request)?;
-    let is_trusted = peer.certificate.is_none_or(|it| it.id == SUPERUSER);
+    let trust = peer.trust();
+    check_user(trust, request)?;
+    let is_trusted = trust == Trust::AnyUser;
     let (context, claims) = (
         request.context.get_or_insert_default(),
         request.user_info.get_or_insert_default(),
@@ -92,7 +82,7 @@ pub(crate) async fn authenticate(
     }
     let is_checked = standing != Standing::Exempt || is_narrowed;
     if claims.remote_address.is_none() && is_checked {
-        claims.remote_address = peer.address.map(|address| address.to_string());
+        claims.remote_address = peer.address().map(|address| address.to_string());
     }
     let is_unprivileged = !is_admin && (!is_trusted || standing != Standing::Exempt);
     request.leader_context = Some(LeaderContext {
@@ -137,15 +127,16 @@ fn check_client(request: &OmRequest) -> Result<()> {
 }
 
 /// Refuses a request whose user name is missing or does not match the certificate.
-fn check_user(caller: Option<&Subject>, request: &OmRequest) -> Result<()> {
+fn check_user(trust: Trust<'_>, request: &OmRequest) -> Result<()> {
     let user = request.user_info.as_ref();
     let claimed = user.map_or("", |user| user.user_name());
     if claimed.is_empty() || claimed == ANONYMOUS {
         let message = "the request has no user name";
         return Err(OmError::refused(Status::PermissionDenied, message));
     }
-    let Some(caller) = caller.filter(|caller| caller.id != SUPERUSER) else {
-        return Ok(());
+    let caller = match trust {
+        Trust::AnyUser => return Ok(()),
+        Trust::Only(caller) => caller,
     };
     let uid = request.context.as_ref().and_then(|context| context.uid);
     if claimed == caller.id && uid != Some(0) {

@@ -1,16 +1,22 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use ozone_common::caller::user_id;
 use ozone_common::clock::SystemClock;
 use ozone_common::config::Config;
-use ozone_proto::namespace::{CreateRequest, InodeKind};
+use ozone_proto::namespace::batch_part::Change as Part;
+use ozone_proto::namespace::{BatchPart, BatchRequest, CreateRequest, InodeKind};
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{CreateVolumeRequest, UserInfo, VolumeInfo};
-use ozone_security::identity::Role;
+use ozone_proto::om::{CreateVolumeRequest, KeyArgs, PutKeyRequest, UserInfo, VolumeInfo};
+use ozone_security::identity::{Role, Subject};
 
 use super::*;
+use crate::access::privileged_attributes::Owner;
+
+const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const LOOPBACK: Peer = Peer::Loopback(LOCALHOST);
 
 fn request(user: &str, uid: u32) -> OmRequest {
     OmRequest {
@@ -27,23 +33,24 @@ fn request(user: &str, uid: u32) -> OmRequest {
     }
 }
 
-fn caller(user: &str) -> Subject {
-    Subject {
+fn caller(user: &str) -> Peer {
+    let subject = Subject {
         role: Role::Client,
         host: "h".to_owned(),
         id: user.to_owned(),
         cluster_id: "CID-1".to_owned(),
+    };
+    Peer::Certificate {
+        subject,
+        address: LOCALHOST,
     }
 }
 
-async fn authenticate(caller: Option<&Subject>, mut request: OmRequest) -> Result<OmRequest> {
+async fn authenticate(peer: &Peer, mut request: OmRequest) -> Result<OmRequest> {
     let config = [("ozone.administrators", "gandalf")];
     let admins = Admins::from_config(&Config::from_pairs(config).unwrap());
     let users = Users::new(Arc::new(SystemClock::default()));
-    let peer = Peer {
-        certificate: caller,
-        address: None,
-    };
+
     super::authenticate(peer, &admins, &users, &mut request)
         .await
         .map(|()| request)
@@ -52,21 +59,23 @@ async fn authenticate(caller: Option<&Subject>, mut request: OmRequest) -> Resul
 #[tokio::test]
 async fn only_root_may_act_as_another_user() {
     let bilbo = caller("bilbo");
-    authenticate(Some(&bilbo), request("bilbo", 1000))
-        .await
-        .unwrap();
+    authenticate(&bilbo, request("bilbo", 1000)).await.unwrap();
     for (user, uid) in [("frodo", 1000), ("root", 0), ("bilbo", 0), ("", 1000)] {
-        let refused = authenticate(Some(&bilbo), request(user, uid)).await;
+        let refused = authenticate(&bilbo, request(user, uid)).await;
         let status = refused.unwrap_err().status();
         assert_eq!(status, Status::PermissionDenied, "{user}");
     }
     let root = caller("root");
-    authenticate(Some(&root), request("bilbo", 1000))
+    authenticate(&root, request("bilbo", 1000)).await.unwrap();
+    authenticate(&LOOPBACK, request("bilbo", 1000))
         .await
         .unwrap();
-    authenticate(None, request("bilbo", 1000)).await.unwrap();
-    authenticate(None, request("", 1000)).await.unwrap_err();
-    authenticate(None, OmRequest::default()).await.unwrap_err();
+    authenticate(&LOOPBACK, request("", 1000))
+        .await
+        .unwrap_err();
+    authenticate(&LOOPBACK, OmRequest::default())
+        .await
+        .unwrap_err();
 }
 
 #[tokio::test]
@@ -81,18 +90,14 @@ async fn ids_come_from_the_certificate_and_not_from_the_request() {
         gid: 0,
         ..Default::default()
     }));
-    let verified = authenticate(Some(&caller("nobody")), sent.clone())
-        .await
-        .unwrap();
+    let verified = authenticate(&caller("nobody"), sent.clone()).await.unwrap();
     assert_eq!(verified.context.as_ref().unwrap().uid, Some(expected_uid));
     assert!(verified.leader_context.unwrap().unprivileged_caller());
     let Some(Body::Create(created)) = verified.body else {
         panic!("no create")
     };
     assert_eq!((created.uid, created.mode), (expected_uid, 0o755));
-    let trusted = authenticate(Some(&caller("root")), sent.clone())
-        .await
-        .unwrap();
+    let trusted = authenticate(&caller("root"), sent.clone()).await.unwrap();
     assert_eq!((trusted.leader_context, trusted.body), (None, sent.body));
 }
 
@@ -102,7 +107,7 @@ async fn an_unknown_user_gets_unprivileged_ids() {
         let mut sent = request(user, 4711);
         let claimed = sent.context.as_mut().unwrap();
         (claimed.gid, claimed.gids) = (Some(0), vec![0, 6]);
-        let verified = authenticate(Some(&caller(user)), sent).await.unwrap();
+        let verified = authenticate(&caller(user), sent).await.unwrap();
         let ids = verified.context.unwrap();
         assert_eq!((ids.uid(), ids.gid()), (NOBODY, NOBODY));
         assert_eq!(ids.gids, [NOBODY]);
@@ -111,7 +116,7 @@ async fn an_unknown_user_gets_unprivileged_ids() {
 
 #[tokio::test]
 async fn administrators_are_trusted_with_attributes() {
-    let verified = authenticate(Some(&caller("gandalf")), request("gandalf", 7)).await;
+    let verified = authenticate(&caller("gandalf"), request("gandalf", 7)).await;
     assert_eq!(
         verified.unwrap().leader_context.unwrap_or_default(),
         Default::default()
@@ -130,10 +135,8 @@ async fn an_ordinary_user_cannot_create_a_volume_for_another_user() {
         ..request("bilbo", 1000)
     };
     let bilbo = caller("bilbo");
-    authenticate(Some(&bilbo), volume("bilbo")).await.unwrap();
-    authenticate(Some(&bilbo), volume("frodo"))
-        .await
-        .unwrap_err();
+    authenticate(&bilbo, volume("bilbo")).await.unwrap();
+    authenticate(&bilbo, volume("frodo")).await.unwrap_err();
 }
 
 #[tokio::test]
@@ -143,6 +146,61 @@ async fn a_client_id_has_the_length_that_the_retry_cache_expects() {
         request.context.as_mut().unwrap().client_id = Some(vec![7; length].into());
         request
     };
-    authenticate(None, with_client(16)).await.unwrap();
-    authenticate(None, with_client(17)).await.unwrap_err();
+    authenticate(&LOOPBACK, with_client(16)).await.unwrap();
+    authenticate(&LOOPBACK, with_client(17)).await.unwrap_err();
+}
+
+fn create(kind: InodeKind) -> CreateRequest {
+    CreateRequest {
+        kind: kind.into(),
+        mode: 0o7755,
+        uid: 0,
+        gid: 0,
+        ..Default::default()
+    }
+}
+
+#[test]
+fn new_files_of_an_ordinary_caller_belong_to_it_and_have_no_privileges() {
+    let context = CallContext {
+        gids: vec![100, 200],
+        uid: Some(1000),
+        gid: Some(100),
+        ..CallContext::default()
+    };
+    let owner = Owner::of("bilbo", Some(&context));
+    let mut file = create(InodeKind::File);
+    file.gid = 200;
+    let part = BatchPart {
+        change: Some(Part::Create(create(InodeKind::File))),
+        ..Default::default()
+    };
+    let mut batch = Body::Batch(BatchRequest { parts: vec![part] });
+    owner.restrict_create(&mut file);
+    assert_eq!((file.uid, file.gid, file.mode), (1000, 200, 0o1755));
+    batch.restrict(&owner).unwrap();
+    let Body::Batch(BatchRequest { parts }) = batch else {
+        panic!("no batch")
+    };
+    let Some(Part::Create(file)) = &parts[0].change else {
+        panic!("no create")
+    };
+    assert_eq!((file.uid, file.gid, file.mode), (1000, 100, 0o1755));
+    let mut directory = create(InodeKind::Directory);
+    owner.restrict_create(&mut directory);
+    assert_eq!(directory.mode, 0o7755, "names inherit its group");
+    let mut key = Body::PutKey(PutKeyRequest {
+        key_args: KeyArgs {
+            owner_name: Some("root".to_owned()),
+            uid: Some(0),
+            mode: Some(0o4755),
+            ..Default::default()
+        },
+    });
+    key.restrict(&owner).unwrap();
+    let Body::PutKey(PutKeyRequest { key_args }) = key else {
+        panic!("no key")
+    };
+    let created = (key_args.owner_name, key_args.uid, key_args.mode);
+    assert_eq!(created, (None, Some(1000), Some(0o755)));
 }

@@ -2,7 +2,10 @@
 //! Raft log and leases.
 
 mod observe;
+mod propose;
 mod read_index;
+mod recall;
+mod revoke;
 mod rights;
 mod sessions;
 
@@ -11,25 +14,27 @@ use std::time::Duration;
 
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
-use ozone_proto::om::{OmRequest, OmResponse, Status, Type};
+use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_raft::RaftError;
 
 pub(crate) use self::observe::observed;
-use crate::access::{Principal, admins};
+use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
 use crate::leader::leases::{AccessGuard, ReadStamp};
 use crate::leader::write_delegation::Grantor;
-use crate::leader::{Leader, decode, session_of};
 use crate::ops;
 use crate::ops::inode::incremental_truncate;
 use crate::ops::operation::{
-    Access, Kind, LeaderOperation, Operation, Prepare, ReadOperation, WriteOperation,
+    Kind, LeaderOperation, Operation, Prepare, ReadOperation, Serve, WriteOperation,
 };
-use crate::request::disk_space;
-use crate::request::revoke::Applied;
-use crate::request::state_machine::{build_response, client_of};
+use crate::request::activity::Activity;
+use crate::request::runner::revoke::Applied;
 use crate::request::targets::{self, RequestTargets};
-use crate::state::{gdpr, limits, snapshots};
+use crate::request::{authorize, checks, disk_space, read};
+use crate::state::message::{build_response, client_of, decode, session_of};
+use crate::state::principal::Principal;
+use crate::state::snapshots;
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
 const MAX_LOOKUP_ATTEMPTS: u32 = 4;
@@ -40,9 +45,14 @@ const RESERVATION_POLL: Duration = Duration::from_millis(250);
 /// Executes requests during one tenure.
 pub struct Runner {
     pub leader: Arc<Leader>,
+    activity: Arc<Activity>,
 }
 
 impl Runner {
+    pub(crate) fn new(leader: Arc<Leader>, activity: Arc<Activity>) -> Self {
+        Self { leader, activity }
+    }
+
     /// Executes one request. Errors are returned in the response. The end of the tenure abandons the request: its
     /// client repeats it at the next leader.
     pub async fn run(&self, mut request: Box<OmRequest>) -> OmResponse {
@@ -60,7 +70,7 @@ impl Runner {
             }
         };
         // By reference: the future takes kilobytes, and each future that it is moved into would hold a copy.
-        observed(&self.leader, &request, std::pin::pin!(work)).await
+        observed(&self.leader, &self.activity, &request, std::pin::pin!(work)).await
     }
 
     async fn execute_confirmed(&self, request: &OmRequest) -> Result<OmResponse> {
@@ -105,19 +115,20 @@ impl Runner {
                 request.version(),
             );
         }
-        admins::authorize(request, access, &self.leader).await?;
-        if gdpr::is_from_old_client(request) {
-            Box::pin(gdpr::check_old_client(body, &self.leader)).await?;
+        authorize::authorize(request, access, &self.leader).await?;
+        if checks::is_from_old_client(request) {
+            Box::pin(checks::check_old_client(body, &self.leader)).await?;
         }
         let principal = Principal::of(request).map(Arc::new);
         if kind == Kind::Write && targets.snapshot.is_some() {
             return Err(snapshots::reads::read_only());
         }
         if kind == Kind::Read
-            && let Some(snapshot) = snapshots::reads::target_of(body, &targets)
+            && let Some(snapshot) = read::snapshot_of(body, &targets)
         {
             self.leader.tenure.read_barrier().await?;
-            let reply = Box::pin(self.leader.read_snapshot(body, snapshot, principal)).await?;
+            let reply =
+                Box::pin(read::read_snapshot(&self.leader, body, snapshot, principal)).await?;
             return Ok(build_response(request, Ok(reply)));
         }
         let guard = self.enter(body, targets, session_of(request)).await?;
@@ -133,7 +144,7 @@ impl Runner {
         }
         let file = match repeated || body.content_access().is_none() {
             true => None,
-            false => Box::pin(self.leader.access_file(body, guard.session())).await?,
+            false => Box::pin(self.access_file(body, guard.session())).await?,
         };
         repeated |= file.is_some() && is_repeated();
         let grantor = Grantor {
@@ -250,36 +261,31 @@ impl Runner {
             let mut response = decode(response)?;
             // The reply may come from an earlier leader, whose soft state is lost.
             self.register_opens(request, &response);
-            self.leader
-                .send_invalidations(&mut response, session, &[])
-                .await;
+            self.send_invalidations(&mut response, session, &[]).await;
             return Ok(response);
         }
         let mut request = request.clone();
         self.resolve_names(&mut request).await?;
-        let mut preparation = Prepare::new(&self.leader, session);
+        let mut preparation = Prepare::new(&self.leader, self, session);
         if let Some(body) = &mut request.body {
             disk_space::check(self.leader.group.is_out_of_space(), body)?;
-            limits::check(body)?;
+            checks::check_size(body)?;
             body.prepare(&mut preparation).await?;
         }
-        incremental_truncate::run_steps(&request, &self.leader).await?;
+        incremental_truncate::run_steps(&request, &self.leader, self).await?;
         let read_stamp = self.leader.leases.read_stamp();
         let Applied {
             mut response,
             revoked,
-        } = self
-            .leader
-            .apply_change(&mut request, guard.buckets())
-            .await?;
+        } = self.apply_change(&mut request, guard.buckets()).await?;
         drop(preparation);
         self.register_opens(&request, &response);
         if let Some(body) = &request.body {
             let reply = response.body.as_ref();
-            body.after_apply(reply, client_of(&request), self).await?;
+            body.after_apply(reply, client_of(&request), &self.leader)
+                .await?;
         }
-        self.leader
-            .send_invalidations(&mut response, session, &revoked)
+        self.send_invalidations(&mut response, session, &revoked)
             .await;
         if let (Some(body), Some(reply)) = (&request.body, &mut response.body) {
             self.grant_leases(guard, read_stamp, body, reply).await;
@@ -298,7 +304,11 @@ impl Runner {
             true => self.leader.tenure.read_barrier().await?,
             false => self.leader.tenure.read_index().await.map(drop)?,
         }
-        body.serve(self).await
+        body.serve(&Serve {
+            leader: &self.leader,
+            proposer: self,
+        })
+        .await
     }
 
     async fn read(&self, body: &Body, principal: Option<Arc<Principal>>) -> Result<Reply> {
@@ -307,7 +317,7 @@ impl Runner {
         // A body takes a kilobyte, and each future on the way would hold a copy.
         let mut prepared = Box::new(body.clone());
         prepared.prepare_read(leader).await?;
-        leader.read_live(body, prepared, principal).await
+        read::read_live(leader, body, prepared, principal).await
     }
 }
 
@@ -320,17 +330,7 @@ pub(crate) fn client_body(request: &OmRequest) -> Result<&Body> {
             request.version(),
             ozone_proto::CLIENT_VERSION
         ))),
-        Some(body) if body.access() == Access::Internal => Err(admins::internal_only()),
+        Some(body) if body.access() == Access::Internal => Err(authorize::internal_only()),
         Some(body) => Ok(body),
-    }
-}
-
-/// Builds a request that the OM itself issues.
-pub fn internal_request(kind: Type, body: Body) -> OmRequest {
-    OmRequest {
-        cmd_type: kind.into(),
-        client_id: "om".into(),
-        body: Some(body),
-        ..Default::default()
     }
 }

@@ -8,11 +8,13 @@ use ozone_proto::om::{OmRequest, OmResponse, Status, Type};
 
 use crate::error::Result;
 use crate::replica::Replica;
-use crate::request::state_machine::build_response;
+use crate::request::activity::Activity;
+use crate::state::message::build_response;
 
 /// Runs `work` for the request, and turns an error into a response.
 pub(crate) async fn observed(
     replica: &Replica,
+    activity: &Activity,
     request: &OmRequest,
     work: impl Future<Output = Result<OmResponse>>,
 ) -> OmResponse {
@@ -28,9 +30,7 @@ pub(crate) async fn observed(
     let id = request.trace_id.as_deref();
     let response = proceed(("om", kind.as_str_name()), id, work).await;
     let took = started.elapsed();
-    replica
-        .activity
-        .record(request, response.status(), (took, replica.now()));
+    activity.record(request, response.status(), (took, replica.now()));
     metrics::counter!(metric::OM_REQUESTS, "op" => kind.as_str_name(), "status" => status_name(&response)).increment(1);
     metrics::histogram!(metric::OM_REQUEST_SECONDS, "op" => kind.as_str_name())
         .record(took.as_secs_f64());

@@ -7,9 +7,9 @@ use ozone_proto::om::{OmRequest, ReadIndexRequest, ReadIndexResponse};
 
 use super::{Runner, client_body};
 use crate::error::{Result, refuse};
-use crate::leader::session_of;
+use crate::request::read;
 use crate::request::targets::RequestTargets;
-use crate::state::snapshots;
+use crate::state::message::session_of;
 
 /// How long the other reads of a batch wait for the recalls of one. A slower read is repeated at the leader.
 const RECALL_TIMEOUT: Duration = Duration::from_millis(100);
@@ -39,9 +39,9 @@ impl Runner {
         }
         let targets = RequestTargets::of(body);
         self.check_sessions(read, &targets)?;
-        if snapshots::reads::target_of(body, &targets).is_none() {
+        if read::snapshot_of(body, &targets).is_none() {
             let guard = self.enter(body, targets, session_of(read)).await?;
-            self.leader.access_file(body, guard.session()).await?;
+            self.access_file(body, guard.session()).await?;
         }
         Ok(())
     }

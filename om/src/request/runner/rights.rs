@@ -7,13 +7,15 @@ use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
 
 use super::Runner;
-use crate::access::{Principal, new_objects};
+use crate::access::new_objects;
 use crate::error::Result;
 use crate::ops;
-use crate::ops::operation::{Kind, Operation, WriteOperation};
+use crate::ops::operation::{Kind, Operation, WriteOperation, check_rights};
+use crate::request::checks;
 use crate::state::limits;
+use crate::state::principal::Principal;
 use crate::store::View;
-use crate::store::storage_dirs::ACCESS_LAYOUT;
+use crate::store::layout_version::Feature;
 
 /// A request with more targets is checked on a blocking thread.
 const FEW_TARGETS: usize = 4;
@@ -37,7 +39,7 @@ impl Runner {
                 body.needs_early_check()
                     || principal.is_anonymous()
                     || principal.has_session_policy()
-                    || self.leader.common_layout() < ACCESS_LAYOUT
+                    || !self.leader.common_layout().has(Feature::PolicyActions)
             }
         }
     }
@@ -55,9 +57,9 @@ impl Runner {
         if !needs_any {
             return Ok(false);
         }
-        limits::check(body)?;
+        checks::check_size(body)?;
         let (principal, checked) = (principal.clone(), body.clone());
-        let check = move |rows: &View<'_>| principal.check(&checked, rows).map(drop);
+        let check = move |rows: &View<'_>| check_rights(&principal, &checked, rows).map(drop);
         let mut targets = 0;
         body.targets(&mut |_| targets += 1);
         let outcome = match targets <= FEW_TARGETS {

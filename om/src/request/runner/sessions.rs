@@ -4,9 +4,12 @@ use ozone_proto::namespace::{CloseSessionRequest, ResumableState};
 use ozone_proto::om::Type;
 use ozone_proto::om::om_request::Body;
 
-use super::{Runner, internal_request};
+use super::Runner;
 use crate::error::Result;
 use crate::ops;
+use crate::ops::operation::Proposer;
+use crate::ops::session::orphans::Orphans;
+use crate::state::message::internal_request;
 use crate::state::retained_sessions;
 
 impl Runner {
@@ -19,7 +22,7 @@ impl Runner {
         sessions.dedup();
         for session in sessions {
             tracing::info!(session, "session is silent: expiring it");
-            let mut orphans = self.leader.orphans_of(session).await?;
+            let mut orphans = Orphans::new(&self.leader, self).of_session(session).await?;
             orphans.retain(|object| self.leader.open_files.has_open(session, *object));
             orphans.truncate(retained_sessions::MAX_ORPHANS);
             let body = Body::CloseSession(CloseSessionRequest {
@@ -27,8 +30,7 @@ impl Runner {
                 expired: true,
                 resumable: Some(ResumableState { orphans }),
             });
-            self.leader
-                .propose(internal_request(Type::CloseSession, body))
+            self.propose(internal_request(Type::CloseSession, body))
                 .await?;
             if let Some(successor) = retained_sessions::successor(session) {
                 self.leader.open_files.copy_to_successor(session, successor);
@@ -36,15 +38,8 @@ impl Runner {
                     .delegations
                     .session_ended(session, Some(successor));
             }
-            self.session_closed(session);
+            self.leader.session_closed(session);
         }
         Ok(())
-    }
-
-    pub(crate) fn session_closed(&self, session: u64) {
-        self.leader.delegations.session_ended(session, None);
-        self.leader.open_files.session_closed(session);
-        self.leader.leases.session_closed(session);
-        self.leader.locks.wake_all();
     }
 }

@@ -3,12 +3,10 @@
 //! Most requests name their buckets by id and need no lookup. Sessions, blocks and the cluster's free space belong to
 //! no bucket.
 
-use ozone_proto::namespace::Inode;
-
 use crate::error::Result;
 use crate::leader::Leader;
 use crate::request::targets::{ByName, RequestTargets};
-use crate::state::namespace::{self, Level};
+use crate::state::namespace::{self, as_bucket};
 use crate::state::reads::listing;
 use crate::store::rows::Rows;
 
@@ -29,13 +27,6 @@ pub(crate) async fn ids(targets: RequestTargets, leader: &Leader) -> Result<Vec<
     found.sort_unstable();
     found.dedup();
     Ok(found)
-}
-
-/// Returns the bucket id if the inode is an entry of a volume.
-pub(crate) fn as_bucket(inode: &Inode) -> Option<u64> {
-    let location = inode.r#ref.as_ref()?;
-    let dir = location.dir.as_ref()?;
-    matches!(namespace::level(dir), Level::Volume(_)).then_some(location.object_id)
 }
 
 fn resolve(targets: &[ByName], rows: &impl Rows) -> Result<Vec<u64>> {

@@ -6,8 +6,9 @@ use ozone_proto::namespace::{DirRef, InodeRef, ReadDirRequest};
 use ozone_proto::om::ListBucketsRequest;
 use ozone_proto::om::om_request::Body;
 
-use crate::ops::operation::{Operation, Target};
+use crate::ops::operation::Operation;
 use crate::state::namespace::{self, Level};
+use crate::state::target::Target;
 
 /// The sessions, snapshot and buckets that a request names.
 #[derive(Default)]

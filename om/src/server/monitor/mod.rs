@@ -24,16 +24,18 @@ use tonic::{Request, Response, Status};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::replica::Replica;
+use crate::request::activity::Activity;
+use crate::request::serving::Serving;
 use crate::server::OmOptions;
-use crate::server::tenures::Serving;
 use crate::state::limits;
-use crate::store::storage_dirs::Layout;
+use crate::store::storage_dirs::StorageDirs;
 use crate::store::{Store, feed};
 
 /// The gRPC service for observers.
 pub(crate) struct MonitorService {
     replica: Arc<Replica>,
     serving: Serving,
+    activity: Arc<Activity>,
     guard: Guard,
     transport: Transport,
     cluster_id: String,
@@ -98,8 +100,9 @@ impl OmMonitorService for MonitorService {
 impl MonitorService {
     pub(crate) fn new(
         (options, transport): (&OmOptions, Transport),
-        (layout, version): (&Layout, &VersionFile),
+        (dirs, version): (&StorageDirs, &VersionFile),
         (replica, serving): (&Arc<Replica>, &Serving),
+        activity: Arc<Activity>,
     ) -> Result<Self> {
         let expiry = options
             .config
@@ -107,12 +110,13 @@ impl MonitorService {
         Ok(Self {
             replica: replica.clone(),
             serving: serving.clone(),
+            activity,
             guard: Guard::new(&version.cluster_id, &[Role::Client]),
             transport,
             cluster_id: version.cluster_id.clone(),
             directories: Directories::new(
                 options.disk.clone(),
-                vec![layout.data.clone(), layout.raft.clone()],
+                vec![dirs.data.clone(), dirs.raft.clone()],
             ),
             clients: Sampler::default(),
             space: Sampler::default(),
@@ -164,7 +168,7 @@ impl MonitorService {
         };
         OmReport {
             replica: Some(replica),
-            interfaces: self.replica.activity.interfaces(),
+            interfaces: self.activity.interfaces(),
             leader,
         }
     }
@@ -173,12 +177,13 @@ impl MonitorService {
     async fn leader_report(&self, leader: Arc<Leader>) -> LeaderReport {
         let (stale_age, now_ms) = (self.stale_upload_age, leader.clock.wall_ms());
         let default_replication = leader.default_replication.factor.cast_unsigned();
+        let activity = self.activity.clone();
         let clients = self.read(move |store| {
             let (rows, now) = (&store.view(), leader.now());
             Ok(LeaderReport {
                 mounts: mounts::report(&leader, rows)?,
                 waits: leader.waits.report(now, rows),
-                slowest: leader.activity.slowest(now, rows),
+                slowest: activity.slowest(now, rows),
                 ..LeaderReport::default()
             })
         });
@@ -220,6 +225,6 @@ impl MonitorService {
     }
 }
 
-pub(crate) fn millis(time: Duration) -> u64 {
+fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

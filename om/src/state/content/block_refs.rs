@@ -6,14 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ozone_proto::namespace::{BlockRefRow, Extent, FreedBlockRow, OpenBlockRow, extent::Source};
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{BlockRefRow, Extent, FreedBlockRow, OpenBlockRow};
 
 use crate::error::Result;
-use crate::ops::snapshot::reclaim::SnapshotSpan;
 use crate::state::apply::Apply;
 use crate::state::namespace::ROW_VERSION;
 use crate::state::namespace::file_id::FileId;
 use crate::state::snapshots;
+use crate::state::snapshots::span::SnapshotSpan;
 use crate::store::rows::{Rows, decode};
 use crate::tables;
 

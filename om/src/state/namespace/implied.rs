@@ -5,10 +5,10 @@ use ozone_proto::acl;
 use ozone_proto::namespace::{DirRef, InodeRow, LocationRow};
 
 use super::Slot;
-use crate::access::privileged_attributes::SETGID;
 use crate::error::Result;
 use crate::state::apply::Apply;
-use crate::store::storage_dirs::ACCESS_LAYOUT;
+use crate::state::namespace::SETGID;
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// Returns whether the directory exists only for the keys below it.
@@ -23,7 +23,7 @@ pub(crate) fn has_settings(
     dir: &DirRef,
     location: &LocationRow,
 ) -> Result<bool> {
-    if apply.command.layout < ACCESS_LAYOUT {
+    if !apply.command.layout.has(Feature::DirectorySettings) {
         return Ok(false);
     }
     let row = super::directory(apply, dir)?.row;
@@ -64,13 +64,13 @@ fn has_first_rights(row: &InodeRow, parent: &InodeRow) -> bool {
 
 /// Makes a directory that gets an owner, rights, attributes or a quota equal to one from `mkdir`.
 pub(crate) fn make_explicit(apply: &Apply<'_>, row: &mut InodeRow) {
-    row.implied &= apply.command.layout < ACCESS_LAYOUT;
+    row.implied &= !apply.command.layout.has(Feature::DirectorySettings);
 }
 
 /// Keeps `dir`, whose row is `current`, because a filesystem operation writes into it. It stays implicit for the check
 /// of rights, so the user that has created it can still remove it.
 pub(crate) fn keep(apply: &mut Apply<'_>, dir: &DirRef, current: &InodeRow) -> Result<()> {
-    if apply.command.layout < ACCESS_LAYOUT || !is_transient(current) {
+    if !apply.command.layout.has(Feature::DirectorySettings) || !is_transient(current) {
         return Ok(());
     }
     let mut found = super::directory(apply, dir)?;

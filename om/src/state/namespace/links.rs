@@ -10,8 +10,8 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, Slot, StoredInode};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::ACCESS_LAYOUT;
 use crate::tables;
 
 fn key(file: FileId, directory: u64, name: &[u8]) -> Vec<u8> {
@@ -66,7 +66,7 @@ pub(crate) fn balance(file: FileId, names: i64) -> Usage {
 }
 
 fn account_balance(apply: &mut Apply<'_>, file: FileId, dir: &DirRef, names: i64) {
-    if apply.command.layout >= ACCESS_LAYOUT {
+    if apply.command.layout.has(Feature::LinkBalances) {
         apply.account(dir, balance(file, names));
     }
 }

@@ -23,12 +23,15 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 
 use crate::error::{OmError, Result, refuse};
-use crate::state::{gdpr, limits};
+use crate::state::limits;
 use crate::store::rows::Rows;
+use crate::store::secrets;
 use crate::tables::{self, Table};
 
 /// Object id of `/`.
 pub const ROOT_ID: u64 = 1;
+/// On a directory: new entries get its group.
+pub const SETGID: u32 = 0o2000;
 /// Maximum length of a chain of bucket links, as for symbolic links on Linux.
 const MAX_LINKS: usize = 40;
 /// Version of the rows that this code writes.
@@ -497,7 +500,7 @@ pub fn is_empty(rows: &impl Rows, dir: &DirRef) -> Result<bool> {
 
 /// Builds the `Inode` message of a reply. It has no secrets: its receiver may lack READ, and the retry cache stores it.
 pub fn inode(dir: &DirRef, name: &[u8], mut row: InodeRow) -> Inode {
-    gdpr::drop_secrets(&mut row);
+    secrets::drop_secrets(&mut row);
     let location = InodeRef {
         dir: Some(*dir),
         name: name.to_vec().into(),
@@ -528,4 +531,11 @@ pub fn check_name(name: &[u8]) -> Result<()> {
         };
         OmError::refused(status, e.to_string())
     })
+}
+
+/// Returns the bucket id if the inode is an entry of a volume.
+pub(crate) fn as_bucket(inode: &Inode) -> Option<u64> {
+    let location = inode.r#ref.as_ref()?;
+    let dir = location.dir.as_ref()?;
+    matches!(level(dir), Level::Volume(_)).then_some(location.object_id)
 }

@@ -7,9 +7,10 @@ use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, links};
-use crate::state::{gdpr, retained_sessions, usage};
+use crate::state::{retained_sessions, usage};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::ACL_LAYOUT;
+use crate::store::secrets;
 use crate::tables;
 
 /// Removes the entry `name` of `dir`, whose inode `found` is not a directory. Returns the updated row.
@@ -70,7 +71,7 @@ pub fn drop_name(
         return Ok(row);
     }
     apply.inode_gone(row.object_id);
-    let (last_parent, last_name) = match apply.command.layout >= ACL_LAYOUT {
+    let (last_parent, last_name) = match apply.command.layout.has(Feature::Acls) {
         true => (dir.parent_id, name.to_vec().into()),
         false => Default::default(),
     };
@@ -164,7 +165,7 @@ pub const NEVER_LINKED: u64 = 1;
 
 /// Queues an unlinked inode for the background purge. Snapshots created after the log index `death` do not contain it.
 pub fn reclaim(apply: &mut Apply<'_>, volume: u64, bucket: u64, mut row: InodeRow, death: u64) {
-    gdpr::drop_secrets(&mut row);
+    secrets::drop_secrets(&mut row);
     let key = tables::id_key(volume, bucket, row.object_id);
     let table = match namespace::kind(&row) {
         InodeKind::Directory => tables::DELETED_DIRECTORY,

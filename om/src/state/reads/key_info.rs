@@ -5,15 +5,12 @@ use ozone_proto::hdds::{
     BlockId, ContainerBlockId, DefaultReplicationConfig, KeyValue, ReplicationFactor,
     ReplicationType,
 };
-use ozone_proto::namespace::{
-    AclType, BucketRow, Extent, Inode, InodeKind, InodeRow, VolumeRow, extent::Source,
-};
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{AclType, BucketRow, Extent, Inode, InodeKind, InodeRow, VolumeRow};
 use ozone_proto::om::{
     BucketInfo, KeyInfo, KeyLocation, KeyLocationList, OzoneAclInfo, StorageTypeProto, VolumeInfo,
 };
 
-use crate::error::Result;
-use crate::replica::Replica;
 use crate::state::content::etag;
 use crate::state::namespace;
 
@@ -169,13 +166,4 @@ pub(crate) fn acls(mut row: InodeRow, owner: &str) -> Vec<OzoneAclInfo> {
 }
 
 /// Marks the entry that stands for the mode bits of other users.
-const FROM_MODE: u32 = 0;
-
-/// Names all entries. While ACLs are not enforced, modes are open to others by default, which Ozone does not show.
-pub(crate) async fn complete_acls(acls: &mut Vec<OzoneAclInfo>, replica: &Replica) -> Result<()> {
-    let is_from_mode = |entry: &OzoneAclInfo| {
-        entry.r#type == i32::from(AclType::World) && entry.id == Some(FROM_MODE)
-    };
-    acls.retain(|entry| replica.admins.enforces_acls || !is_from_mode(entry));
-    replica.users.add_names(acls).await
-}
+pub(crate) const FROM_MODE: u32 = 0;

@@ -2,9 +2,9 @@
 
 use ozone_proto::namespace::{DirRef, InodeRef, LocateRequest};
 
-use crate::ops::operation::Target;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, locations};
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 /// A target that outlives its request.

@@ -7,10 +7,10 @@ use ozone_proto::om::{
 };
 
 use crate::error::{Result, refuse};
-use crate::ops::snapshot::reclaim::SnapshotSpan;
 use crate::state::content::block_refs;
 use crate::state::namespace::{self, Level, ROW_VERSION};
 use crate::state::snapshots;
+use crate::state::snapshots::span::SnapshotSpan;
 use crate::store::rows::{Rows, decode};
 use crate::tables;
 

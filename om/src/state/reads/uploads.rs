@@ -1,13 +1,12 @@
 //! Paged listings of unfinished multipart uploads and their parts.
 
-use ozone_proto::namespace::{MultipartRow, PartRow};
+use ozone_proto::namespace::{BucketRow, MultipartRow, PartRow};
 use ozone_proto::om::{
     KeyArgs, ListMultipartUploadsRequest, ListMultipartUploadsResponse, MultipartUploadInfo,
-    MultipartUploadListPartsRequest, MultipartUploadListPartsResponse, PartInfo,
+    MultipartUploadListPartsRequest, MultipartUploadListPartsResponse, PartInfo, Status,
 };
 
-use crate::error::Result;
-use crate::ops::multipart;
+use crate::error::{OmError, Result};
 use crate::state::namespace;
 use crate::store::rows::{Rows, decode};
 use crate::tables;
@@ -34,7 +33,7 @@ pub fn parts(
         multipart_upload_id: Some(request.upload_id.clone()),
         ..Default::default()
     };
-    let upload = multipart::find(&args, &bucket, rows)?;
+    let upload = find(&args, &bucket, rows)?;
     let prefix = tables::parts_prefix(&upload.upload_id);
     let after = tables::part_key(&upload.upload_id, request.part_number_marker());
     let limit = page_size(request.max_parts);
@@ -115,4 +114,16 @@ fn info(row: MultipartRow) -> MultipartUploadInfo {
         creation_time: u64::try_from(row.created_ms).unwrap_or_default(),
         owner: row.inode.map(|inode| inode.owner),
     }
+}
+
+/// Finds the upload to `bucket` that a request names.
+pub fn find(args: &KeyArgs, bucket: &BucketRow, rows: &impl Rows) -> Result<MultipartRow> {
+    let id = args.multipart_upload_id();
+    let key = tables::multipart_key(&bucket.volume, &bucket.name, &args.key_name, id);
+    let row = rows.get(tables::MULTIPART_INFO, &key)?;
+    row.filter(|_| !id.is_empty() && !id.contains('/'))
+        .ok_or_else(|| {
+            let message = format!("No such multipart upload: {id} of {}", args.key_name);
+            OmError::refused(Status::NoSuchMultipartUploadError, message)
+        })
 }

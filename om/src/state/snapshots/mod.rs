@@ -7,18 +7,17 @@
 pub mod change_log;
 pub mod diff;
 pub(crate) mod reads;
-
-use std::collections::HashSet;
+pub mod span;
 
 use ozone_common::names;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{SnapshotInfo, SnapshotStatusProto, Status};
-use uuid::Uuid;
 
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::namespace;
-use crate::store::rows::{Rows, decode};
+use crate::store::checkpoints::id;
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// The snapshot configuration.
@@ -98,17 +97,6 @@ fn index_of(key: &[u8]) -> Option<u64> {
     tables::parse_number_key::<2>(key).map(|[_, newest_first]| u64::MAX - newest_first)
 }
 
-/// The ids of all snapshots whose checkpoints are needed.
-pub fn needed_checkpoints(rows: &impl Rows) -> Result<HashSet<Uuid>> {
-    let mut kept = HashSet::new();
-    for table in [tables::SNAPSHOT_INFO, tables::SNAPSHOT_DELETED] {
-        for (_, value) in rows.scan(table, &[], None, usize::MAX)? {
-            kept.insert(id(&decode(table, &value)?));
-        }
-    }
-    Ok(kept)
-}
-
 /// Returns the number of snapshots in all buckets. Counts the rows if the database has no counter yet.
 pub fn count(rows: &impl Rows) -> Result<u64> {
     match rows.get_raw(tables::META, tables::SNAPSHOTS_KEY)? {
@@ -147,11 +135,6 @@ pub fn check_free(rows: &impl Rows, key: &[u8], name: &str) -> Result<()> {
     let message =
         format!("Snapshot {name} already exists: choose another name, or delete it first");
     Err(OmError::refused(Status::FileAlreadyExists, message))
-}
-
-/// Returns the id that names the snapshot's checkpoint.
-pub fn id(row: &SnapshotRow) -> Uuid {
-    Uuid::from_slice(&row.id).unwrap_or_default()
 }
 
 /// Converts a row to the protocol message, with an exclusive size of 0.

@@ -2,55 +2,14 @@
 //! The same code that reads the live database then reads the checkpoint. Snapshots are immutable, so the replies need
 //! no lease.
 
-use std::sync::Arc;
-
-use ozone_proto::om::om_request::Body;
-use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{
     KeyArgs, KeyInfo, ListKeysRequest, ListKeysResponse, ListObjectsRequest, ListObjectsResponse,
     ReadKeyRequest, ReadKeyResponse, Status,
 };
 
-use crate::access::{AsOf, Principal, Visible};
 use crate::error::{OmError, Result};
-use crate::ops::operation::{Operation, ReadOperation, Target};
-use crate::replica::Replica;
-use crate::request::targets::RequestTargets;
 use crate::state::{reads, snapshots};
 use crate::store::rows::Rows;
-
-/// The snapshot that a request reads.
-pub(crate) enum SnapshotTarget {
-    /// The `.snapshot` directory itself.
-    List,
-    /// Bucket id and snapshot index.
-    Ids(u64, u64),
-    /// Volume, bucket and snapshot name.
-    RequestTargets(String, String, String),
-}
-
-/// Returns the snapshot that the request reads, or `None` for the live namespace.
-pub(crate) fn target_of(body: &Body, targets: &RequestTargets) -> Option<SnapshotTarget> {
-    if let Some(dir) = targets.snapshot {
-        return Some(match dir.snapshot {
-            snapshots::LIST => SnapshotTarget::List,
-            index => SnapshotTarget::Ids(dir.bucket_id, index),
-        });
-    }
-    let mut snapshot = None;
-    body.targets(&mut |target| {
-        if let Target::Key(volume, bucket, key) = target
-            && let Some((name, _)) = split(key)
-        {
-            snapshot = Some(SnapshotTarget::RequestTargets(
-                volume.into(),
-                bucket.into(),
-                name.into(),
-            ));
-        }
-    });
-    snapshot
-}
 
 /// The snapshot's name and the rest of a key that begins with `.snapshot/<name>`.
 pub(crate) fn split(key: &str) -> Option<(&str, &str)> {
@@ -68,47 +27,6 @@ pub(crate) fn read_only() -> OmError {
         Status::ReadOnly,
         "snapshots are read-only: copy the data out of .snapshot to change it",
     )
-}
-
-/// Serves a read from a snapshot, without block locations.
-pub(crate) async fn serve(
-    body: &Body,
-    snapshot: SnapshotTarget,
-    replica: &Replica,
-    principal: Option<Arc<Principal>>,
-) -> Result<Reply> {
-    let (mut original, state) = (body.clone(), replica.state.clone());
-    replica
-        .read(move |store| {
-            let live = store.view();
-            let check = |rows: &dyn Rows| {
-                principal
-                    .as_ref()
-                    .map(|principal| principal.check(&original, rows))
-                    .transpose()
-            };
-            let row = match snapshot {
-                SnapshotTarget::List => {
-                    return check(&live).and_then(|_| original.read_snapshot_dir(&live));
-                }
-                SnapshotTarget::Ids(bucket, index) => snapshots::at(store, bucket, index)?,
-                SnapshotTarget::RequestTargets(volume, bucket, name) => {
-                    snapshots::find(store, &volume, &bucket, &name)?
-                }
-            };
-            let checkpoint = state.checkpoints.open(&row)?;
-            // The snapshot's own bucket: a link may have pointed elsewhere at that time.
-            let names = (&*row.volume, &*row.bucket);
-            let filter = check(&AsOf {
-                snapshot: &checkpoint,
-                live: &live,
-            })?;
-            original.read_snapshot(
-                names,
-                &Visible::new(&checkpoint, principal.as_deref().zip(filter)),
-            )
-        })
-        .await
 }
 
 /// The volume and bucket name in the original request.

@@ -8,7 +8,7 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, StoredInode, links};
-use crate::store::storage_dirs::ACCESS_LAYOUT;
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// Refuses with `CROSS_DEVICE` a new name in `to` that would lie below other quotas than the name `source` of `file`.
 pub(crate) fn check_link(
@@ -51,12 +51,15 @@ pub(crate) fn check_move(
 
 /// Refuses the first limit of `space` for a directory whose files have names outside of it.
 pub(crate) fn check_new_quota(
-    layout: u32,
+    layout: LayoutVersion,
     bucket: &BucketRow,
     directory: &LocationRow,
     space: Option<i64>,
 ) -> Result<()> {
-    if layout < ACCESS_LAYOUT || space.is_none_or(|limit| limit <= 0) || is_boundary(directory) {
+    if !layout.has(Feature::LinkBalances)
+        || space.is_none_or(|limit| limit <= 0)
+        || is_boundary(directory)
+    {
         return Ok(());
     }
     let name = String::from_utf8_lossy(&directory.name);
@@ -89,7 +92,7 @@ fn is_boundary(directory: &LocationRow) -> bool {
 
 /// Returns the bucket of `dir` if one of its directories may have a quota.
 fn bucket_with_boundaries(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<BucketRow>> {
-    if apply.command.layout < ACCESS_LAYOUT {
+    if !apply.command.layout.has(Feature::LinkBalances) {
         return Ok(None);
     }
     let bucket = namespace::bucket_by_id(apply, dir.volume_id, dir.bucket_id)?;

@@ -9,8 +9,8 @@ use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace;
+use crate::store::layout_version::Feature;
 use crate::store::rows::{Rows, decode};
-use crate::store::storage_dirs::QUOTA_LAYOUT;
 use crate::tables;
 
 /// Maximum number of buckets in a volume with a space quota. Each change of their quotas reads them all.
@@ -204,7 +204,7 @@ pub(crate) fn check_volume_space(
     let limit = u64::try_from(volume.quota_bytes)
         .ok()
         .filter(|limit| *limit > 0);
-    let Some(limit) = limit.filter(|_| apply.command.layout >= QUOTA_LAYOUT) else {
+    let Some(limit) = limit.filter(|_| apply.command.layout.has(Feature::Quotas)) else {
         return Ok(());
     };
     let mut total: u64 = 0;
@@ -222,7 +222,7 @@ pub(crate) fn check_volume_space(
 /// Refuses one more bucket or link in a volume whose namespace quota is used up.
 pub(crate) fn check_volume_names(apply: &Apply<'_>, volume: &VolumeRow) -> Result<()> {
     let limit = u64::try_from(volume.quota_namespace).unwrap_or(0);
-    if apply.command.layout < QUOTA_LAYOUT || limit == 0 || volume.used_namespace < limit {
+    if !apply.command.layout.has(Feature::Quotas) || limit == 0 || volume.used_namespace < limit {
         return Ok(());
     }
     Err(exceeded(format!(

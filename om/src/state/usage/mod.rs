@@ -17,8 +17,8 @@ use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, Slot, links};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
-use crate::store::storage_dirs::QUOTA_LAYOUT;
 use crate::tables;
 
 /// The changes of one operation that are not in the counters yet.
@@ -100,7 +100,8 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
             continue;
         };
         // While an OM of an older layout is a member, all count only whole buckets, as that one does.
-        let has_directories = apply.command.layout >= QUOTA_LAYOUT || bucket.accounting.is_some();
+        let has_directories =
+            apply.command.layout.has(Feature::Quotas) || bucket.accounting.is_some();
         let total = match has_directories {
             true => settle_directories(apply, &bucket, changes)?,
             false => changes.into_values().sum(),

@@ -13,8 +13,8 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::namespace::flat;
 use crate::store;
+use crate::store::layout_version::Feature;
 use crate::store::rows::{Rows, decode};
-use crate::store::storage_dirs::OWNER_LAYOUT;
 use crate::tables::{self, Table};
 
 /// The tables that have the inodes of a bucket with directories.
@@ -32,7 +32,7 @@ fn usage_of(inode: &InodeShare) -> Usage {
 
 /// Counts the inodes that the operation has created, changed or removed.
 pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
-    if apply.command.layout < OWNER_LAYOUT || apply.is_trial() {
+    if !apply.command.layout.has(Feature::OwnerUsage) || apply.is_trial() {
         return Ok(());
     }
     let mut buckets: BTreeMap<u64, Sums> = BTreeMap::new();

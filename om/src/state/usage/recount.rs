@@ -3,64 +3,21 @@
 //! The leader compares each directory's counters with its entries in one view of the database, and proposes the
 //! differences. A difference commutes with all later operations, so none has to wait.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use async_trait::async_trait;
-use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::namespace::{
-    BucketRow, CorrectUsageRequest, Correction, DirRef, LocationRow, MultipartRow, OwnerUsage,
-    PartRow, Usage,
+    BucketRow, Correction, DirRef, LocationRow, MultipartRow, PartRow, Usage,
 };
-use ozone_proto::om::Type;
-use ozone_proto::om::om_request::Body;
-use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result};
-use crate::leader::Leader;
-use crate::request::runner::internal_request;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, StoredInode, bucket_layout, links, unlink};
 use crate::state::usage;
 use crate::store::rows::{Rows, decode};
-use crate::store::storage_dirs::ACCESS_LAYOUT;
 use crate::tables::{self, Table};
 
-/// Rows read at a time, and corrections in one command.
+/// Rows read at a time.
 const PAGE: usize = 256;
-/// Interval between checks for the end of a rolling upgrade.
-const UPGRADE_POLL: Duration = Duration::from_secs(1);
 
-/// Recounts the buckets that `ozone repair om quota` has marked, and those of an older layout.
-pub(crate) struct Recount(pub(crate) Arc<Leader>);
-
-#[async_trait]
-impl Worker for Recount {
-    fn name(&self) -> String {
-        "recount".to_owned()
-    }
-
-    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        let leader = &self.0;
-        if leader.common_layout() < ACCESS_LAYOUT {
-            return Ok(Next::After(UPGRADE_POLL));
-        }
-        // Commands that were stamped with the older layout come first.
-        leader.tenure.read_barrier().await.map_err(OmError::from)?;
-        let round = async {
-            for root in leader.read(due_buckets).await? {
-                recount(leader, root).await?;
-            }
-            leader.recount_due.notified().await;
-            Ok::<_, OmError>(())
-        };
-        gate.run_until_cancelled(round).await.transpose()?;
-        Ok(Next::Now)
-    }
-}
-
-fn due_buckets(rows: &impl Rows) -> Result<Vec<DirRef>> {
+pub(crate) fn due_buckets(rows: &impl Rows) -> Result<Vec<DirRef>> {
     let mut due = Vec::new();
     for_each(rows, tables::BUCKET, b"/", |_, bucket: BucketRow| {
         if bucket.is_recount_due() && !namespace::is_link(&bucket) {
@@ -69,43 +26,6 @@ fn due_buckets(rows: &impl Rows) -> Result<Vec<DirRef>> {
         Ok(())
     })?;
     Ok(due)
-}
-
-async fn recount(leader: &Leader, root: DirRef) -> Result<()> {
-    let (sender, mut receiver) = mpsc::channel(PAGE);
-    let comparing = leader.read(move |store| {
-        let abandoned = || OmError::NotLeader { leader: None };
-        let go_on = || (!sender.is_closed()).then_some(()).ok_or_else(abandoned);
-        compare(&store.view(), &root, &mut |correction| match correction {
-            Some(correction) => sender.blocking_send(correction).map_err(|_| abandoned()),
-            None => go_on(),
-        })?;
-        usage::owners::compare(&store.view(), &root, &go_on)
-    });
-    let correct = async |corrections, owners: &[OwnerUsage], corrected| {
-        let request = CorrectUsageRequest {
-            root: Some(root),
-            corrections,
-            owners: owners.to_vec(),
-            corrected,
-        };
-        let request = internal_request(Type::CorrectUsage, Body::CorrectUsage(request));
-        leader.propose_checked(request).await.map(drop)
-    };
-    let correcting = async {
-        let (mut count, mut page) = (0, Vec::new());
-        while receiver.recv_many(&mut page, PAGE).await > 0 {
-            count += page.len() as u64;
-            correct(std::mem::take(&mut page), &[], None).await?;
-        }
-        Ok(count)
-    };
-    let (owners, corrected) = tokio::try_join!(comparing, correcting)?;
-    for page in owners.chunks(PAGE) {
-        correct(Vec::new(), page, None).await?;
-    }
-    tracing::info!(bucket = root.bucket_id, corrected, "recounted a bucket");
-    correct(Vec::new(), &[], Some(corrected)).await
 }
 
 /// Receives each correction, and `None` after each page of entries. An error ends the comparison.

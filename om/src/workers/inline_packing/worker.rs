@@ -22,7 +22,9 @@ use ozone_proto::om::om_response::Body as Reply;
 
 use crate::error::{OmError, Result};
 use crate::ops;
-use crate::request::runner::{Runner, internal_request};
+use crate::ops::operation::Proposer;
+use crate::request::runner::Runner;
+use crate::state::message::internal_request;
 use crate::workers::block_writer::BlockWriter;
 use crate::workers::inline_packing::batch::{
     Batch, BlockContent, QueueScan, ReplicationKey, collect_due,
@@ -175,7 +177,7 @@ impl InlinePacker {
                 resumable: None,
             };
             let close = internal_request(Type::CloseSession, Body::CloseSession(request));
-            self.runner.leader.propose_checked(close).await?;
+            self.runner.propose_checked(close).await?;
         }
         packed
     }
@@ -211,7 +213,7 @@ impl InlinePacker {
             description: "om: inline packing".to_owned(),
         };
         let open = internal_request(Type::OpenSession, Body::OpenSession(request));
-        match self.runner.leader.propose_checked(open).await?.body {
+        match self.runner.propose_checked(open).await?.body {
             Some(Reply::OpenSession(opened)) => Ok(opened.session),
             _ => Err(unexpected()),
         }
@@ -232,7 +234,7 @@ impl InlinePacker {
         };
         ops::session::allocate_blocks::prepare(&mut request, &self.runner.leader).await?;
         let allocate = internal_request(Type::AllocateBlocks, Body::AllocateBlocks(request));
-        match self.runner.leader.propose_checked(allocate).await?.body {
+        match self.runner.propose_checked(allocate).await?.body {
             Some(Reply::AllocateBlocks(mut response)) => {
                 response.blocks.pop().ok_or_else(unexpected)
             }
@@ -242,7 +244,7 @@ impl InlinePacker {
 
     async fn send(&self, request: PackInlineRequest) -> Result<u32> {
         let pack = internal_request(Type::PackInline, Body::PackInline(request));
-        match self.runner.leader.propose_checked(pack).await?.body {
+        match self.runner.propose_checked(pack).await?.body {
             Some(Reply::PackInline(response)) => Ok(response.extents),
             _ => Err(unexpected()),
         }

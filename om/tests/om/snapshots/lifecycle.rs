@@ -1,6 +1,7 @@
 //! Snapshots keep their content and blocks through random histories, crashes and restores.
 
 use ozone_om::state::{namespace, snapshots};
+use ozone_om::store::checkpoints;
 use ozone_om::tables;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
@@ -88,7 +89,7 @@ fn an_interrupted_checkpoint_is_completed_at_startup() {
     model.om = Om::open(tempfile::tempdir().unwrap().path());
     // Simulate a power cut between the flush and the last hard link.
     let checkpoints = dir.path().join("om.db/snapshots");
-    let name = format!("om.db-{}", snapshots::id(&row));
+    let name = format!("om.db-{}", checkpoints::id(&row));
     let incomplete = checkpoints.join(format!("{name}.tmp"));
     std::fs::rename(checkpoints.join(&name), &incomplete).unwrap();
     model.om = Om {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ozone_kv::WriteTarget;
-use ozone_om::request::state_machine::OmState;
+use ozone_om::replica::state::OmState;
 use ozone_om::tables;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};

@@ -8,10 +8,10 @@ mod scope;
 use ozone_proto::fsck::fsck_request::Query;
 use ozone_proto::fsck::{FsckRequest, FsckResponse, MAX_ITEMS};
 
+use crate::access::rights::Access;
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Access, LeaderOperation, Operation, RowBound, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::replica::Replica;
-use crate::request::runner::Runner;
 use crate::store::rows::Rows;
 
 /// The local id in a token for a whole container.
@@ -33,11 +33,10 @@ impl Operation for FsckRequest {
 }
 
 impl LeaderOperation for FsckRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let query = self.query.clone().ok_or_else(refuse::not_supported)?;
-        let leader = runner.leader.clone();
-        runner
-            .leader
+        let leader = ctx.leader.clone();
+        ctx.leader
             .read(move |store| answer(query, &store.view(), &leader))
             .await
     }

@@ -15,19 +15,19 @@ use prost::Message;
 
 use super::{commit, create, link, rename, set_attr, unlink};
 use crate::access::privileged_attributes::Owner;
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leader::leases::Leasable;
 use crate::leader::write_delegation::Grantor;
 use crate::ops::inode::incremental_truncate::Steps;
 use crate::ops::operation::{
-    Access, LeaseEffects, NeedVisitor, Operation, Prepare, Right, RowBound, Space, Visitor,
-    WriteOperation,
+    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, check_rights,
 };
-use crate::request::runner::Runner;
-use crate::state::apply::{Apply, BatchOverlay, CommandContext};
+use crate::state::apply::{Apply, CommandContext};
 use crate::state::namespace;
 use crate::state::reads::inode::without_map;
+use crate::store::BatchOverlay;
 
 /// Bytes of outcomes after which a batch ends. Each outcome has a whole inode, however small its part is.
 const MAX_REPLY: usize = 1 << 20;
@@ -175,14 +175,14 @@ impl WriteOperation for BatchRequest {
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],
-        runner: &Runner,
+        leader: &Leader,
     ) -> Result<()> {
         let outcomes = reply.into_iter().flat_map(|reply| &reply.outcomes);
         for (part, outcome) in self.parts.iter().zip(outcomes) {
             if let (Some(Part::Rename(r)), Some(expected)) = (&part.change, part.precondition)
                 && let Some(dir) = r.to_dir.filter(|_| is_accepted(outcome))
             {
-                let opens = &runner.leader.open_files;
+                let opens = &leader.open_files;
                 opens.record_rename(expected.moved_id, dir, &r.to_name);
             }
         }
@@ -259,12 +259,12 @@ fn apply_part(part: &BatchPart, apply: &mut Apply<'_>) -> Result<Option<Inode>> 
     };
     if let Some(principal) = &apply.command.principal {
         match change {
-            Part::Create(r) => principal.check(r, apply),
-            Part::SetAttr(r) => principal.check(r, apply),
-            Part::Commit(r) => principal.check(r, apply),
-            Part::Link(r) => principal.check(r, apply),
-            Part::Unlink(r) => principal.check(r, apply),
-            Part::Rename(r) => principal.check(r, apply),
+            Part::Create(r) => check_rights(principal, r, apply),
+            Part::SetAttr(r) => check_rights(principal, r, apply),
+            Part::Commit(r) => check_rights(principal, r, apply),
+            Part::Link(r) => check_rights(principal, r, apply),
+            Part::Unlink(r) => check_rights(principal, r, apply),
+            Part::Rename(r) => check_rights(principal, r, apply),
         }?;
         // Each check walks up to the bucket's root.
         apply.command.count_items_read(CHECK_COST);

@@ -8,9 +8,10 @@ use ozone_proto::om::{
     SubmitSnapshotDiffRequest, SubmitSnapshotDiffResponse,
 };
 
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{Access, LeaderOperation, Operation, Right, RowBound, Target, Visitor};
-use crate::request::runner::Runner;
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::state::target::Target;
 
 impl Operation for SubmitSnapshotDiffRequest {
     type Reply = SubmitSnapshotDiffResponse;
@@ -32,8 +33,8 @@ impl Operation for SubmitSnapshotDiffRequest {
 }
 
 impl LeaderOperation for SubmitSnapshotDiffRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        Box::pin(service::submit(self, &runner.leader)).await
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        Box::pin(service::submit(self, ctx.leader)).await
     }
 }
 
@@ -57,8 +58,8 @@ impl Operation for SnapshotDiffRequest {
 }
 
 impl LeaderOperation for SnapshotDiffRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        Box::pin(service::report(self, &runner.leader)).await
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        Box::pin(service::report(self, ctx.leader)).await
     }
 }
 
@@ -82,8 +83,8 @@ impl Operation for CancelSnapshotDiffRequest {
 }
 
 impl LeaderOperation for CancelSnapshotDiffRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        Box::pin(service::cancel(self, &runner.leader)).await
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        Box::pin(service::cancel(self, ctx.leader)).await
     }
 }
 
@@ -104,7 +105,7 @@ impl Operation for ListSnapshotDiffJobRequest {
 }
 
 impl LeaderOperation for ListSnapshotDiffJobRequest {
-    async fn serve(&self, runner: &Runner) -> Result<Self::Reply> {
-        Box::pin(service::list(self, &runner.leader)).await
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        Box::pin(service::list(self, ctx.leader)).await
     }
 }

@@ -4,34 +4,36 @@
 //! wrong, so the command carries a digest of it. On a mismatch apply has no effect and returns the actual list, and the
 //! leader starts again. Commands therefore need no locks, and still share writes of the log.
 
-use std::collections::BTreeSet;
-
-use ozone_common::checksum::crc32c;
 use ozone_common::metric;
-use ozone_proto::bucket::{GDPR, OBJECT_STORE};
+use ozone_proto::bucket::OBJECT_STORE;
 use ozone_proto::namespace::Change;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse};
 
 use crate::error::Result;
 use crate::leader::leases::Author;
-use crate::leader::{Leader, decode, session_of};
 use crate::ops::operation::{LeaseEffects, WriteOperation};
-use crate::request::state_machine;
+use crate::request::runner::Runner;
+use crate::request::state_machine::{self, digest};
+use crate::state::message::{decode, session_of};
 
-/// The outcome of a command, to be passed to [`Leader::send_invalidations`].
-pub struct Applied {
+/// The outcome of a command, to be passed to [`Runner::send_invalidations`].
+pub(super) struct Applied {
     /// The reply of apply.
-    pub response: OmResponse,
+    pub(super) response: OmResponse,
     /// The leases that were revoked before the command was proposed.
-    pub revoked: Vec<Change>,
+    pub(super) revoked: Vec<Change>,
 }
 
-impl Leader {
+impl Runner {
     /// Revokes the leases that contradict the request, then proposes it. `buckets` are those that it touches.
     ///
     /// Fails if this OM stops leading. There is no timeout: no lease may be granted while the command can still apply.
-    pub async fn apply_change(&self, request: &mut OmRequest, buckets: &[u64]) -> Result<Applied> {
+    pub(super) async fn apply_change(
+        &self,
+        request: &mut OmRequest,
+        buckets: &[u64],
+    ) -> Result<Applied> {
         let body = request.body.as_ref();
         let effects = body.map_or(LeaseEffects::METADATA, Body::lease_effects);
         let anywhere = effects.beyond_buckets;
@@ -40,12 +42,13 @@ impl Leader {
             caches_old_state: !anywhere && effects.system_call,
         };
         if anywhere {
-            self.leases.wait_grace_period(author.session).await;
+            self.leader.leases.wait_grace_period(author.session).await;
             return Box::pin(self.revoke_and_log(request, author, effects, buckets)).await;
         }
         // Mounts cache nothing inside object stores.
         let cached = buckets.iter().filter(|id| *id & OBJECT_STORE == 0);
         let Some(unshared) = self
+            .leader
             .leases
             .begin_unshared(cached.copied().collect(), author)
         else {
@@ -67,7 +70,9 @@ impl Leader {
         metrics::counter!(metric::OM_TRIAL_APPLIES).increment(1);
         self.decide(request);
         let tried = request.clone();
-        let trial = self.read(move |store| state_machine::trial(&tried, store));
+        let trial = self
+            .leader
+            .read(move |store| state_machine::trial(&tried, store));
         // The trial has no consistent view, so ignore its errors. Only apply decides the outcome.
         let mut revoked = trial.await.unwrap_or_default();
         let mut turn = None;
@@ -75,7 +80,7 @@ impl Leader {
             for change in &mut revoked {
                 change.content = effects.content && change.name.is_empty();
             }
-            let revocation = self.leases.revoke(&revoked, author).await;
+            let revocation = self.leader.leases.revoke(&revoked, author).await;
             request
                 .leader_context
                 .get_or_insert_default()
@@ -93,35 +98,10 @@ impl Leader {
             revoked = response.invalidations;
             if turn.is_none() {
                 let bucket = buckets.first().copied().unwrap_or_default();
-                turn = Some(self.leases.retry_turn(bucket).await);
+                turn = Some(self.leader.leases.retry_turn(bucket).await);
             }
         }
     }
-}
-
-/// The leases that `changes` contradict, sorted. Objects from the id `first_new` on are new, and have no leases.
-pub(crate) fn contradicted(changes: &[Change], first_new: u64) -> Vec<Change> {
-    let old = changes
-        .iter()
-        .filter(|change| change.object_id & !(OBJECT_STORE | GDPR) < first_new);
-    let keys: BTreeSet<_> = old.map(|c| (c.object_id, c.name.clone())).collect();
-    let change = |(object_id, name)| Change {
-        object_id,
-        name,
-        ..Default::default()
-    };
-    keys.into_iter().map(change).collect()
-}
-
-/// A checksum of the result of [`contradicted`]. It is part of the log's format.
-pub(crate) fn digest(changes: &[Change]) -> u32 {
-    let mut bytes = Vec::new();
-    for change in changes {
-        bytes.extend(change.object_id.to_be_bytes());
-        bytes.extend((change.name.len() as u64).to_be_bytes());
-        bytes.extend(&change.name);
-    }
-    crc32c(&bytes)
 }
 
 #[cfg(test)]
@@ -132,7 +112,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::request::state_machine::OmState;
+    use crate::replica::state::OmState;
 
     #[test]
     fn a_mispredicted_command_has_no_effect_and_can_be_proposed_again() {

@@ -1,0 +1,63 @@
+//! The rights that a request can need.
+
+use crate::state::target::Target;
+
+/// A right on a volume, a bucket or a key. [`crate::access`] checks it by the rules of docs/rights.md.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Right {
+    /// To see the attributes.
+    Stat,
+    /// To work in a bucket.
+    Enter,
+    Read,
+    List,
+    Lock,
+    Write,
+    Create,
+    /// To create a key, or to replace it.
+    Put,
+    Delete,
+    /// To delete a directory with its content.
+    DeleteTree,
+    /// To rename.
+    Move,
+    ReadAcl,
+    WriteAcl,
+    /// To give a new key an ACL.
+    Grant,
+    /// To do what only the owner may.
+    Own,
+}
+
+/// Receives each right that a request needs, with its target.
+pub(crate) type NeedVisitor<'v> = &'v mut dyn FnMut(Right, Target<'_>);
+
+/// The callers that may make a request. [`crate::request::authorize::authorize`] enforces all but [`Access::Right`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access<'a> {
+    /// Any authenticated user. As for every request, a target session must belong to the calling client.
+    Authenticated,
+    /// Any authenticated user, unless it has only a delegation token.
+    OwnCredentials,
+    /// Those with this right on the targets.
+    Right(Right),
+    /// The bucket's owner or an administrator. `action` completes the error text "Only bucket owners ... can".
+    BucketOwner {
+        volume: &'a str,
+        bucket: &'a str,
+        action: &'static str,
+    },
+    /// The volume's owner or an administrator. `action` is as above.
+    VolumeOwner {
+        volume: &'a str,
+        action: &'static str,
+    },
+    /// The user with this name, an administrator, or an S3 administrator if that user is an ordinary one.
+    SecretOwner(&'a str),
+    /// An administrator without a delegation token: the request reveals the S3 secret of any user.
+    AllSecrets,
+    /// An administrator of the cluster.
+    Admin,
+    /// No client: only the OM itself proposes the command.
+    Internal,
+}

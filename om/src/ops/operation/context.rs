@@ -1,0 +1,76 @@
+//! The contexts in which operations run on the leader.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use ozone_proto::namespace::OpenHolders;
+use ozone_proto::om::{OmRequest, OmResponse};
+
+use crate::error::{OmError, Result};
+use crate::leader::pending_unlinks::PendingUnlink;
+
+/// Appends the OM's own commands to the Raft log. All methods that propose fail once the tenure has ended.
+#[async_trait]
+pub(crate) trait Proposer: Sync {
+    /// Proposes the request. Returns its reply once no other session caches the old state.
+    async fn propose(&self, request: OmRequest) -> Result<OmResponse>;
+
+    /// Proposes a request that contradicts no lease, and discards its reply.
+    async fn propose_without_revocation(&self, request: OmRequest) -> Result<()>;
+
+    /// Returns whether the request, or each part of a batch, would be accepted now. Changes nothing.
+    async fn would_accept(&self, request: OmRequest) -> Result<Vec<bool>>;
+
+    /// Like [`propose`](Self::propose), but returns a refusal as an error.
+    async fn propose_checked(&self, request: OmRequest) -> Result<OmResponse> {
+        let response = self.propose(request).await?;
+        if response.success() {
+            return Ok(response);
+        }
+        Err(OmError::refused(
+            response.status(),
+            response.message.unwrap_or_default(),
+        ))
+    }
+}
+
+/// The context of [`LeaderOperation::serve`](super::LeaderOperation::serve).
+pub(crate) struct Serve<'a> {
+    pub(crate) leader: &'a Arc<Leader>,
+    pub(crate) proposer: &'a dyn Proposer,
+}
+
+/// The context of [`WriteOperation::prepare`](super::WriteOperation::prepare). The runner keeps it until the command is applied.
+pub(crate) struct Prepare<'a> {
+    pub(crate) leader: &'a Leader,
+    pub(crate) proposer: &'a dyn Proposer,
+    session: u64,
+    pending_unlinks: Vec<PendingUnlink<'a>>,
+}
+
+impl<'a> Prepare<'a> {
+    /// `session` is the caller's session, or 0.
+    pub(crate) fn new(leader: &'a Leader, proposer: &'a dyn Proposer, session: u64) -> Self {
+        Self {
+            leader,
+            proposer,
+            session,
+            pending_unlinks: Vec::new(),
+        }
+    }
+
+    /// Records that the caller's session has the inode open, unless the session has ended.
+    pub(crate) fn record_open(&self, inode: u64) {
+        let opens = &self.leader.open_files;
+        if opens.silence(self.session, self.leader.now()).is_some() {
+            opens.opened(self.session, inode);
+        }
+    }
+
+    /// Delays opens of an inode that is about to lose a name. Returns the sessions for which it must be kept.
+    pub(crate) fn begin_unlink(&mut self, inode: Option<u64>) -> Option<OpenHolders> {
+        let (pending_unlink, keep) = self.leader.begin_unlink(inode, self.session)?;
+        self.pending_unlinks.push(pending_unlink);
+        Some(keep)
+    }
+}

@@ -1,0 +1,143 @@
+//! The open database of one OM, with its retry cache and the checkpoints of its snapshots.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ozone_kv::{BlockCache, CorruptionAlarm, DbOptions};
+use ozone_proto::namespace::SnapshotRow;
+use ozone_proto::om::OmRequest;
+use parking_lot::{Mutex, MutexGuard, RwLock};
+
+use crate::error::{OmError, Result};
+use crate::state::message::call_of;
+use crate::state::retry_cache::RetryCache;
+use crate::store::checkpoints::{self, Checkpoints};
+use crate::store::rows::Rows;
+use crate::store::{self, Store};
+use crate::tables;
+
+/// The replicated state of the OM.
+pub struct OmState {
+    /// `None` during a restore, after one that failed half-way, and if the database is too corrupt to be opened.
+    store: RwLock<Option<Arc<Store>>>,
+    dir: PathBuf,
+    /// The checkpoints share its alarm.
+    options: DbOptions,
+    feed_bytes: usize,
+    /// Locked only briefly, because requests query the cache concurrently with apply.
+    retry_cache: Mutex<RetryCache>,
+    /// The checkpoints of bucket snapshots.
+    pub checkpoints: Checkpoints,
+}
+
+impl OmState {
+    /// Opens the database `om.db` in `dir`, with at most `checkpoints` of its snapshots open at a time.
+    pub fn open(dir: &Path, checkpoints: usize) -> Result<Self> {
+        Self::open_with(dir, checkpoints, (DbOptions::default().cache, 0))
+    }
+
+    /// Like [`open`](Self::open), with the given block cache and size of the change feed. A corrupt database stays
+    /// closed, so that Raft can replace it.
+    pub fn open_with(
+        dir: &Path,
+        checkpoints: usize,
+        (cache, feed_bytes): (BlockCache, usize),
+    ) -> Result<Self> {
+        let options = DbOptions {
+            cache,
+            ..DbOptions::without_wal()
+        };
+        let state = Self {
+            checkpoints: Checkpoints::new(
+                &dir.join(store::NAME),
+                checkpoints,
+                options.alarm.clone(),
+            ),
+            store: RwLock::default(),
+            dir: dir.to_owned(),
+            options,
+            feed_bytes,
+            retry_cache: Mutex::default(),
+        };
+        match state.open_store() {
+            Err(error) if state.alarm().cause().is_none() => Err(error),
+            _ => Ok(state),
+        }
+    }
+
+    fn open_store(&self) -> Result<()> {
+        let store = Store::open(&self.dir, self.options.clone(), self.feed_bytes)?;
+        let retry_cache = RetryCache::load(&store)?;
+        complete_last_snapshot(&store, &self.checkpoints)?;
+        self.checkpoints
+            .sweep(&checkpoints::needed_checkpoints(&store)?)?;
+        *self.retry_cache.lock() = retry_cache;
+        *self.store.write() = Some(Arc::new(store));
+        Ok(())
+    }
+
+    /// Replaces the database with the checkpoint in `dir`.
+    pub(crate) fn replace(&self, dir: &Path) -> Result<()> {
+        // Readers fail meanwhile, instead of waiting: one of them may hold the old database open.
+        let old = self.store.write().take();
+        if let Some(old) = old {
+            old.close();
+        }
+        self.checkpoints.close();
+        store::swap_in(&self.dir, &dir.join(store::NAME))?;
+        self.options.alarm.clear();
+        self.open_store()
+    }
+
+    /// Returns the directory that contains the database.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Returns the alarm that a corrupt database or checkpoint raises.
+    pub(crate) fn alarm(&self) -> &CorruptionAlarm {
+        &self.options.alarm
+    }
+
+    pub(crate) fn retry_cache(&self) -> MutexGuard<'_, RetryCache> {
+        self.retry_cache.lock()
+    }
+
+    /// Returns the live database. Fails during a restore.
+    pub fn store(&self) -> Result<Arc<Store>> {
+        let store = self.store.read().clone();
+        store.ok_or_else(|| {
+            OmError::Storage("the database is closed until a checkpoint has replaced it".into())
+        })
+    }
+
+    /// Returns the request's reply from the retry cache. Refuses a call below its client's low-water mark.
+    pub fn cached_reply(&self, request: &OmRequest) -> Result<Option<Bytes>> {
+        match call_of(request) {
+            Some(call) => self.retry_cache.lock().find(&call),
+            None => Ok(None),
+        }
+    }
+
+    /// Removes the checkpoints of reclaimed snapshots. Flushes first, so that a crash cannot restore a snapshot without
+    /// its checkpoint.
+    pub(crate) fn remove_reclaimed_checkpoints(&self, store: &Store) -> Result<()> {
+        let needed = checkpoints::needed_checkpoints(store)?;
+        if self.checkpoints.has_others(&needed)? {
+            store.flush()?;
+            self.checkpoints.sweep(&needed)?;
+        }
+        Ok(())
+    }
+}
+
+/// Creates the checkpoint of the last snapshot, if it is missing and no command was applied since.
+pub(crate) fn complete_last_snapshot(store: &Store, checkpoints: &Checkpoints) -> Result<()> {
+    let last = store.get::<SnapshotRow>(tables::META, tables::LAST_SNAPSHOT_KEY)?;
+    let Some(row) = last else { return Ok(()) };
+    if store::last_command(&store.db)? != Some(row.index) || checkpoints.exists(&row)? {
+        return Ok(());
+    }
+    checkpoints.create(&store.db, &row)
+}

@@ -1,0 +1,100 @@
+//! Checks that the leader makes before it prepares a request.
+
+use ozone_proto::GDPR_CLIENT_VERSION;
+use ozone_proto::bucket::is_gdpr;
+use ozone_proto::hdds::KeyValue;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{KeyArgs, OmRequest, Status};
+
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::operation::{Operation, RowBound, WriteOperation};
+use crate::request::targets::{self, ByName, RequestTargets};
+
+/// Maximum number of items in one command. Each touches a few rows, and a thousand take milliseconds.
+const MAX_CHANGES: usize = 20_000;
+
+/// Refuses a write with oversized fields or too many items, with `INVALID_REQUEST`.
+pub fn check_size(body: &Body) -> Result<()> {
+    body.validate()?;
+    let RowBound::PerItem(changes) = body.row_bound() else {
+        return Ok(());
+    };
+    match changes <= MAX_CHANGES {
+        true => Ok(()),
+        false => Err(refuse::invalid(format!(
+            "{changes} changes in one request: the limit is {MAX_CHANGES}"
+        ))),
+    }
+}
+
+/// Whether the request comes from a client that would take ciphertext for content. The OM's own have no version.
+pub(crate) fn is_from_old_client(request: &OmRequest) -> bool {
+    request
+        .version
+        .is_some_and(|version| version < GDPR_CLIENT_VERSION)
+}
+
+/// Refuses an old client's request if it names a GDPR bucket. The client may still list the buckets of a volume.
+pub(crate) async fn check_old_client(body: &Body, leader: &Leader) -> Result<()> {
+    let mut named = RequestTargets::of(body);
+    named
+        .by_name
+        .retain(|name| matches!(name, ByName::Bucket(..)));
+    let buckets = targets::buckets::ids(named, leader).await?;
+    if body.is_heartbeat() || !buckets.into_iter().any(is_gdpr) {
+        return Ok(());
+    }
+    let message = format!(
+        "a GDPR bucket needs a client with protocol {GDPR_CLIENT_VERSION}: upgrade the client"
+    );
+    Err(OmError::refused(Status::NotSupportedOperation, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_proto::hdds::KeyValue;
+    use ozone_proto::om::KeyArgs;
+
+    use super::*;
+    use crate::state::limits::MAX_METADATA;
+
+    #[test]
+    fn items_and_metadata_of_a_request_are_limited() {
+        use ozone_proto::namespace::batch_part::Change as Part;
+        use ozone_proto::namespace::{
+            BatchPart, BatchRequest, ByteRange, CommitRequest, SetAttrRequest, XAttr,
+        };
+        use ozone_proto::om::PutKeyRequest;
+        let set = |count| SetAttrRequest {
+            set_xattrs: vec![XAttr::default(); count],
+            ..Default::default()
+        };
+        check_size(&Body::SetAttr(set(MAX_CHANGES))).unwrap();
+        check_size(&Body::SetAttr(set(MAX_CHANGES + 1))).unwrap_err();
+        let commit = CommitRequest {
+            holes: vec![ByteRange::default(); MAX_CHANGES / 2],
+            ..Default::default()
+        };
+        check_size(&Body::Commit(commit.clone())).unwrap();
+        let part = BatchPart {
+            change: Some(Part::Commit(commit)),
+            ..Default::default()
+        };
+        let parts = vec![part; 2];
+        check_size(&Body::Batch(BatchRequest { parts })).unwrap_err();
+        let key = |bytes| {
+            let pair = KeyValue {
+                key: "k".to_owned(),
+                value: Some("v".repeat(bytes)),
+            };
+            let key_args = KeyArgs {
+                metadata: vec![pair],
+                ..Default::default()
+            };
+            Body::PutKey(PutKeyRequest { key_args })
+        };
+        check_size(&key(2000)).unwrap();
+        check_size(&key(MAX_METADATA)).unwrap_err();
+    }
+}

@@ -1,0 +1,120 @@
+//! The one entry into the OM for the requests of all transports.
+
+use std::sync::Arc;
+
+use ozone_common::audit::AuditLog;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{OmRequest, OmResponse, Status};
+use ozone_rpc::channel::Channels;
+use tokio::task::{JoinError, JoinHandle};
+
+use crate::ops::credentials::delegation_tokens;
+use crate::ops::operation::Operation;
+use crate::replica::Replica;
+use crate::request::activity::Activity;
+use crate::request::audit::Entry;
+use crate::request::callers::authenticate;
+use crate::request::follower::Follower;
+use crate::request::peer::Peer;
+use crate::request::runner::{Runner, observed};
+use crate::request::serving::Serving;
+use crate::state::message::build_response;
+
+/// Authenticates and audits requests, and passes them to the leader's runner or to the follower.
+pub(crate) struct Handler {
+    replica: Arc<Replica>,
+    serving: Serving,
+    activity: Arc<Activity>,
+    follower: Follower,
+    audit: Option<AuditLog>,
+}
+
+impl Handler {
+    /// `channels` connect a follower to the leader.
+    pub(crate) fn new(
+        replica: Arc<Replica>,
+        serving: Serving,
+        activity: Arc<Activity>,
+        channels: Arc<Channels>,
+        audit: Option<AuditLog>,
+    ) -> Self {
+        Self {
+            follower: Follower::start(replica.clone(), channels),
+            replica,
+            serving,
+            activity,
+            audit,
+        }
+    }
+
+    /// Executes a request. Refusals and faults are part of the response. Fails only if the request's task panics or
+    /// the runtime stops.
+    pub(crate) async fn handle(
+        &self,
+        peer: Peer,
+        request: Box<OmRequest>,
+    ) -> Result<OmResponse, JoinError> {
+        let mut response = self.dispatch(&peer, request).await?;
+        // The client repeats the call at the next leader, whose retry cache has any effect of this attempt.
+        if matches!(response.status(), Status::InternalError | Status::NoSpace)
+            && Box::pin(self.replica.group.should_fail_over()).await
+        {
+            response.set_status(Status::RatisError);
+        }
+        Ok(response)
+    }
+
+    async fn dispatch(
+        &self,
+        peer: &Peer,
+        mut request: Box<OmRequest>,
+    ) -> Result<OmResponse, JoinError> {
+        let entry = self
+            .audit
+            .as_ref()
+            .map(|log| Entry::new(log, &request, peer))
+            .unwrap_or_default();
+        let checked = authenticate(
+            peer,
+            &self.replica.admins,
+            &self.replica.users,
+            &mut request,
+        );
+        if let Err(error) = checked.await {
+            return Ok(entry.finish(build_response(&request, Err(error))));
+        }
+        let runner = self.serving.runner_soon(&self.replica).await;
+        if let Some(holder) = peer.token_holder() {
+            let admitted = match &runner {
+                Some(runner) => {
+                    Box::pin(delegation_tokens::admit(&runner.leader, holder, &request)).await
+                }
+                None => Err(self.replica.not_leader()),
+            };
+            if let Err(error) = admitted {
+                return Ok(entry.finish(build_response(&request, Err(error))));
+            }
+        }
+        let Some(runner) = runner else {
+            let response = Box::pin(observed(
+                &self.replica,
+                &self.activity,
+                &request,
+                self.follower.execute(&request),
+            ));
+            return Ok(entry.finish(response.await));
+        };
+        if request.body.as_ref().is_some_and(Body::is_cancellable) {
+            return Ok(entry.finish(Box::pin(runner.run(request)).await));
+        }
+        // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
+        spawn_run(runner, request, entry).await
+    }
+}
+
+/// A function of its own, so that the large future is no part of its caller's state.
+fn spawn_run(runner: Arc<Runner>, request: Box<OmRequest>, entry: Entry) -> JoinHandle<OmResponse> {
+    let work = async move { entry.finish(runner.run(request).await) };
+    // The runtime moves a task several times before it runs.
+    tokio::spawn(Box::pin(work))
+}

@@ -1,0 +1,131 @@
+//! Serves a read from the live tables or from a snapshot, on the leader or on a follower.
+
+use std::sync::Arc;
+
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
+
+use crate::access::{AsOf, Remembered, Visible};
+use crate::error::Result;
+use crate::ops;
+use crate::ops::operation::{Operation, ReadOperation, RowBound, check_rights};
+use crate::replica::Replica;
+use crate::request::targets::RequestTargets;
+use crate::state::principal::Principal;
+use crate::state::snapshots;
+use crate::state::snapshots::reads::split;
+use crate::state::target::Target;
+use crate::store::View;
+use crate::store::rows::Rows;
+
+/// Serves a read from the live tables, if `principal` may make it. The caller has passed a read barrier.
+pub(crate) async fn read_live(
+    replica: &Replica,
+    body: &Body,
+    prepared: Box<Body>,
+    principal: Option<Arc<Principal>>,
+) -> Result<Reply> {
+    let checked = principal.clone();
+    let read = move |rows: &View<'_>| {
+        let Some(principal) = checked.as_deref() else {
+            return ops::read(&prepared, rows);
+        };
+        let rows = Remembered::new(rows);
+        let filter = check_rights(principal, &*prepared, &rows)?;
+        ops::read(&prepared, &Visible::new(&rows, Some((principal, filter))))
+    };
+    let mut reply = match body.row_bound() {
+        RowBound::Few => replica.read_cached(read).await?,
+        _ => replica.read(move |store| read(&store.view())).await?,
+    };
+    body.complete(&mut reply, replica, principal.as_deref())
+        .await?;
+    Ok(reply)
+}
+
+/// Like [`read_live`], from a snapshot.
+pub(crate) async fn read_snapshot(
+    replica: &Replica,
+    body: &Body,
+    snapshot: SnapshotTarget,
+    principal: Option<Arc<Principal>>,
+) -> Result<Reply> {
+    let mut reply = read_checkpoint(body, snapshot, replica, principal.clone()).await?;
+    body.complete(&mut reply, replica, principal.as_deref())
+        .await?;
+    Ok(reply)
+}
+
+/// The snapshot that a request reads.
+pub(crate) enum SnapshotTarget {
+    /// The `.snapshot` directory itself.
+    List,
+    /// Bucket id and snapshot index.
+    Ids(u64, u64),
+    /// Volume, bucket and snapshot name.
+    Names(String, String, String),
+}
+
+/// Returns the snapshot that the request reads, or `None` for the live namespace.
+pub(crate) fn snapshot_of(body: &Body, targets: &RequestTargets) -> Option<SnapshotTarget> {
+    if let Some(dir) = targets.snapshot {
+        return Some(match dir.snapshot {
+            snapshots::LIST => SnapshotTarget::List,
+            index => SnapshotTarget::Ids(dir.bucket_id, index),
+        });
+    }
+    let mut snapshot = None;
+    body.targets(&mut |target| {
+        if let Target::Key(volume, bucket, key) = target
+            && let Some((name, _)) = split(key)
+        {
+            snapshot = Some(SnapshotTarget::Names(
+                volume.into(),
+                bucket.into(),
+                name.into(),
+            ));
+        }
+    });
+    snapshot
+}
+
+/// Serves a read from a snapshot, without block locations.
+async fn read_checkpoint(
+    body: &Body,
+    snapshot: SnapshotTarget,
+    replica: &Replica,
+    principal: Option<Arc<Principal>>,
+) -> Result<Reply> {
+    let (mut original, state) = (body.clone(), replica.state.clone());
+    replica
+        .read(move |store| {
+            let live = store.view();
+            let check = |rows: &dyn Rows| {
+                principal
+                    .as_ref()
+                    .map(|principal| check_rights(principal, &original, rows))
+                    .transpose()
+            };
+            let row = match snapshot {
+                SnapshotTarget::List => {
+                    return check(&live).and_then(|_| original.read_snapshot_dir(&live));
+                }
+                SnapshotTarget::Ids(bucket, index) => snapshots::at(store, bucket, index)?,
+                SnapshotTarget::Names(volume, bucket, name) => {
+                    snapshots::find(store, &volume, &bucket, &name)?
+                }
+            };
+            let checkpoint = state.checkpoints.open(&row)?;
+            // The snapshot's own bucket: a link may have pointed elsewhere at that time.
+            let names = (&*row.volume, &*row.bucket);
+            let filter = check(&AsOf {
+                snapshot: &checkpoint,
+                live: &live,
+            })?;
+            original.read_snapshot(
+                names,
+                &Visible::new(&checkpoint, principal.as_deref().zip(filter)),
+            )
+        })
+        .await
+}

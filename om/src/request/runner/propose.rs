@@ -1,0 +1,130 @@
+//! Proposes commands, and sends the invalidations that they cause.
+
+use std::collections::HashMap;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use ozone_proto::namespace::Change;
+use ozone_proto::om::{LeaderContext, OmRequest, OmResponse};
+use prost::Message;
+
+use crate::error::Result;
+use crate::leader::leases::Notice;
+use crate::ops::operation::{Proposer, WriteOperation};
+use crate::ops::session::orphans::Orphans;
+use crate::replica::members::check_layout;
+use crate::request::runner::Runner;
+use crate::request::runner::revoke::Applied;
+use crate::request::state_machine;
+use crate::request::targets::RequestTargets;
+use crate::state::message::session_of;
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::rows::Rows;
+
+#[async_trait]
+impl Proposer for Runner {
+    async fn propose(&self, mut request: OmRequest) -> Result<OmResponse> {
+        let session = session_of(&request);
+        let targets = request
+            .body
+            .as_ref()
+            .map(RequestTargets::of)
+            .unwrap_or_default();
+        let Applied {
+            mut response,
+            revoked,
+        } = self.apply_change(&mut request, &targets.buckets).await?;
+        self.send_invalidations(&mut response, session, &revoked)
+            .await;
+        Ok(response)
+    }
+
+    async fn propose_without_revocation(&self, mut request: OmRequest) -> Result<()> {
+        self.propose_raw(&mut request).await.map(drop)
+    }
+
+    async fn would_accept(&self, mut request: OmRequest) -> Result<Vec<bool>> {
+        self.decide(&mut request);
+        self.leader
+            .read(move |store| state_machine::accepted(&request, store))
+            .await
+    }
+}
+
+impl Runner {
+    /// Proposes the request without revoking leases. Returns the encoded reply, which still contains the invalidations
+    /// for [`send_invalidations`](Self::send_invalidations).
+    pub(super) async fn propose_raw(&self, request: &mut OmRequest) -> Result<Bytes> {
+        let layout = self.decide(request);
+        if let Some(body) = &request.body {
+            check_layout(layout, body.since_layout())?;
+        }
+        if self.leader.group.is_damaged() {
+            // A command that reads a corrupt row would keep this OM from applying all later ones.
+            let request = Box::new(request.clone());
+            self.leader
+                .read(move |store| state_machine::trial(&request, store))
+                .await?;
+        }
+        let reply = self
+            .leader
+            .tenure
+            .propose(request.encode_to_vec().into())
+            .await?;
+        if !layout.has(Feature::LinkBalances) {
+            // The command may have created a bucket without counters.
+            self.leader.recount_due.notify_one();
+        }
+        Ok(reply)
+    }
+
+    /// Adds the leader's time and defaults. Returns the layout of the command.
+    pub(super) fn decide(&self, request: &mut OmRequest) -> LayoutVersion {
+        let layout = self.leader.common_layout();
+        let decided = request.leader_context.unwrap_or_default();
+        request.leader_context = Some(LeaderContext {
+            time_ns: Some(self.leader.clock.wall_ns()),
+            replication: Some(self.leader.default_replication),
+            layout_version: Some(layout.0),
+            private: self.leader.admins.enforces_acls.then_some(true),
+            ..decided
+        });
+        layout
+    }
+
+    /// Removes the invalidations from the reply, and sends them to all leaseholders except `session`. `revoked` lists
+    /// the leases that were already revoked before apply.
+    pub(super) async fn send_invalidations(
+        &self,
+        response: &mut OmResponse,
+        session: u64,
+        revoked: &[Change],
+    ) {
+        let changes = std::mem::take(&mut response.invalidations);
+        let gone = changes.iter().filter(|change| change.unlinked);
+        let gone: Vec<u64> = gone.map(|change| change.object_id).collect();
+        let revoked = revoked.iter().map(|c| ((c.object_id, &c.name), c.content));
+        let content: HashMap<_, _> = revoked.collect();
+        let notice = |holder, change: &Change| match content.get(&(change.object_id, &change.name))
+        {
+            None => Some(Notice::Awaited),
+            // The kernel caches pages of open files without a lease, so also after the revocation.
+            Some(true)
+                if self
+                    .leader
+                    .open_files
+                    .may_have_open(holder, change.object_id) =>
+            {
+                Some(Notice::Awaited)
+            }
+            Some(_) => change.unlinked.then_some(Notice::Sent),
+        };
+        self.leader.leases.announce(changes, session, notice).await;
+        if let Err(error) = Orphans::new(&self.leader, self)
+            .release_unneeded(&gone)
+            .await
+        {
+            tracing::warn!(%error, "cannot release unlinked files: they keep their space until their sessions end");
+        }
+    }
+}

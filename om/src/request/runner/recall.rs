@@ -1,0 +1,100 @@
+//! Recalls write delegations before a request accesses a file, and fences unresponsive holders.
+
+use std::time::Duration;
+
+use ozone_proto::namespace::{FenceRequest, InodeRef};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{KeyArgs, Type};
+
+use crate::error::Result;
+use crate::leader::write_delegation::{FileGuard, Recall};
+use crate::ops::operation::{ContentAccess, Operation, Proposer};
+use crate::request::runner::Runner;
+use crate::state::message::internal_request;
+
+/// Longest wait of readers for a responsive holder that cannot commit. Writers wait on: they would void its buffer.
+const RECALL_LIMIT: Duration = Duration::from_secs(30);
+
+impl Runner {
+    /// Locks the file whose content the request accesses, and recalls the delegations of other sessions.
+    pub(super) async fn access_file(
+        &self,
+        body: &Body,
+        session: u64,
+    ) -> Result<Option<FileGuard<'_>>> {
+        let Some(access) = body.content_access() else {
+            return Ok(None);
+        };
+        let (file, writes) = match access {
+            ContentAccess::Read(file) => (Some(file.clone()), false),
+            ContentAccess::Revalidate(file) => {
+                let recalls = self.leader.delegations.bypasses(file.object_id, session);
+                (recalls.then(|| file.clone()), false)
+            }
+            ContentAccess::ReadKey(args) => (self.delegated_key(args).await?, false),
+            ContentAccess::Write(file) | ContentAccess::WriteThrough(file) => {
+                (Some(file.clone()), true)
+            }
+        };
+        let in_filesystem = |file: &InodeRef| file.dir.is_some_and(|dir| !dir.is_object_store());
+        let Some(file) = file.filter(in_filesystem) else {
+            return Ok(None);
+        };
+        let object = file.object_id;
+        let guard = match access {
+            ContentAccess::WriteThrough(_) => {
+                self.leader.lock_for_write_through(object, session).await
+            }
+            _ => self.leader.delegations.lock(object, writes).await,
+        };
+        while let Some(held) = self
+            .leader
+            .delegations
+            .conflict(object, session, self.leader.now())
+        {
+            let left = (held.since + RECALL_LIMIT).saturating_sub(self.leader.now());
+            tokio::select! {
+                ended = Box::pin(self.end_delegation(&file, held, session)) => ended?,
+                () = self.leader.clock.sleep(left), if !writes => break,
+            }
+        }
+        Ok(Some(guard))
+    }
+
+    /// Resolves a key to its file. Skips the lookup if no file is delegated.
+    async fn delegated_key(&self, args: &KeyArgs) -> Result<Option<InodeRef>> {
+        if self.leader.delegations.is_empty() {
+            return Ok(None);
+        }
+        match self.leader.key_location(args).await {
+            // The request itself reports the refusal.
+            Err(refusal) if refusal.is_refusal() => Ok(None),
+            found => found,
+        }
+    }
+
+    async fn end_delegation(&self, file: &InodeRef, held: Recall, requester: u64) -> Result<()> {
+        if !self.leader.recall(file, held, requester).await {
+            self.fence(file, held.session).await?;
+            self.leader
+                .delegations
+                .end(held.session, file.object_id, Some(held.number));
+        }
+        Ok(())
+    }
+
+    async fn fence(&self, file: &InodeRef, session: u64) -> Result<()> {
+        tracing::warn!(
+            session,
+            inode = file.object_id,
+            "fencing an unresponsive mount: its buffered writes to this file will be refused"
+        );
+        let mut file = file.clone();
+        self.leader.open_files.refresh_location(Some(&mut file));
+        let body = Body::Fence(FenceRequest { r#ref: Some(file) });
+        // A refusal means that the file is gone, which the waiting request reports.
+        self.propose(internal_request(Type::Fence, body))
+            .await
+            .map(drop)
+    }
+}

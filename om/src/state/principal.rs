@@ -1,0 +1,74 @@
+//! The identity against which [`crate::access`] checks rights.
+
+use ozone_proto::namespace::Policy;
+use ozone_proto::native_acl::{Identity, UNMAPPED};
+use ozone_proto::om::{OmRequest, Standing};
+use prost::Message;
+
+use crate::state::message::session_of;
+use crate::store::layout_version::{Feature, LayoutVersion};
+
+/// A caller whose rights are checked.
+#[derive(Debug, Clone)]
+pub struct Principal {
+    pub(crate) identity: Identity,
+    pub(crate) standing: Standing,
+    /// Whether the caller holds block tokens itself, and must not reach the bytes of other files in the same block.
+    pub(crate) is_confined: bool,
+    pub(crate) session_policy: Option<Policy>,
+    /// The action that a gateway names in place of the request's own.
+    pub(crate) s3_action: Option<String>,
+    /// Whether the request to the gateway names a version.
+    pub(crate) is_versioned: bool,
+    pub(crate) session: u64,
+    /// The layout whose rules apply. Only a logged command has an older one.
+    pub(crate) layout: LayoutVersion,
+}
+
+impl Principal {
+    /// Returns the caller of an authenticated request, or `None` if it is not checked.
+    pub(crate) fn of(request: &OmRequest) -> Option<Self> {
+        let decided = request
+            .leader_context
+            .filter(|decided| decided.standing.is_some())?;
+        let (context, user) = (request.context.as_ref()?, request.user_info.as_ref()?);
+        let is_mapped = |id: &u32| *id != UNMAPPED;
+        // An undecodable policy allows nothing.
+        let decode = |bytes: &bytes::Bytes| Policy::decode(&**bytes).unwrap_or_default();
+        let layout = decided
+            .layout_version
+            .map_or(LayoutVersion::CURRENT, LayoutVersion);
+        // Older members would apply the command without these claims.
+        let has_actions = layout.has(Feature::PolicyActions);
+        Some(Self {
+            identity: Identity {
+                user: user.user_name().to_owned(),
+                groups: context.groups.clone(),
+                uid: context.uid.filter(is_mapped),
+                gids: context.gids.iter().copied().filter(is_mapped).collect(),
+                address: user.remote_address().parse().ok(),
+                is_anonymous: decided.standing() == Standing::Anonymous,
+            },
+            standing: decided.standing(),
+            is_confined: decided.confined(),
+            session_policy: context.session_policy.as_ref().map(decode),
+            s3_action: context.s3_action.clone().filter(|_| has_actions),
+            is_versioned: context.s3_versioned() && has_actions,
+            session: session_of(request),
+            layout,
+        })
+    }
+
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.identity.is_anonymous
+    }
+
+    pub(crate) fn has_session_policy(&self) -> bool {
+        self.session_policy.is_some()
+    }
+
+    /// Returns false if only a session policy restricts the caller.
+    pub(crate) fn is_bound_by_acls(&self) -> bool {
+        self.standing != Standing::Exempt
+    }
+}

@@ -1,0 +1,81 @@
+//! The versions of the stored data and of the log, and the features that each has added.
+
+use std::fmt;
+
+/// A version of the OM's formats. Each command carries the version whose rules apply it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LayoutVersion(pub u32);
+
+impl LayoutVersion {
+    /// The oldest layout that this software can open. It added bucket ids to keys (docs/adr/0009).
+    pub const FIRST: Self = Self(2);
+    /// The layout that this software writes: that of the newest [`Feature`].
+    pub const CURRENT: Self = Self(8);
+
+    /// Returns whether commands of this layout follow the rules of `feature`.
+    pub const fn has(self, feature: Feature) -> bool {
+        self.0 >= feature.layout().0
+    }
+}
+
+impl fmt::Display for LayoutVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A change to the result of apply. It takes effect once all OMs support its layout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    /// Directories count their usage, and quotas are enforced.
+    Quotas,
+    /// A commit checks the expected generation of its key.
+    KeyGenerations,
+    /// Native ACLs and policies, and the check of rights during apply.
+    Acls,
+    /// A user can have several S3 keys.
+    S3Keys,
+    /// The bucket layout `LEGACY`.
+    LegacyBuckets,
+    /// Buckets count the usage of users and groups.
+    OwnerUsage,
+    /// Jobs can authenticate with delegation tokens.
+    DelegationTokens,
+    /// An overwritten key keeps its first id.
+    FirstObjectIds,
+    /// GDPR buckets, whose block extents hold secrets.
+    Gdpr,
+    /// Uploads reserve quota.
+    UploadReservations,
+    /// A request can set the exact ACL of a new object.
+    ExactAcls,
+    /// Apply checks the actions for tags, versions and replaced keys.
+    PolicyActions,
+    /// The trash of a user is private.
+    PrivateTrash,
+    /// Hard links stay within their quota.
+    LinkBalances,
+    /// Keys follow the default ACL and the set-gid bit of their directory.
+    PosixInheritance,
+    /// Only its settings keep an empty implicit directory from removal.
+    DirectorySettings,
+}
+
+impl Feature {
+    /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
+    pub const fn layout(self) -> LayoutVersion {
+        LayoutVersion(match self {
+            Self::Quotas | Self::KeyGenerations => 3,
+            Self::Acls | Self::S3Keys | Self::LegacyBuckets => 4,
+            Self::OwnerUsage | Self::DelegationTokens | Self::FirstObjectIds => 5,
+            Self::Gdpr => 6,
+            Self::UploadReservations => 7,
+            Self::ExactAcls
+            | Self::PolicyActions
+            | Self::PrivateTrash
+            | Self::LinkBalances
+            | Self::PosixInheritance
+            | Self::DirectorySettings => 8,
+        })
+    }
+}

@@ -1,0 +1,37 @@
+//! Removes the secrets of GDPR blocks from rows (docs/security.md).
+
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{InodeRow, PartRow};
+use prost::Message;
+
+use crate::tables;
+
+/// Erases the secrets in a row, and returns whether it had any. Those in `extentTable` last until the file is purged.
+pub(crate) fn drop_secrets(row: &mut InodeRow) -> bool {
+    let mut had_any = false;
+    for extent in &mut row.extents {
+        if let Some(Source::Block(block)) = &mut extent.source {
+            had_any |= block.secret.take().is_some();
+        }
+    }
+    had_any
+}
+
+/// Returns an encoded row of `table` as an observer may store it.
+pub(crate) fn without_secrets(table: &str, value: Vec<u8>) -> Vec<u8> {
+    fn strip<M: Message + Default>(value: Vec<u8>, had_any: impl Fn(&mut M) -> bool) -> Vec<u8> {
+        match M::decode(&*value).map(|mut row| (had_any(&mut row), row)) {
+            Ok((true, row)) => row.encode_to_vec(),
+            _ => value,
+        }
+    }
+    if [tables::FILE.0, tables::KEY.0, tables::INODE.0].contains(&table) {
+        strip(value, drop_secrets)
+    } else if table == tables::MULTIPART_PARTS.0 {
+        strip(value, |part: &mut PartRow| {
+            part.inode.as_mut().is_some_and(drop_secrets)
+        })
+    } else {
+        value
+    }
+}
