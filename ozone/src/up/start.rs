@@ -11,7 +11,7 @@ use ozone_common::config::Config;
 use ozone_common::net::TcpNet;
 use ozone_datanode::DatanodeServer;
 use ozone_om::OmServer;
-use ozone_om::store::storage_dirs::Layout;
+use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_recon::ReconServer;
 use ozone_s3::S3Server;
 use ozone_scm::{CertificateFor, ScmOptions, ScmServer};
@@ -297,8 +297,10 @@ fn om_config(dir: &Path, config: &Config, node: u16) -> Result<Config> {
 async fn check_om_layout(dir: &Path, config: &Config) -> Result<()> {
     let options = om_options(om_config(dir, config, 0)?);
     Ok(
-        blocking(move || Layout::from_config(&options.config)?.check_not_older(&*options.disk))
-            .await??,
+        blocking(move || {
+            StorageDirs::from_config(&options.config)?.check_not_older(&*options.disk)
+        })
+        .await??,
     )
 }
 
