@@ -1,7 +1,7 @@
 //! The Ozone Manager: the namespace of volumes, buckets, keys, directories and files.
 //!
-//! A request travels [`service`] -> [`runner`] -> its operation in [`ops`]. A write passes through the Raft log and
-//! [`state_machine`] on the way. [`tables`] describes the stored data.
+//! Each module imports only from those after it: [`server`], [`workers`], [`request`], [`ops`], [`leader`],
+//! [`replica`], [`access`], [`state`], [`store`]. [`tables`] describes the stored data.
 
 pub mod access;
 pub mod error;

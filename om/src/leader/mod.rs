@@ -15,7 +15,6 @@ use std::time::Duration;
 use ozone_proto::namespace::{DirRef, InodeRef, OpenHolders, Replication, SessionRow};
 use ozone_proto::om::KeyArgs;
 use ozone_raft::Tenure;
-use prost::Message;
 use tokio::sync::Notify;
 
 use crate::error::Result;

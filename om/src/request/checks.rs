@@ -2,9 +2,8 @@
 
 use ozone_proto::GDPR_CLIENT_VERSION;
 use ozone_proto::bucket::is_gdpr;
-use ozone_proto::hdds::KeyValue;
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{KeyArgs, OmRequest, Status};
+use ozone_proto::om::{OmRequest, Status};
 
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;

@@ -9,12 +9,12 @@ use crate::error::{OmError, Result};
 use crate::state::retry_cache::{Call, ClientId};
 
 /// Returns the caller's session, or 0.
-pub fn session_of(request: &OmRequest) -> u64 {
+pub(crate) fn session_of(request: &OmRequest) -> u64 {
     request.context.as_ref().map_or(0, |c| c.session())
 }
 
 /// Returns the client id; empty for the OM's own requests.
-pub fn client_of(request: &OmRequest) -> &Bytes {
+pub(crate) fn client_of(request: &OmRequest) -> &Bytes {
     static NO_CLIENT: Bytes = Bytes::new();
     let context = request.context.as_ref();
     let client = context.and_then(|context| context.client_id.as_ref());
@@ -22,7 +22,7 @@ pub fn client_of(request: &OmRequest) -> &Bytes {
 }
 
 /// Returns the request's identity in the retry cache; `None` for the OM's own requests.
-pub fn call_of(request: &OmRequest) -> Option<Call> {
+pub(crate) fn call_of(request: &OmRequest) -> Option<Call> {
     let context = request.context.as_ref()?;
     Some(Call {
         client: ClientId::try_from(context.client_id.as_deref()?).ok()?,
@@ -32,7 +32,7 @@ pub fn call_of(request: &OmRequest) -> Option<Call> {
 }
 
 /// The response to a request.
-pub fn build_response(
+pub(crate) fn build_response(
     request: &OmRequest,
     outcome: Result<ozone_proto::om::om_response::Body>,
 ) -> OmResponse {
@@ -57,7 +57,7 @@ pub fn build_response(
 }
 
 /// Builds a request that the OM itself issues.
-pub fn internal_request(kind: Type, body: Body) -> OmRequest {
+pub(crate) fn internal_request(kind: Type, body: Body) -> OmRequest {
     OmRequest {
         cmd_type: kind.into(),
         client_id: "om".into(),
@@ -67,6 +67,6 @@ pub fn internal_request(kind: Type, body: Body) -> OmRequest {
 }
 
 /// Decodes a reply of the state machine.
-pub fn decode(response: Bytes) -> Result<OmResponse> {
+pub(crate) fn decode(response: Bytes) -> Result<OmResponse> {
     OmResponse::decode(response).map_err(|e| OmError::Storage(format!("undecodable reply: {e}")))
 }

@@ -2,7 +2,7 @@
 
 use ozone_om::OmServer;
 use ozone_om::request::checks;
-use ozone_om::state::{limits, namespace};
+use ozone_om::state::namespace;
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::{BatchRequest, CloseSessionRequest, InodeRef, SetAttrRequest};
 use ozone_proto::om::om_request::Body;

@@ -13,6 +13,7 @@ use crate::state::namespace::{self, bucket_layout, implied};
 use crate::state::snapshots;
 use crate::state::target::Target;
 use crate::store::layout_version::Feature;
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// The most emptied directories that are deleted with their bucket.

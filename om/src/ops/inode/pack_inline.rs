@@ -17,6 +17,7 @@ use crate::state::content::{block_refs, file_map, packing_queue};
 use crate::state::limits;
 use crate::state::namespace::file_id::FileId;
 use crate::state::namespace::{self, unlink};
+use crate::store::rows::Rows;
 use crate::tables;
 
 impl Operation for PackInlineRequest {

@@ -7,6 +7,7 @@ use ozone_proto::namespace::OpenHolders;
 use ozone_proto::om::{OmRequest, OmResponse};
 
 use crate::error::{OmError, Result};
+use crate::leader::Leader;
 use crate::leader::pending_unlinks::PendingUnlink;
 
 /// Appends the OM's own commands to the Raft log. All methods that propose fail once the tenure has ended.

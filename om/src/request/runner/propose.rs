@@ -19,7 +19,6 @@ use crate::request::state_machine;
 use crate::request::targets::RequestTargets;
 use crate::state::message::session_of;
 use crate::store::layout_version::{Feature, LayoutVersion};
-use crate::store::rows::Rows;
 
 #[async_trait]
 impl Proposer for Runner {
